@@ -13,7 +13,7 @@ use kuorum_client::{
 };
 
 const TOPIC: &str = "restarted-producer";
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -51,11 +51,11 @@ pub async fn run(
 
     let mut consumer = Consumer::new(ConsumerConfig::new(bootstrap)?);
     consumer
-        .assign_topic(topic, StartAt::Beginning, PATIENCE)
+        .assign_topic(topic, StartAt::Beginning, TIMEOUT)
         .await?;
     let mut found = 0;
     while found < 2 {
-        let records = consumer.poll(PATIENCE).await?;
+        let records = consumer.poll(TIMEOUT).await?;
         if records.is_empty() {
             return Err(format!("{found} of 2 records came").into());
         }

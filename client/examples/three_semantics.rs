@@ -13,7 +13,7 @@ use kuorum_client::{
 };
 
 use crate::support::proxy::{Fault, Proxy};
-use crate::support::{Brokers, PATIENCE, Result, unique};
+use crate::support::{Brokers, Result, TIMEOUT, unique};
 
 const READINGS: [&str; 3] = ["reading-0", "reading-1", "reading-2"];
 const UNLUCKY: &str = READINGS[1];
@@ -61,7 +61,7 @@ async fn main() -> Result {
         let proxy = Proxy::default();
         pipeline.write(&proxy).await?;
         for crashes in [true, false] {
-            tokio::time::timeout(PATIENCE, pipeline.count(crashes)).await??;
+            tokio::time::timeout(TIMEOUT, pipeline.count(crashes)).await??;
         }
         let written = brokers.read(&pipeline.input).await?.len();
         let counted = brokers.read(&pipeline.output).await?.len();
@@ -110,7 +110,7 @@ impl Pipeline {
             _ => Writer::Plain(Producer::new(config)?),
         };
         loop {
-            let Some(record) = consumer.poll(PATIENCE).await?.pop() else {
+            let Some(record) = consumer.poll(TIMEOUT).await?.pop() else {
                 continue;
             };
             let reading = record.value.unwrap_or_default();
@@ -118,7 +118,7 @@ impl Pipeline {
             let result = ProducerRecord::new(&self.output, reading.clone());
             match &mut writer {
                 Writer::Plain(producer) if commit_point == CommitPoint::BeforeWork => {
-                    consumer.commit(PATIENCE).await?;
+                    consumer.commit(TIMEOUT).await?;
                     if !crashes {
                         producer.send(result).await?.await?;
                     }
@@ -126,7 +126,7 @@ impl Pipeline {
                 Writer::Plain(producer) => {
                     producer.send(result).await?.await?;
                     if !crashes {
-                        consumer.commit(PATIENCE).await?;
+                        consumer.commit(TIMEOUT).await?;
                     }
                 }
                 Writer::Transactional(producer) => {

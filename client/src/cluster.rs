@@ -25,13 +25,13 @@ use crate::error::ClientError;
 use crate::security::Dialer;
 
 /// Timeout per broker in the first round of `ask_any`. It doubles with each further round.
-const FIRST_TRY: Duration = Duration::from_secs(1);
+const INITIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a broker that failed to respond is tried after all the others.
-const ASKED_LAST: Duration = Duration::from_secs(10);
+const FAILURE_PENALTY: Duration = Duration::from_secs(10);
 
 /// Upper bound for timeouts, because adding `Duration::MAX` to an `Instant` would panic.
-pub(crate) const FOREVER: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// The last version of OffsetCommit and OffsetFetch that uses topic names. Later versions use ids.
 const OFFSETS_BY_NAME: i16 = 9;
@@ -63,25 +63,25 @@ pub struct Link {
     broker: i32,
     connection: Connection,
     versions: Arc<HashMap<i16, (i16, i16)>>,
-    agreed: Agreed,
+    finalized: FinalizedFeatures,
     throttle: Arc<Throttle>,
 }
 
 /// The cluster's finalized features that affect the client.
 #[derive(Clone, Copy, Debug)]
-struct Agreed {
+struct FinalizedFeatures {
     /// The finalized features epoch, or −1 if the broker does not know it.
     epoch: i64,
     transactions: TransactionVersion,
 }
 
-impl Agreed {
-    const NOTHING: Self = Self {
+impl FinalizedFeatures {
+    const NOT_RECEIVED: Self = Self {
         epoch: -1,
         transactions: TransactionVersion::One,
     };
 
-    fn told(response: &ApiVersionsResponse) -> Self {
+    fn from_response(response: &ApiVersionsResponse) -> Self {
         let mut features = response.finalized_features.iter();
         let level = features.find(|feature| feature.name == "transaction.version");
         Self {
@@ -143,7 +143,7 @@ impl Link {
             broker,
             connection,
             versions: Arc::new(versions),
-            agreed: Agreed::told(&response),
+            finalized: FinalizedFeatures::from_response(&response),
             throttle: Arc::default(),
         })
     }
@@ -329,7 +329,7 @@ impl View {
     }
 
     /// Returns the error that explains why [`leader`](Self::leader) returned `None`.
-    pub(crate) fn why_no_leader(&self, topic: &str, partition: i32) -> ClientError {
+    pub(crate) fn no_leader_error(&self, topic: &str, partition: i32) -> ClientError {
         let known = self.topics.get(topic);
         let count = known.map_or(0, |known| known.partitions.len());
         let is_there = usize::try_from(partition).is_ok_and(|index| index < count);
@@ -397,13 +397,13 @@ impl View {
 
     fn learn_leaders<'a>(
         &mut self,
-        told: impl IntoIterator<Item = (&'a str, i32, i32, LeaderEpoch)>,
+        hints: impl IntoIterator<Item = (&'a str, i32, i32, LeaderEpoch)>,
     ) -> usize {
-        let mut news = 0;
-        for (topic, partition, leader, epoch) in told {
-            news += usize::from(self.learn_leader(topic, partition, leader, epoch));
+        let mut updated = 0;
+        for (topic, partition, leader, epoch) in hints {
+            updated += usize::from(self.learn_leader(topic, partition, leader, epoch));
         }
-        news
+        updated
     }
 }
 
@@ -440,19 +440,19 @@ fn merge_topic(name: String, topic: MetadataResponseTopic, known: Option<&TopicV
         let Ok(index) = usize::try_from(partition.partition_index) else {
             continue;
         };
-        let Some(place) = partitions.get_mut(index) else {
+        let Some(partition_view) = partitions.get_mut(index) else {
             continue;
         };
-        let heard = PartitionView {
+        let received = PartitionView {
             leader: Some(partition.leader_id).filter(|leader| *leader >= 0),
             leader_epoch: LeaderEpoch(partition.leader_epoch),
             replicas: partition.replica_nodes,
             isr: partition.isr_nodes,
         };
         let before = known.and_then(|known| known.partitions.get(index));
-        *place = match before {
-            Some(before) if heard.leader_epoch < before.leader_epoch => before.clone(),
-            _ => heard,
+        *partition_view = match before {
+            Some(before) if received.leader_epoch < before.leader_epoch => before.clone(),
+            _ => received,
         };
     }
     TopicView {
@@ -498,7 +498,7 @@ struct Inner {
     links: Mutex<HashMap<String, Slot>>,
     /// Addresses that failed to respond, with the time and the error of the last failure.
     silent: Mutex<HashMap<String, (Instant, String)>>,
-    agreed: Mutex<Agreed>,
+    finalized: Mutex<FinalizedFeatures>,
 }
 
 impl Cluster {
@@ -529,7 +529,7 @@ impl Cluster {
                 refreshing: tokio::sync::Mutex::default(),
                 links: Mutex::default(),
                 silent: Mutex::default(),
-                agreed: Mutex::new(Agreed::NOTHING),
+                finalized: Mutex::new(FinalizedFeatures::NOT_RECEIVED),
             }),
         }
     }
@@ -546,7 +546,7 @@ impl Cluster {
 
     /// Returns the deadline that is `timeout` from now.
     pub fn deadline(&self, timeout: Duration) -> Instant {
-        Instant::now() + timeout.min(FOREVER)
+        Instant::now() + timeout.min(MAX_TIMEOUT)
     }
 
     /// Returns a snapshot of the cached metadata.
@@ -590,9 +590,9 @@ impl Cluster {
     /// that received a new leader for every failed partition can skip the metadata refresh.
     pub fn learn_leaders<'a>(
         &self,
-        told: impl IntoIterator<Item = (&'a str, i32, i32, LeaderEpoch)>,
+        hints: impl IntoIterator<Item = (&'a str, i32, i32, LeaderEpoch)>,
     ) -> usize {
-        Arc::make_mut(&mut *self.inner.view.lock()).learn_leaders(told)
+        Arc::make_mut(&mut *self.inner.view.lock()).learn_leaders(hints)
     }
 
     /// Refreshes the metadata, unless it is already newer than `seen`, a [`View::version`].
@@ -632,7 +632,7 @@ impl Cluster {
                 deadline,
                 |response: &MetadataResponse| match ErrorCode::from(response.error_code) {
                     ErrorCode::None if response.brokers.is_empty() => {
-                        Some("it knows no broker".into())
+                        Some("its metadata lists no brokers".into())
                     }
                     ErrorCode::None => None,
                     code => Some(code.name().into()),
@@ -662,8 +662,8 @@ impl Cluster {
             self.inner.config.retry_backoff,
             self.inner.config.retry_backoff_max,
         );
-        let mut patience = FIRST_TRY;
-        let mut last = "no address to ask".to_owned();
+        let mut attempt_timeout = INITIAL_TIMEOUT;
+        let mut last = "there is no broker address to try".to_owned();
         loop {
             let (mut rejection, mut any_responded) = (None, false);
             for (broker, address) in self.candidates() {
@@ -674,20 +674,20 @@ impl Cluster {
                         last,
                     }));
                 }
-                let try_until = deadline.min(now + patience);
-                let answer = async {
+                let try_until = deadline.min(now + attempt_timeout);
+                let result = async {
                     let link = self.link_to(broker, &address, try_until).await?;
-                    let answer = link.call(request, try_until).await;
-                    if answer.is_err() {
+                    let result = link.call(request, try_until).await;
+                    if result.is_err() {
                         // The broker may be hung, so make the next call reconnect.
                         link.close();
                     }
-                    if matches!(answer, Err(ClientError::Call(CallError::Closed(_)))) {
+                    if matches!(result, Err(ClientError::Call(CallError::Closed(_)))) {
                         Box::pin(self.check_login(&link, &address, try_until)).await?;
                     }
-                    answer
+                    result
                 };
-                match answer.await {
+                match result.await {
                     Ok(response) => {
                         any_responded = true;
                         self.inner.silent.lock().remove(&address);
@@ -711,7 +711,7 @@ impl Cluster {
             if let Some(rejection) = rejection.filter(|_| !any_responded) {
                 return Err(rejection);
             }
-            patience = (patience * 2).min(self.inner.config.request_timeout);
+            attempt_timeout = (attempt_timeout * 2).min(self.inner.config.request_timeout);
             let wait = backoff.next_wait(self.inner.clock.random());
             if Instant::now() + wait >= deadline {
                 tokio::time::sleep_until(deadline).await;
@@ -773,7 +773,7 @@ impl Cluster {
             .filter(|address| !view.brokers.values().any(|b| b == *address));
         known.extend(unknown.map(|address| (-1, address.clone())));
         let mut silent = self.inner.silent.lock();
-        silent.retain(|_, (at, _)| at.elapsed() < ASKED_LAST);
+        silent.retain(|_, (at, _)| at.elapsed() < FAILURE_PENALTY);
         known.sort_by_key(|(_, address)| silent.contains_key(address));
         known
     }
@@ -849,16 +849,16 @@ impl Cluster {
             }
             error => error,
         })?;
-        let mut agreed = self.inner.agreed.lock();
-        if link.agreed.epoch >= agreed.epoch {
-            *agreed = link.agreed;
+        let mut finalized = self.inner.finalized.lock();
+        if link.finalized.epoch >= finalized.epoch {
+            *finalized = link.finalized;
         }
         Ok(link)
     }
 
     /// Returns the transaction version from the newest finalized features seen on any connection.
     pub(crate) fn transaction_version(&self) -> TransactionVersion {
-        self.inner.agreed.lock().transactions
+        self.inner.finalized.lock().transactions
     }
 
     fn address_of(&self, broker: i32) -> Result<String, ClientError> {
@@ -868,7 +868,7 @@ impl Cluster {
             .cloned()
             .ok_or_else(|| ClientError::Unreachable {
                 waited: Duration::ZERO,
-                last: format!("broker {broker} is not among the live ones"),
+                last: format!("broker {broker} is not in the cluster's metadata"),
             })
     }
 
@@ -930,7 +930,7 @@ impl Cluster {
                 .is_none_or(|topic| topic.partitions.is_empty())
             {
                 let refreshed = self.refresh(view.version, deadline).await;
-                view = refreshed.map_err(|error| error.or_before(unknown.take()).after(begin))?;
+                view = refreshed.map_err(|error| error.or_earlier(unknown.take()).after(begin))?;
             }
             let topic = view.topics.get(name);
             if let Some(topic) = topic.filter(|topic| !topic.partitions.is_empty()) {
@@ -959,7 +959,7 @@ mod tests {
 
     use super::*;
 
-    fn heard(id: u128, leader: i32, epoch: i32) -> MetadataResponse {
+    fn received(id: u128, leader: i32, epoch: i32) -> MetadataResponse {
         MetadataResponse {
             brokers: [1, 2, 3]
                 .map(|id| MetadataResponseBroker {
@@ -997,7 +997,7 @@ mod tests {
         ];
         let mut view = View::default();
         for (id, leader, epoch, expected) in rows {
-            view.merge(heard(id, leader, epoch), Monotonic::default());
+            view.merge(received(id, leader, epoch), Monotonic::default());
             let believed = view.leader("t", 0).map(|(leader, epoch)| (leader, epoch.0));
             assert_eq!(
                 believed, expected,
@@ -1017,7 +1017,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_just_failed_to_answer_is_asked_last() {
+    async fn a_broker_that_just_failed_is_tried_last() {
         let config = ClientConfig {
             bootstrap_servers: vec!["a:1".to_owned(), "b:1".to_owned(), "c:1".to_owned()],
             ..ClientConfig::default()
@@ -1033,15 +1033,15 @@ mod tests {
         silent.lock().insert("a:1".to_owned(), failed);
         assert_eq!(cluster.silent()["a:1"], "refused");
         assert_eq!(order(), ["b:1", "c:1", "a:1"]);
-        tokio::time::advance(ASKED_LAST).await;
+        tokio::time::advance(FAILURE_PENALTY).await;
         assert_eq!(order(), ["a:1", "b:1", "c:1"]);
     }
 
     /// A response that covers many partitions can carry many leader hints.
     #[test]
-    fn every_leader_that_is_told_is_learned() {
+    fn every_leader_hint_is_applied() {
         let mut view = View::default();
-        let mut response = heard(7, 1, 0);
+        let mut response = received(7, 1, 0);
         let first = response.topics[0].partitions[0].clone();
         response.topics[0].partitions = (0..5)
             .map(|partition_index| MetadataResponsePartition {
@@ -1050,10 +1050,10 @@ mod tests {
             })
             .collect();
         view.merge(response, Monotonic::default());
-        let told = |partition| ("t", partition, 3, LeaderEpoch(1));
-        assert_eq!(view.learn_leaders((0..4).map(told)), 4);
+        let hints = |partition| ("t", partition, 3, LeaderEpoch(1));
+        assert_eq!(view.learn_leaders((0..4).map(hints)), 4);
         assert_eq!(
-            view.learn_leaders((3..6).map(told)),
+            view.learn_leaders((3..6).map(hints)),
             1,
             "the others are no news, or not there"
         );

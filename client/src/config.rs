@@ -348,7 +348,8 @@ word_values! {
 }
 
 macro_rules! settings {
-    ($(#[$doc:meta])* $struct:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty = $name:literal, $default:expr;)+ }
+    ($(#[$doc:meta])* $struct:ident
+     { $($(#[$field_doc:meta])* $field:ident: $type:ty = $name:literal, $default:expr;)+ }
      $($(#[$extra_doc:meta])* + $extra:ident: $extra_type:ty;)?) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
@@ -925,7 +926,7 @@ mod tests {
     }
 
     #[test]
-    fn idempotence_is_weighed_and_never_forced() {
+    fn idempotence_is_the_default_unless_ruled_out() {
         type Weighed = Result<Option<(bool, Option<&'static str>)>, ()>;
         type Settings<'a> = &'a [(&'a str, &'a str)];
         let on: Weighed = Ok(Some((true, None)));

@@ -23,8 +23,8 @@ use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
 use tokio::task::JoinSet;
 
 use self::assigned::Assigned;
-use self::batches::Handout;
-use self::position::Place;
+use self::batches::PollBatch;
+use self::position::FetchPosition;
 pub use self::position::{PositionReset, StartAt};
 pub use self::record::{ConsumerRecord, TopicPartition};
 use self::requests::Event;
@@ -33,7 +33,7 @@ use crate::config::ConsumerConfig;
 use crate::error::{ClientError, ConsumeError};
 
 /// A fetch that is this much later than `fetch.max.wait.ms` triggers a metadata refresh.
-const STALLED: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Once a poll holds this many bytes, it ends at the next response boundary. That broker can then
 /// serve its next fetch while the other brokers' responses are consumed.
@@ -73,9 +73,9 @@ pub struct Consumer {
     busy: BTreeSet<i32>,
     /// In-flight requests. They run as tasks so that they progress between polls and never block a
     /// shared connection until the next poll.
-    waits: JoinSet<Event>,
+    tasks: JoinSet<Event>,
     generation: u64,
-    metadata_asked: bool,
+    metadata_in_flight: bool,
     next_metadata: Instant,
     /// The most recently issued [`Assigned::turn`].
     last_turn: u64,
@@ -115,9 +115,9 @@ impl Consumer {
             keeps_topic_ids: false,
             links: HashMap::new(),
             busy: BTreeSet::new(),
-            waits: JoinSet::new(),
+            tasks: JoinSet::new(),
             generation: 0,
-            metadata_asked: false,
+            metadata_in_flight: false,
             next_metadata: Instant::now(),
             last_turn: 0,
             failed: None,
@@ -191,18 +191,18 @@ impl Consumer {
         self.checked_view = None;
         self.cluster.want(&partition.topic);
         self.generation += 1;
-        let place = match start {
-            StartAt::Offset(offset) => Place::At(offset),
-            start => Place::Unknown(start),
+        let fetch_position = match start {
+            StartAt::Offset(offset) => FetchPosition::At(offset),
+            start => FetchPosition::Unknown(start),
         };
         let assigned = Assigned {
-            place,
+            fetch_position,
             topic_id,
             former_topic_id: None,
             recreation_reported: false,
             generation: self.generation,
-            asking: None,
-            answers: false,
+            in_flight: None,
+            is_responding: false,
             missing_since: None,
             paused: false,
             retry_at: Instant::now(),
@@ -222,7 +222,7 @@ impl Consumer {
 
     /// Returns each partition's position and the leader epoch of the record before it. Partitions
     /// whose position is not resolved yet are omitted.
-    pub(crate) fn handed_out(
+    pub(crate) fn consumed_positions(
         &self,
     ) -> impl Iterator<Item = (&TopicPartition, i64, LeaderEpoch)> + '_ {
         let assigned = self.assigned.iter();
@@ -301,10 +301,10 @@ impl Consumer {
     /// Returns the assigned partitions that are currently unreadable, because they have no leader
     /// or their last fetch failed or is overdue.
     pub fn unreadable(&self) -> impl Iterator<Item = &TopicPartition> {
-        let overdue = self.config.own.fetch_max_wait + STALLED;
+        let overdue = self.config.own.fetch_max_wait + STALL_TIMEOUT;
         let is_silent = move |assigned: &Assigned| {
-            let waits = assigned.asking.map(|(_, since)| since.elapsed());
-            !assigned.answers || waits.is_some_and(|waited| waited > overdue)
+            let tasks = assigned.in_flight.map(|(_, since)| since.elapsed());
+            !assigned.is_responding || tasks.is_some_and(|waited| waited > overdue)
         };
         self.assigned
             .iter()
@@ -333,7 +333,7 @@ impl Consumer {
         loop {
             self.collect()?;
             let records = self.take();
-            let wake_at = self.ask();
+            let wake_at = self.send_requests();
             if !records.is_empty() {
                 return Ok(records);
             }
@@ -350,7 +350,7 @@ impl Consumer {
     /// Processes completed requests. Errors are returned ahead of records, because busy partitions
     /// would otherwise hide them.
     pub(crate) fn collect(&mut self) -> Result<(), ConsumeError> {
-        while let Some(joined) = self.waits.try_join_next() {
+        while let Some(joined) = self.tasks.try_join_next() {
             self.on_joined(joined);
         }
         self.check_topics();
@@ -366,7 +366,7 @@ impl Consumer {
     pub(crate) async fn wait(&mut self, until: Instant) {
         tokio::select! {
             biased;
-            Some(joined) = self.waits.join_next() => self.on_joined(joined),
+            Some(joined) = self.tasks.join_next() => self.on_joined(joined),
             () = tokio::time::sleep_until(until) => {}
         }
     }
@@ -378,7 +378,7 @@ impl Consumer {
     /// drained.
     pub(crate) fn take(&mut self) -> Vec<ConsumerRecord> {
         let max_bytes = usize::try_from(self.config.own.fetch_max_bytes).unwrap_or(0);
-        let mut out = Handout::new(self.config.own.max_poll_records, max_bytes);
+        let mut out = PollBatch::new(self.config.own.max_poll_records, max_bytes);
         let all = self.assigned.iter_mut();
         let mut ready: Vec<_> = all.filter(|(_, assigned)| assigned.has_records()).collect();
         ready.sort_by_key(|(_, assigned)| (!assigned.has_open_batch(), assigned.turn));
@@ -388,7 +388,7 @@ impl Consumer {
                 break;
             }
             turn = assigned.turn;
-            if let Err(error) = assigned.hand_out(partition, &mut out) {
+            if let Err(error) = assigned.drain_into(partition, &mut out) {
                 assigned.retry_at = Instant::now() + self.config.client.retry_backoff;
                 self.failed = Some(error);
             }

@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::error::ClientError;
 
 /// Timeout of the first attempt to reach the coordinator. It doubles with each retry.
-const FIRST_ANSWER: Duration = Duration::from_secs(2);
+const INITIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Sends a request to a group's coordinator and returns the broker id and the response.
@@ -37,28 +37,31 @@ impl Cluster {
         let begin = Instant::now();
         let config = self.config();
         let mut backoff = Backoff::new(config.retry_backoff, config.retry_backoff_max);
-        let mut patience = FIRST_ANSWER;
+        let mut attempt_timeout = INITIAL_TIMEOUT;
         let mut seen = 0;
         let mut before = None;
         loop {
             let refreshed = self.refresh(seen, deadline).await;
             seen = refreshed
-                .map_err(|error| error.or_before(before.take()))?
+                .map_err(|error| error.or_earlier(before.take()))?
                 .version;
-            let answer_by = deadline.min(Instant::now() + patience);
-            let error = match self.ask_once(group, request, answer_by).await {
+            let attempt_deadline = deadline.min(Instant::now() + attempt_timeout);
+            let error = match self
+                .call_coordinator_once(group, request, attempt_deadline)
+                .await
+            {
                 Ok((broker, response)) => match code(&response) {
                     code if code.is_retriable() => ClientError::Refused {
                         doing: format!("group {group}"),
                         code,
-                        message: format!("from broker {broker}, for as long as it was asked"),
+                        message: format!("from broker {broker}, on every retry"),
                     },
                     _ => return Ok((broker, response)),
                 },
                 Err(error) if error.is_retriable() => error,
                 Err(error) => return Err(error),
             };
-            patience = (patience * 2).min(config.request_timeout);
+            attempt_timeout = (attempt_timeout * 2).min(config.request_timeout);
             let wait = backoff.next_wait(self.clock().random());
             if Instant::now() + wait >= deadline {
                 return Err(error.after(begin));
@@ -68,7 +71,7 @@ impl Cluster {
         }
     }
 
-    async fn ask_once<Q: RequestMessage>(
+    async fn call_coordinator_once<Q: RequestMessage>(
         &self,
         group: &str,
         request: &Q,
@@ -76,12 +79,12 @@ impl Cluster {
     ) -> Result<(i32, Q::Response), ClientError> {
         let broker = self.coordinator(group, deadline).await?;
         let link = self.link(broker, deadline).await?;
-        let answer = link.call(request, deadline).await;
-        if answer.is_err() {
+        let response = link.call(request, deadline).await;
+        if response.is_err() {
             // The broker may be hung, so make the next call reconnect.
             link.close();
         }
-        Ok((broker, answer?))
+        Ok((broker, response?))
     }
 
     /// Looks up a group's coordinator on any broker.
@@ -90,19 +93,19 @@ impl Cluster {
         group: &str,
         deadline: Instant,
     ) -> Result<i32, ClientError> {
-        self.coordinator_of(&Coordinated::Group(group.to_owned()), deadline)
+        self.coordinator_of(&CoordinatorKey::Group(group.to_owned()), deadline)
             .await
     }
 
     /// Looks up the coordinator of a group or transactional id on any broker.
     pub(crate) async fn coordinator_of(
         &self,
-        what: &Coordinated,
+        what: &CoordinatorKey,
         deadline: Instant,
     ) -> Result<i32, ClientError> {
         let (key_type, key) = match what {
-            Coordinated::Group(group) => (0, group),
-            Coordinated::Transactions(id) => (1, id),
+            CoordinatorKey::Group(group) => (0, group),
+            CoordinatorKey::Transactions(id) => (1, id),
         };
         let request = FindCoordinatorRequest {
             key: key.clone(),
@@ -116,14 +119,14 @@ impl Cluster {
 
 /// The key of a FindCoordinator request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Coordinated {
+pub(crate) enum CoordinatorKey {
     /// A consumer group.
     Group(String),
     /// The transactions of a transactional id.
     Transactions(String),
 }
 
-impl fmt::Display for Coordinated {
+impl fmt::Display for CoordinatorKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Group(group) => write!(f, "group {group}"),
@@ -148,7 +151,7 @@ pub(crate) fn worst(codes: impl Iterator<Item = i16>) -> ErrorCode {
 }
 
 /// Extracts the coordinator from a FindCoordinator response, in its single or batched form.
-fn found(what: &Coordinated, response: FindCoordinatorResponse) -> Result<i32, ClientError> {
+fn found(what: &CoordinatorKey, response: FindCoordinatorResponse) -> Result<i32, ClientError> {
     let (node, code, message) = match response.coordinators.into_iter().next() {
         Some(found) => (found.node_id, found.error_code, found.error_message),
         None => (
@@ -192,7 +195,7 @@ mod tests {
     use crate::config::ConsumerConfig;
 
     #[test]
-    fn a_coordinator_is_found_in_both_forms_of_the_answer() {
+    fn a_coordinator_is_found_in_both_response_forms() {
         let alone = |node_id, error_code| FindCoordinatorResponse {
             node_id,
             error_code,
@@ -206,7 +209,10 @@ mod tests {
             (alone(-1, 30), Err(false)),
         ];
         for (response, expected) in rows {
-            let found = found(&Coordinated::Group("billing".to_owned()), response.clone());
+            let found = found(
+                &CoordinatorKey::Group("billing".to_owned()),
+                response.clone(),
+            );
             let found = found.map_err(|error| error.is_retriable());
             assert_eq!(found, expected, "{response:?}");
         }
@@ -230,7 +236,7 @@ mod tests {
 
     /// The scripted responses of two mock brokers, in order.
     #[derive(Debug, Default)]
-    struct Story {
+    struct Scenario {
         ports: Vec<u16>,
         coordinators: VecDeque<i32>,
         codes: VecDeque<ErrorCode>,
@@ -240,7 +246,7 @@ mod tests {
 
     struct Broker {
         id: i32,
-        story: Arc<Mutex<Story>>,
+        scenario: Arc<Mutex<Scenario>>,
     }
 
     impl Service for Broker {
@@ -251,7 +257,7 @@ mod tests {
         async fn handle(&self, (): &mut (), mut frame: Bytes) -> Outcome {
             let header = decode_request_header(&mut frame).expect("a header");
             let (version, id) = (header.api_version, header.correlation_id);
-            let mut story = self.story.lock();
+            let mut scenario = self.scenario.lock();
             match Request::decode(header.api_key, version, frame).expect("a request") {
                 Request::ApiVersions(_) => {
                     let all = ApiKey::ALL.iter().copied();
@@ -262,7 +268,7 @@ mod tests {
                     reply(version, id, &response)
                 }
                 Request::Metadata(_) => {
-                    let brokers = (1..).zip(&story.ports);
+                    let brokers = (1..).zip(&scenario.ports);
                     let response = MetadataResponse {
                         brokers: brokers
                             .map(|(node_id, port)| MetadataResponseBroker {
@@ -277,12 +283,19 @@ mod tests {
                     reply(version, id, &response)
                 }
                 Request::FindCoordinator(_) => {
-                    let next = story.coordinators.pop_front();
-                    reply(version, id, &named(next.expect("the story goes on")))
+                    let next = scenario.coordinators.pop_front();
+                    reply(
+                        version,
+                        id,
+                        &named(next.expect("the scenario has another step")),
+                    )
                 }
                 Request::DescribeGroups(_) => {
-                    story.asked.push(self.id);
-                    let code = story.codes.pop_front().expect("the story goes on");
+                    scenario.asked.push(self.id);
+                    let code = scenario
+                        .codes
+                        .pop_front()
+                        .expect("the scenario has another step");
                     let response = DescribeGroupsResponse {
                         groups: vec![DescribedGroup {
                             error_code: code.code(),
@@ -292,7 +305,7 @@ mod tests {
                     };
                     reply(version, id, &response)
                 }
-                other => panic!("nobody asks for {other:?}"),
+                other => panic!("unexpected request {other:?}"),
             }
         }
     }
@@ -303,12 +316,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_coordinator_is_asked_until_it_can_answer() {
+    async fn coordinator_requests_are_retried() {
         use ErrorCode::{CoordinatorLoadInProgress, GroupIdNotFound, None, NotCoordinator};
         // (scenario, FindCoordinator results, DescribeGroups error codes, brokers that get
         // DescribeGroups)
         type Row<'a> = (&'a str, &'a [i32], &'a [ErrorCode], &'a [i32]);
-        let stories: [Row<'_>; 5] = [
+        let rows: [Row<'_>; 5] = [
             ("it is ready", &[1], &[None], &[1]),
             (
                 "it loads",
@@ -325,11 +338,11 @@ mod tests {
             ("nobody has yet", &[-1, 2], &[None], &[2]),
             ("there is no such group", &[2], &[GroupIdNotFound], &[2]),
         ];
-        for (name, coordinators, codes, asked) in stories {
-            let story = Arc::new(Mutex::new(Story {
+        for (name, coordinators, codes, asked) in rows {
+            let scenario = Arc::new(Mutex::new(Scenario {
                 coordinators: coordinators.iter().copied().collect(),
                 codes: codes.iter().copied().collect(),
-                ..Story::default()
+                ..Scenario::default()
             }));
             let stop = CancellationToken::new();
             let _stop = stop.clone().drop_guard();
@@ -337,26 +350,26 @@ mod tests {
                 let socket = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
                 let broker = Broker {
                     id,
-                    story: Arc::clone(&story),
+                    scenario: Arc::clone(&scenario),
                 };
                 let server = Server::new(socket, ServerConfig::new("CLIENT"), broker);
                 let port = server.local_addr().expect("it is bound").port();
-                story.lock().ports.push(port);
+                scenario.lock().ports.push(port);
                 tokio::spawn(server.run(stop.clone()));
             }
-            let bootstrap = format!("127.0.0.1:{}", story.lock().ports[0]);
+            let bootstrap = format!("127.0.0.1:{}", scenario.lock().ports[0]);
             let config = ConsumerConfig::new(&bootstrap)
                 .and_then(|config| config.with("retry.backoff.ms", "10"));
             let config = config.expect("the settings are sound").client;
             let cluster = Cluster::new(config, false, Clock::system());
             let deadline = cluster.deadline(Duration::from_secs(20));
-            let code = |answer: &DescribeGroupsResponse| answer.groups[0].error_code.into();
+            let code = |response: &DescribeGroupsResponse| response.groups[0].error_code.into();
             let request = DescribeGroupsRequest::default();
-            let answer = cluster.ask_coordinator("billing", &request, deadline, code);
-            let (broker, answer) = answer.await.expect(name);
-            assert_eq!(story.lock().asked, asked, "{name}");
+            let response = cluster.ask_coordinator("billing", &request, deadline, code);
+            let (broker, response) = response.await.expect(name);
+            assert_eq!(scenario.lock().asked, asked, "{name}");
             assert_eq!(Some(&broker), asked.last(), "{name}");
-            assert_eq!(Some(&code(&answer)), codes.last(), "{name}");
+            assert_eq!(Some(&code(&response)), codes.last(), "{name}");
         }
     }
 }

@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::config::ConfigError;
 
 /// A timeout shorter than this is no evidence that a broker is down.
-const TIME_TO_ANSWER: Duration = Duration::from_secs(1);
+const MIN_CONCLUSIVE_WAIT: Duration = Duration::from_secs(1);
 
 /// A failed request to the cluster.
 ///
@@ -53,7 +53,7 @@ pub enum ClientError {
         partition: i32,
     },
     /// The broker and this client have no version of an API in common.
-    #[error("broker {broker} serves no version of {api} that this client knows")]
+    #[error("broker {broker} and this client have no version of {api} in common")]
     UnsupportedApi {
         /// The name of the API.
         api: &'static str,
@@ -104,7 +104,7 @@ pub(crate) fn is_unauthorized(code: ErrorCode) -> bool {
 
 impl ClientError {
     /// Builds a retriable error for a connection that could not be opened.
-    pub(crate) fn cannot_connect(why: impl ToString) -> Self {
+    pub(crate) fn cannot_connect(why: impl std::fmt::Display) -> Self {
         let cause = std::io::Error::other(why.to_string());
         Self::Call(CallError::Connect(Arc::new(cause)))
     }
@@ -144,9 +144,11 @@ impl ClientError {
 
     /// Prefers the earlier error `before` if the last attempt was too short for a broker to
     /// respond.
-    pub(crate) fn or_before(self, before: Option<Self>) -> Self {
+    pub(crate) fn or_earlier(self, before: Option<Self>) -> Self {
         match (self, before) {
-            (Self::Unreachable { waited, .. }, Some(before)) if waited < TIME_TO_ANSWER => before,
+            (Self::Unreachable { waited, .. }, Some(before)) if waited < MIN_CONCLUSIVE_WAIT => {
+                before
+            }
             (error, _) => error,
         }
     }
@@ -235,10 +237,10 @@ pub enum ProduceError {
         possibly_persisted: bool,
     },
     /// The broker rejected the batch because of another record in it.
-    #[error("part of a batch in which other records were refused")]
+    #[error("the batch was rejected because of another record in it")]
     InvalidNeighbour,
     /// The producer was fenced: its id or epoch is no longer accepted, and it cannot continue.
-    #[error("the producer's identity is no longer accepted: {0}")]
+    #[error("the producer is fenced: {0}")]
     Fenced(String),
     /// The producer was closed or dropped before the record was acknowledged.
     #[error("the producer was closed")]
@@ -321,20 +323,20 @@ impl ProduceError {
 #[non_exhaustive]
 pub enum TransactionError {
     /// The transaction will never commit. The producer can begin a new one and redo the work.
-    #[error("nothing of the transaction counts: {0}")]
+    #[error("the transaction will not commit: {0}")]
     Abortable(String),
     /// The outcome of the commit was not known in time. Call [`TransactionalProducer::outcome`] to
     /// keep waiting for it.
     ///
     /// [`TransactionalProducer::outcome`]: crate::TransactionalProducer::outcome
-    #[error("it is not known yet whether the transaction counts: {0}")]
+    #[error("it is not known yet whether the transaction committed: {0}")]
     Unknown(String),
     /// The producer cannot be used any more. Create a new one with [`TransactionalProducer::new`],
     /// which aborts any transaction that this one left open.
     ///
     /// [`TransactionalProducer::new`]: crate::TransactionalProducer::new
-    #[error("the producer can do nothing more: {reason}{}",
-        if *.possibly_committed { " (its last transaction may count all the same)" } else { "" })]
+    #[error("the producer has failed and must be recreated: {reason}{}",
+        if *.possibly_committed { " (its last transaction may still have committed)" } else { "" })]
     Fatal {
         /// The cause.
         reason: String,
@@ -391,7 +393,9 @@ pub enum ConsumeError {
     },
     /// An unclean election truncated records that were already consumed, and `auto.offset.reset` is
     /// `none`.
-    #[error("{topic}-{partition} was cut to offset {end_offset} below the position {offset}")]
+    #[error(
+        "{topic}-{partition} was truncated to offset {end_offset}, below the position {offset}"
+    )]
     LogTruncation {
         /// The topic.
         topic: String,
@@ -429,7 +433,7 @@ pub enum ConsumeError {
         reason: String,
     },
     /// The group has no committed offset for a partition, and `auto.offset.reset` is `none`.
-    #[error("the group has committed no offset of {topic}-{partition}")]
+    #[error("the group has no committed offset for {topic}-{partition}")]
     NoCommittedOffset {
         /// The topic.
         topic: String,
@@ -472,7 +476,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_had_no_time_to_answer_says_less_than_what_was_found_before() {
+    fn an_earlier_error_beats_a_very_short_timeout() {
         let unreachable = |millis| ClientError::Unreachable {
             waited: Duration::from_millis(millis),
             last: "refused".to_owned(),
@@ -495,7 +499,7 @@ mod tests {
                 "no broker answered within 9.0s: refused",
             ),
         ] {
-            assert_eq!(error.or_before(before).to_string(), said);
+            assert_eq!(error.or_earlier(before).to_string(), said);
         }
     }
 }

@@ -5,12 +5,12 @@
 //! skips any.
 
 mod assignor;
+mod background;
 mod classic;
 mod commits;
 mod history;
 mod holdings;
 mod incremental;
-mod keeper;
 mod membership;
 mod metadata;
 mod offset_fetch;
@@ -30,27 +30,27 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
+use self::background::Shared;
 use self::classic::Classic;
 use self::commits::{Position, Positions};
 use self::history::{History, Origin};
-use self::holdings::News;
+use self::holdings::AssignmentEvent;
 use self::incremental::Incremental;
-use self::keeper::Shared;
 use self::membership::{Membership, Settings};
 pub use self::metadata::GroupMetadata;
-use crate::cluster::{Cluster, FOREVER};
+use crate::cluster::{Cluster, MAX_TIMEOUT};
 use crate::config::{ConfigError, ConsumerConfig, ConsumerSettings, GroupProtocol, OffsetReset};
 use crate::consumer::{Consumer, ConsumerRecord, PositionReset, StartAt, TopicPartition};
 use crate::error::{ClientError, ConsumeError};
 
 /// Timeout for leaving the group when a consumer is dropped without being closed.
-const GOODBYE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a waiting poll wakes up to reset the `max.poll.interval.ms` timer.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum length of a topic name.
-const LONGEST_NAME: usize = 249;
+const MAX_TOPIC_NAME_LEN: usize = 249;
 
 /// How a rebalance changed the ownership of a partition.
 ///
@@ -120,17 +120,17 @@ pub struct GroupConsumer {
     config: ConsumerConfig,
     reader: Consumer,
     shared: Arc<Shared>,
-    keeper: JoinHandle<()>,
+    background: JoinHandle<()>,
     changes: BTreeMap<TopicPartition, PartitionChange>,
     /// Partitions reported as revoked, to be released at the next poll.
-    going: BTreeSet<TopicPartition>,
+    revoking: BTreeSet<TopicPartition>,
     /// Each partition's first offset returned by the last poll and not yet marked as processed.
     unfinished: BTreeMap<TopicPartition, i64>,
     /// Assigned partitions with no committed offset under `auto.offset.reset=none`, awaiting a
     /// seek.
-    unplaced: BTreeSet<TopicPartition>,
-    /// The `unplaced` partitions for which `NoCommittedOffset` has not been returned yet.
-    untold: BTreeSet<TopicPartition>,
+    unpositioned: BTreeSet<TopicPartition>,
+    /// The `unpositioned` partitions for which `NoCommittedOffset` has not been returned yet.
+    unreported: BTreeSet<TopicPartition>,
     history: History,
     next_commit: Monotonic,
     /// The subscribed topics.
@@ -186,25 +186,25 @@ impl GroupConsumer {
             coordinator: Mutex::default(),
             denial: Mutex::default(),
             // Time out early enough that one hung broker cannot make the session expire.
-            patience: config
+            max_wait: config
                 .client
                 .request_timeout
                 .min(settings.session_timeout / 3),
-            long_patience: settings.max_poll_interval + config.client.request_timeout,
-            look_every: settings.heartbeat_interval,
+            rebalance_timeout: settings.max_poll_interval + config.client.request_timeout,
+            coordinator_check_interval: settings.heartbeat_interval,
             membership,
         });
-        let keeper = tokio::spawn(keeper::run(Arc::clone(&shared)));
+        let background = tokio::spawn(background::run(Arc::clone(&shared)));
         Ok(Self {
             config,
             reader,
             shared,
-            keeper,
+            background,
             changes: BTreeMap::new(),
-            going: BTreeSet::new(),
+            revoking: BTreeSet::new(),
             unfinished: BTreeMap::new(),
-            unplaced: BTreeSet::new(),
-            untold: BTreeSet::new(),
+            unpositioned: BTreeSet::new(),
+            unreported: BTreeSet::new(),
             history: History::default(),
             next_commit: Monotonic::default(),
             topics: BTreeSet::new(),
@@ -248,8 +248,8 @@ impl GroupConsumer {
         let deadline = self.cluster().deadline(timeout);
         let now = self.now();
         self.unfinished.clear();
-        self.commit_by_itself(now);
-        self.give_back(now);
+        self.auto_commit(now);
+        self.release_revoked(now);
         loop {
             let now = self.now();
             self.history.observe(&self.shared.cluster.view());
@@ -264,7 +264,7 @@ impl GroupConsumer {
             } else {
                 Vec::new()
             };
-            let wake_at = self.reader.ask();
+            let wake_at = self.reader.send_requests();
             if !records.is_empty() {
                 self.note_unfinished(&records);
                 return Ok(records);
@@ -278,7 +278,7 @@ impl GroupConsumer {
             }
             tokio::select! {
                 () = self.shared.news.notified() => {}
-                () = self.reader.wait(wake_at.min(deadline).min(now + LOOK)) => {}
+                () = self.reader.wait(wake_at.min(deadline).min(now + CHECK_TIMEOUT)) => {}
             }
         }
     }
@@ -306,21 +306,21 @@ impl GroupConsumer {
 
     /// Releases the partitions that were reported as revoked. Their returned records count as
     /// processed.
-    fn give_back(&mut self, now: Monotonic) {
-        if self.going.is_empty() {
+    fn release_revoked(&mut self, now: Monotonic) {
+        if self.revoking.is_empty() {
             return;
         }
-        let going = std::mem::take(&mut self.going);
+        let revoking = std::mem::take(&mut self.revoking);
         {
             let mut membership = self.shared.membership.lock();
             if self.config.own.enable_auto_commit {
                 let mut positions = positions(&self.reader);
-                positions.retain(|partition, _| going.contains(partition));
+                positions.retain(|partition, _| revoking.contains(partition));
                 membership.commit_held(positions);
             }
             membership.released(now);
         }
-        for partition in &going {
+        for partition in &revoking {
             self.stop_reading(partition);
         }
         self.shared.wake.notify_one();
@@ -332,12 +332,12 @@ impl GroupConsumer {
             self.history.leave(partition, id, position.unwrap_or(0));
         }
         self.reader.remove(partition);
-        self.unplaced.remove(partition);
-        self.untold.remove(partition);
+        self.unpositioned.remove(partition);
+        self.unreported.remove(partition);
         self.unfinished.remove(partition);
     }
 
-    fn commit_by_itself(&mut self, now: Monotonic) {
+    fn auto_commit(&mut self, now: Monotonic) {
         if self.config.own.enable_auto_commit && now >= self.next_commit {
             self.next_commit = now + self.config.own.auto_commit_interval;
             let positions = positions(&self.reader);
@@ -362,7 +362,7 @@ impl GroupConsumer {
             membership.news()
         };
         let Some(news) = news else {
-            return match self.untold.pop_first() {
+            return match self.unreported.pop_first() {
                 None => Ok(false),
                 Some(TopicPartition { topic, partition }) => Err(ConsumeError::NoCommittedOffset {
                     topic: topic.to_string(),
@@ -371,20 +371,20 @@ impl GroupConsumer {
             };
         };
         match news {
-            News::Lost(partitions) => {
+            AssignmentEvent::Lost(partitions) => {
                 for partition in partitions {
                     self.stop_reading(&partition);
-                    self.going.remove(&partition);
+                    self.revoking.remove(&partition);
                     self.changes.insert(partition, PartitionChange::Lost);
                 }
             }
-            News::Revoke(partitions) => {
+            AssignmentEvent::Revoke(partitions) => {
                 let revoked = partitions.iter().cloned();
                 self.changes
                     .extend(revoked.map(|at| (at, PartitionChange::Revoked)));
-                self.going = partitions;
+                self.revoking = partitions;
             }
-            News::Assign(partitions) => {
+            AssignmentEvent::Assign(partitions) => {
                 for (partition, position) in partitions {
                     self.begin(partition.clone(), position);
                     self.changes.insert(partition, PartitionChange::Assigned);
@@ -407,8 +407,8 @@ impl GroupConsumer {
         let origin = self.history.origin(&partition, id);
         let start = match (self.config.own.auto_offset_reset, origin) {
             (OffsetReset::None, _) => {
-                self.untold.insert(partition.clone());
-                self.unplaced.insert(partition);
+                self.unreported.insert(partition.clone());
+                self.unpositioned.insert(partition);
                 return;
             }
             (_, Origin::Recreated(offset)) => {
@@ -432,7 +432,7 @@ impl GroupConsumer {
             self.stop_reading(&partition);
             self.changes.insert(partition, PartitionChange::Lost);
         }
-        self.going.clear();
+        self.revoking.clear();
     }
 
     fn refused(&self, what: &str, code: ErrorCode) -> ClientError {
@@ -441,7 +441,7 @@ impl GroupConsumer {
             code,
             message: match code {
                 ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration => {
-                    "others may have the partitions and read on where the group has committed"
+                    "other members may own the partitions now, and resume at the committed offsets"
                 }
                 ErrorCode::FencedInstanceId => "another consumer has taken this group.instance.id",
                 ErrorCode::InconsistentGroupProtocol => {
@@ -516,7 +516,7 @@ impl GroupConsumer {
         &self,
         offsets: BTreeMap<TopicPartition, i64>,
     ) -> Result<u64, ConsumeError> {
-        self.ask_to_commit(at_offsets(&self.reader, offsets))
+        self.queue_commit(at_offsets(&self.reader, offsets))
     }
 
     /// Returns the result of a commit, or `None` while it is pending.
@@ -526,7 +526,7 @@ impl GroupConsumer {
     }
 
     /// Disables auto-commit, regardless of `enable.auto.commit`.
-    pub(crate) fn commit_only_when_told(&mut self) {
+    pub(crate) fn disable_auto_commit(&mut self) {
         self.config.own.enable_auto_commit = false;
     }
 
@@ -537,11 +537,11 @@ impl GroupConsumer {
 
     /// Returns whether the member still owns its partitions for certain, because the coordinator
     /// has responded within the session timeout.
-    pub(crate) fn is_heard(&self) -> bool {
+    pub(crate) fn may_consume(&self) -> bool {
         self.shared.membership.lock().may_read(self.now())
     }
 
-    fn ask_to_commit(&self, positions: Positions) -> Result<u64, ConsumeError> {
+    fn queue_commit(&self, positions: Positions) -> Result<u64, ConsumeError> {
         let number = self.shared.membership.lock().commit(positions);
         let number = number.map_err(|code| self.refused("commit", code))?;
         self.shared.wake.notify_one();
@@ -555,7 +555,7 @@ impl GroupConsumer {
     ) -> Result<(), ConsumeError> {
         let begin = Instant::now();
         let deadline = self.cluster().deadline(timeout);
-        let number = self.ask_to_commit(positions)?;
+        let number = self.queue_commit(positions)?;
         loop {
             if let Some(outcome) = self.commit_outcome(number) {
                 return outcome;
@@ -567,7 +567,7 @@ impl GroupConsumer {
                     waited: begin.elapsed(),
                     last: self
                         .trouble()
-                        .unwrap_or_else(|| "the commit is not answered".to_owned()),
+                        .unwrap_or_else(|| "the commit got no response".to_owned()),
                 }
                 .into());
             }
@@ -591,12 +591,12 @@ impl GroupConsumer {
             let mut membership = self.shared.membership.lock();
             let commits = self.config.own.enable_auto_commit;
             let number = commits.then(|| membership.commit_held(done));
-            membership.leave(now, timeout.min(FOREVER));
+            membership.leave(now, timeout.min(MAX_TIMEOUT));
             number
         };
         self.shared.wake.notify_one();
         // The background task enforces the same deadline.
-        let _ = tokio::time::timeout_at(deadline + GOODBYE, &mut self.keeper).await;
+        let _ = tokio::time::timeout_at(deadline + LEAVE_TIMEOUT, &mut self.background).await;
         let Some(number) = number else { return Ok(()) };
         let outcome = self.shared.membership.lock().outcome(number);
         let outcome = outcome.unwrap_or(Err(ErrorCode::RequestTimedOut));
@@ -632,8 +632,8 @@ impl GroupConsumer {
     /// Returns the offset of the next record to be polled from each partition. Partitions whose
     /// position is not resolved yet are omitted.
     pub fn positions(&self) -> BTreeMap<TopicPartition, i64> {
-        let handed_out = self.reader.handed_out();
-        handed_out
+        let consumed_positions = self.reader.consumed_positions();
+        consumed_positions
             .map(|(partition, offset, _)| (partition.clone(), offset))
             .collect()
     }
@@ -663,7 +663,7 @@ impl GroupConsumer {
 
     /// Returns the assigned partitions.
     pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
-        self.reader.assignment().chain(&self.unplaced)
+        self.reader.assignment().chain(&self.unpositioned)
     }
 
     /// Moves the position of an assigned partition.
@@ -671,8 +671,8 @@ impl GroupConsumer {
     /// # Errors
     /// If the partition is not assigned.
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
-        if self.unplaced.remove(partition) {
-            self.untold.remove(partition);
+        if self.unpositioned.remove(partition) {
+            self.unreported.remove(partition);
             let id = self.assigned_topic_id(partition).unwrap_or_default();
             self.reader
                 .add_after(partition.clone(), to, LeaderEpoch::UNKNOWN, id);
@@ -696,7 +696,7 @@ impl GroupConsumer {
     /// # Errors
     /// If the partition is not assigned.
     pub fn position(&self, partition: &TopicPartition) -> Result<Option<i64>, ConsumeError> {
-        if self.unplaced.contains(partition) {
+        if self.unpositioned.contains(partition) {
             return Ok(None);
         }
         self.reader.position(partition)
@@ -708,7 +708,7 @@ impl GroupConsumer {
     /// # Errors
     /// If the partition is not assigned.
     pub fn readable_end(&self, partition: &TopicPartition) -> Result<Option<i64>, ConsumeError> {
-        if self.unplaced.contains(partition) {
+        if self.unpositioned.contains(partition) {
             return Ok(None);
         }
         self.reader.readable_end(partition)
@@ -719,7 +719,7 @@ impl GroupConsumer {
     /// # Errors
     /// If the partition is not assigned.
     pub fn lag(&self, partition: &TopicPartition) -> Result<Option<i64>, ConsumeError> {
-        if self.unplaced.contains(partition) {
+        if self.unpositioned.contains(partition) {
             return Ok(None);
         }
         self.reader.lag(partition)
@@ -748,16 +748,16 @@ impl GroupConsumer {
         timeout: Duration,
     ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ClientError> {
         let (cluster, group) = (self.cluster(), &self.shared.group);
-        let asked = partitions.iter().cloned().collect();
-        let request = offset_fetch::request(group, &asked);
-        let answer =
-            cluster.ask_coordinator(group, &request, cluster.deadline(timeout), |answer| {
-                offset_fetch::starts(answer, &asked)
+        let requested = partitions.iter().cloned().collect();
+        let request = offset_fetch::request(group, &requested);
+        let result =
+            cluster.ask_coordinator(group, &request, cluster.deadline(timeout), |result| {
+                offset_fetch::starts(result, &requested)
                     .err()
                     .unwrap_or_default()
             });
-        let (_, response) = answer.await?;
-        let starts = offset_fetch::starts(&response, &asked);
+        let (_, response) = result.await?;
+        let starts = offset_fetch::starts(&response, &requested);
         let starts = starts.map_err(|code| self.refused("offsets", code))?;
         Ok(starts
             .into_iter()
@@ -779,7 +779,7 @@ impl GroupConsumer {
 impl Drop for GroupConsumer {
     fn drop(&mut self) {
         let now = self.now();
-        self.shared.membership.lock().leave(now, GOODBYE);
+        self.shared.membership.lock().leave(now, LEAVE_TIMEOUT);
         self.shared.wake.notify_one();
     }
 }
@@ -796,7 +796,7 @@ fn unless_deleted(outcome: Result<(), ConsumeError>) -> Result<(), ConsumeError>
 
 fn is_topic_name(name: &str) -> bool {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    (1..=LONGEST_NAME).contains(&name.len())
+    (1..=MAX_TOPIC_NAME_LEN).contains(&name.len())
         && name.bytes().all(is_legal)
         && !matches!(name, "." | "..")
 }
@@ -816,14 +816,16 @@ fn at_offsets(reader: &Consumer, offsets: BTreeMap<TopicPartition, i64>) -> Posi
 
 /// Returns the reader's current positions.
 fn positions(reader: &Consumer) -> Positions {
-    let positions = reader.handed_out().map(|(partition, offset, epoch)| {
-        let position = Position {
-            offset,
-            epoch,
-            topic_id: reader.topic_id(partition),
-        };
-        (partition.clone(), position)
-    });
+    let positions = reader
+        .consumed_positions()
+        .map(|(partition, offset, epoch)| {
+            let position = Position {
+                offset,
+                epoch,
+                topic_id: reader.topic_id(partition),
+            };
+            (partition.clone(), position)
+        });
     positions.collect()
 }
 
@@ -877,7 +879,7 @@ fn settings(config: &ConsumerConfig) -> Result<Settings, ConfigError> {
         ),
         (
             is_classic && strategies.is_empty(),
-            "partition.assignment.strategy must name one",
+            "partition.assignment.strategy must not be empty",
         ),
         (
             is_classic && (heartbeat.is_zero() || heartbeat >= session),

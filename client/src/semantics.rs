@@ -87,25 +87,25 @@ impl DeliverySemantics {
             .is_some_and(|id| !id.is_empty());
         let reason = match self {
             Self::AtMostOnce if own.retries != usual && own.retries != 0 => {
-                Some("at most once needs retries=0: what is sent again may be there twice")
+                Some("at most once needs retries=0: a retry may write a duplicate")
             }
             Self::AtMostOnce if own.enable_idempotence == Some(true) => {
-                Some("at most once sends nothing again, which enable.idempotence is for")
+                Some("at most once does not retry, so enable.idempotence cannot be used")
             }
             Self::AtMostOnce | Self::AtLeastOnce if named => Some(
                 "transactional.id is for exactly once: its consumers must read committed records only",
             ),
             Self::AtLeastOnce | Self::ExactlyOnce if own.acks != Acks::All => Some(
-                "at least once and exactly once need acks=all: what only the leader has is lost with it",
+                "at least once and exactly once need acks=all: unreplicated records are lost if the leader fails",
             ),
             Self::AtLeastOnce | Self::ExactlyOnce if own.retries == 0 => Some(
-                "at least once and exactly once need retries: what is not acknowledged must be sent again",
+                "at least once and exactly once need retries: unacknowledged records must be resent",
             ),
-            Self::ExactlyOnce if own.enable_idempotence == Some(false) => Some(
-                "exactly once needs enable.idempotence: what is sent again would be there twice",
-            ),
+            Self::ExactlyOnce if own.enable_idempotence == Some(false) => {
+                Some("exactly once needs enable.idempotence: a retry would write a duplicate")
+            }
             Self::ExactlyOnce if !named => Some(
-                "exactly once needs a transactional.id: another one for each instance, the same after a restart",
+                "exactly once needs a transactional.id: unique per instance and stable across restarts",
             ),
             _ => None,
         };
@@ -149,7 +149,7 @@ impl DeliverySemantics {
         let is_transactional = writes.transactional_id.is_some();
         let reason = match writes.acks {
             _ if is_transactional && reads.isolation_level == IsolationLevel::ReadUncommitted => {
-                "the producer writes in transactions, and the consumer would see what they abort: \
+                "the producer writes in transactions, and the consumer would see aborted records: \
                  it needs isolation.level=read_committed"
             }
             _ if is_transactional && reads.enable_auto_commit => {
@@ -157,11 +157,11 @@ impl DeliverySemantics {
                  it needs enable.auto.commit=false"
             }
             _ if writes.retries == 0 && reads.enable_auto_commit => {
-                "the producer sends nothing twice, and the consumer commits after the work: \
+                "the producer is at most once, but the consumer commits after processing: \
                  it needs enable.auto.commit=false"
             }
             Acks::None | Acks::Leader if writes.retries != 0 => {
-                "a producer that sends again without acks=all may lose records and repeat them: \
+                "a producer that retries without acks=all may both lose and duplicate records: \
                  it needs acks=all or retries=0"
             }
             _ if is_transactional => return Ok(Self::ExactlyOnce),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_sets_both_halves_or_says_what_breaks_it() {
+    fn semantics_configure_both_clients_or_name_the_conflict() {
         use DeliverySemantics::{AtLeastOnce, AtMostOnce, ExactlyOnce};
         let id = ("transactional.id", "checks-1");
         // (semantics, given settings, resulting acks, retries and idempotence or part of the error)
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_that_do_not_fit_together_are_refused() {
+    fn mismatched_producer_and_consumer_settings_are_rejected() {
         let by_hand = ConsumerConfig::default();
         let committing = by_hand.clone().with("isolation.level", "read_committed");
         let transactional = producer(&[("transactional.id", "checks-1")]);

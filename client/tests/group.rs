@@ -1,7 +1,6 @@
-//! Stories of a member and a coordinator that says what the story asks for: on a real socket, with
-//! real frames.
+//! Tests of a group member against a scripted coordinator on a real socket.
 
-#![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -51,30 +50,31 @@ use uuid::Uuid;
 
 const TOPIC: &str = "payments";
 const TOPIC_ID: Uuid = Uuid::from_u128(7);
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const PARTITIONS: i32 = 2;
-/// What each partition has.
+/// The number of records in each partition.
 const RECORDS: i64 = 10;
 
 #[derive(Debug, Default)]
-struct Story {
+struct MockState {
     port: u16,
     generation: i32,
-    /// Fetches get the answer to another request.
+    /// Fetches get a response of another API.
     is_confused: bool,
     /// The partitions that the member gets with the next generations; the last ones again and
     /// again.
     shares: VecDeque<Vec<i32>>,
-    /// Answers to heartbeats; then all is well.
+    /// The error codes of the next heartbeats. Later ones succeed.
     beats: VecDeque<ErrorCode>,
     committed: BTreeMap<i32, i64>,
-    /// What was asked of the coordinator, without heartbeats.
-    heard: watch::Sender<Vec<String>>,
+    /// The requests that the coordinator has received, except heartbeats.
+    received: watch::Sender<Vec<String>>,
 }
 
-impl Story {
+impl MockState {
     fn hear(&self, asked: &str) {
-        self.heard.send_modify(|heard| heard.push(asked.to_owned()));
+        self.received
+            .send_modify(|received| received.push(asked.to_owned()));
     }
 
     fn share(&mut self) -> Bytes {
@@ -228,7 +228,7 @@ fn list_offsets(request: &ListOffsetsRequest) -> ListOffsetsResponse {
     }
 }
 
-struct Broker(Arc<Mutex<Story>>);
+struct Broker(Arc<Mutex<MockState>>);
 
 impl Service for Broker {
     type Session = ();
@@ -239,7 +239,7 @@ impl Service for Broker {
         let header = decode_request_header(&mut frame).expect("a header");
         let (version, id) = (header.api_version, header.correlation_id);
         let request = Request::decode(header.api_key, version, frame).expect("a request");
-        let mut story = self.0.lock();
+        let mut mock = self.0.lock();
         match request {
             Request::ApiVersions(_) => {
                 let api_keys = ApiKey::ALL
@@ -252,9 +252,9 @@ impl Service for Broker {
                 };
                 reply(version, id, &response)
             }
-            Request::Metadata(request) => reply(version, id, &story.metadata(&request)),
+            Request::Metadata(request) => reply(version, id, &mock.metadata(&request)),
             Request::ListOffsets(request) => reply(version, id, &list_offsets(&request)),
-            Request::Fetch(_) if story.is_confused => reply(4, id, &HeartbeatResponse::default()),
+            Request::Fetch(_) if mock.is_confused => reply(4, id, &HeartbeatResponse::default()),
             Request::Fetch(request) => reply(version, id, &fetch(&request)),
             Request::FindCoordinator(request) => {
                 let coordinator = Coordinator {
@@ -269,10 +269,10 @@ impl Service for Broker {
                 reply(version, id, &response)
             }
             Request::JoinGroup(request) => {
-                story.hear("join");
-                story.generation += 1;
+                mock.hear("join");
+                mock.generation += 1;
                 let response = JoinGroupResponse {
-                    generation_id: story.generation,
+                    generation_id: mock.generation,
                     protocol_name: Some(request.protocols[0].name.clone()),
                     leader: "somebody else".to_owned(),
                     member_id: "me".to_owned(),
@@ -281,7 +281,7 @@ impl Service for Broker {
                 reply(version, id, &response)
             }
             Request::SyncGroup(_) => {
-                let assignment = story.share();
+                let assignment = mock.share();
                 reply(
                     version,
                     id,
@@ -292,7 +292,7 @@ impl Service for Broker {
                 )
             }
             Request::Heartbeat(_) => {
-                let error_code = story.beats.pop_front().unwrap_or_default().code();
+                let error_code = mock.beats.pop_front().unwrap_or_default().code();
                 reply(
                     version,
                     id,
@@ -302,18 +302,18 @@ impl Service for Broker {
                     },
                 )
             }
-            Request::OffsetFetch(_) => reply(version, id, &story.offsets()),
+            Request::OffsetFetch(_) => reply(version, id, &mock.offsets()),
             Request::OffsetCommit(request) => {
-                let response = story.commit(&request);
-                let committed = format!("commit {:?}", story.committed);
-                story.hear(&committed);
+                let response = mock.commit(&request);
+                let committed = format!("commit {:?}", mock.committed);
+                mock.hear(&committed);
                 reply(version, id, &response)
             }
             Request::LeaveGroup(_) => {
-                story.hear("leave");
+                mock.hear("leave");
                 reply(version, id, &LeaveGroupResponse::default())
             }
-            other => panic!("nobody asks for {other:?}"),
+            other => panic!("unexpected request {other:?}"),
         }
     }
 }
@@ -323,35 +323,35 @@ fn reply<M: Message>(version: i16, correlation_id: i32, message: &M) -> Outcome 
     Outcome::Reply(frame.into())
 }
 
-struct Stage {
-    story: Arc<Mutex<Story>>,
+struct MockCluster {
+    mock: Arc<Mutex<MockState>>,
     _stop: DropGuard,
 }
 
-impl Stage {
+impl MockCluster {
     /// The member gets these partitions, one generation after the other.
     async fn new(shares: &[&[i32]]) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let story = Arc::new(Mutex::new(Story {
+        let mock = Arc::new(Mutex::new(MockState {
             shares: shares.iter().map(|share| share.to_vec()).collect(),
-            ..Story::default()
+            ..MockState::default()
         }));
         let server = Server::new(
             socket,
             ServerConfig::new("CLIENT"),
-            Broker(Arc::clone(&story)),
+            Broker(Arc::clone(&mock)),
         );
-        story.lock().port = server.local_addr().expect("it is bound").port();
+        mock.lock().port = server.local_addr().expect("it is bound").port();
         let stop = CancellationToken::new();
         tokio::spawn(server.run(stop.clone()));
         Self {
-            story,
+            mock,
             _stop: stop.drop_guard(),
         }
     }
 
     fn consumer(&self, settings: &[(&str, &str)]) -> GroupConsumer {
-        let bootstrap = format!("127.0.0.1:{}", self.story.lock().port);
+        let bootstrap = format!("127.0.0.1:{}", self.mock.lock().port);
         let mut config = ConsumerConfig::new(&bootstrap).unwrap();
         let usual = [
             ("group.id", "billing"),
@@ -370,23 +370,23 @@ impl Stage {
         consumer
     }
 
-    fn heard(&self) -> Vec<String> {
-        self.story.lock().heard.borrow().clone()
+    fn received(&self) -> Vec<String> {
+        self.mock.lock().received.borrow().clone()
     }
 
-    /// Waits until so much was asked of the coordinator.
+    /// Waits until the coordinator has received this many requests.
     async fn hears(&self, count: usize) {
-        let mut heard = self.story.lock().heard.subscribe();
-        let heard = heard.wait_for(|heard| heard.len() >= count);
-        let heard = tokio::time::timeout(PATIENCE, heard).await;
-        heard.expect("in time").expect("the stage stands");
+        let mut received = self.mock.lock().received.subscribe();
+        let received = received.wait_for(|received| received.len() >= count);
+        let received = tokio::time::timeout(TIMEOUT, received).await;
+        received.expect("in time").expect("the stage stands");
     }
 }
 
-/// Polls until partitions change hands.
+/// Polls until the assignment changes.
 async fn change(consumer: &mut GroupConsumer) -> Vec<(i32, PartitionChange)> {
     for _ in 0..1000 {
-        consumer.poll(PATIENCE).await.unwrap();
+        consumer.poll(TIMEOUT).await.unwrap();
         let changes = consumer.take_changes();
         if !changes.is_empty() {
             return changes
@@ -398,9 +398,9 @@ async fn change(consumer: &mut GroupConsumer) -> Vec<(i32, PartitionChange)> {
     panic!("nothing changes");
 }
 
-/// The next records. No partition changes hands before they come.
+/// Returns the next records, and checks that the assignment does not change first.
 async fn read(consumer: &mut GroupConsumer) -> Vec<ConsumerRecord> {
-    let records = consumer.poll(PATIENCE).await.unwrap();
+    let records = consumer.poll(TIMEOUT).await.unwrap();
     assert_eq!(consumer.take_changes(), BTreeMap::new());
     assert!(!records.is_empty(), "none came");
     records
@@ -411,11 +411,11 @@ fn at(partition: i32) -> TopicPartition {
 }
 
 #[tokio::test]
-async fn only_what_another_poll_followed_is_committed_by_itself() {
+async fn auto_commit_covers_only_earlier_polls() {
     use PartitionChange::Assigned;
-    let stage = Stage::new(&[&[0]]).await;
-    stage.story.lock().committed.insert(0, 1);
-    let mut consumer = stage.consumer(&[]);
+    let servers = MockCluster::new(&[&[0]]).await;
+    servers.mock.lock().committed.insert(0, 1);
+    let mut consumer = servers.consumer(&[]);
     assert_eq!(change(&mut consumer).await, [(0, Assigned)]);
     let first = read(&mut consumer).await;
     assert_eq!(
@@ -423,25 +423,25 @@ async fn only_what_another_poll_followed_is_committed_by_itself() {
         [1, 2, 3, 4]
     );
     read(&mut consumer).await;
-    consumer.close(PATIENCE).await.unwrap();
-    assert_eq!(stage.heard(), ["join", "commit {0: 5}", "leave"]);
+    consumer.close(TIMEOUT).await.unwrap();
+    assert_eq!(servers.received(), ["join", "commit {0: 5}", "leave"]);
 
-    let mut consumer = stage.consumer(&[]);
+    let mut consumer = servers.consumer(&[]);
     change(&mut consumer).await;
     assert_eq!(
         read(&mut consumer).await[0].offset,
         5,
         "the second four come again"
     );
-    consumer.commit(PATIENCE).await.unwrap();
-    consumer.close(PATIENCE).await.unwrap();
-    assert_eq!(stage.heard()[3..], ["join", "commit {0: 9}", "leave"]);
+    consumer.commit(TIMEOUT).await.unwrap();
+    consumer.close(TIMEOUT).await.unwrap();
+    assert_eq!(servers.received()[3..], ["join", "commit {0: 9}", "leave"]);
 }
 
 #[tokio::test]
 async fn partitions_are_given_back_with_the_next_poll_and_committed_first() {
     use PartitionChange::{Assigned, Revoked};
-    // By range all go for a moment; a cooperative member keeps what it can.
+    // The range assignor revokes everything. A cooperative member keeps what it can.
     let rows = [
         (
             "range",
@@ -451,16 +451,16 @@ async fn partitions_are_given_back_with_the_next_poll_and_committed_first() {
         ("cooperative-sticky", vec![(1, Revoked)], vec![]),
     ];
     for (strategy, revoked, assigned) in rows {
-        let stage = Stage::new(&[&[0, 1], &[0]]).await;
-        let mut consumer = stage.consumer(&[("partition.assignment.strategy", strategy)]);
+        let servers = MockCluster::new(&[&[0, 1], &[0]]).await;
+        let mut consumer = servers.consumer(&[("partition.assignment.strategy", strategy)]);
         assert_eq!(change(&mut consumer).await, [(0, Assigned), (1, Assigned)]);
         while !read(&mut consumer)
             .await
             .iter()
             .any(|record| record.partition == 1)
         {}
-        stage
-            .story
+        servers
+            .mock
             .lock()
             .beats
             .push_back(ErrorCode::RebalanceInProgress);
@@ -476,32 +476,32 @@ async fn partitions_are_given_back_with_the_next_poll_and_committed_first() {
                 "{strategy}: 1 is gone"
             );
         }
-        assert_eq!(stage.story.lock().committed[&1], position, "{strategy}");
-        let heard = stage.heard();
-        let commit = heard
+        assert_eq!(servers.mock.lock().committed[&1], position, "{strategy}");
+        let received = servers.received();
+        let commit = received
             .iter()
             .position(|asked| asked.contains(&format!("1: {position}")));
-        let join = heard.iter().rposition(|asked| asked == "join");
-        assert!(commit < join, "{strategy}: {heard:?}");
+        let join = received.iter().rposition(|asked| asked == "join");
+        assert!(commit < join, "{strategy}: {received:?}");
     }
 }
 
 #[tokio::test]
 async fn what_is_lost_is_not_handed_out_and_cannot_be_committed() {
-    let stage = Stage::new(&[&[0, 1], &[1]]).await;
-    let mut consumer = stage.consumer(&[]);
+    let servers = MockCluster::new(&[&[0, 1], &[1]]).await;
+    let mut consumer = servers.consumer(&[]);
     change(&mut consumer).await;
     read(&mut consumer).await;
-    stage
-        .story
+    servers
+        .mock
         .lock()
         .beats
         .push_back(ErrorCode::UnknownMemberId);
-    stage.hears(2).await;
-    let error = consumer.commit(PATIENCE).await.unwrap_err().to_string();
+    servers.hears(2).await;
+    let error = consumer.commit(TIMEOUT).await.unwrap_err().to_string();
     assert!(error.contains("UNKNOWN_MEMBER_ID"), "{error}");
     assert_eq!(
-        consumer.poll(PATIENCE).await.unwrap(),
+        consumer.poll(TIMEOUT).await.unwrap(),
         [],
         "what was fetched is dropped"
     );
@@ -525,14 +525,14 @@ async fn what_is_lost_is_not_handed_out_and_cannot_be_committed() {
 #[tokio::test]
 async fn where_nothing_is_committed_the_policy_says_where_to_begin() {
     for (reset, first) in [("earliest", Some(0)), ("latest", None), ("none", Some(7))] {
-        let stage = Stage::new(&[&[0]]).await;
-        let mut consumer = stage.consumer(&[("auto.offset.reset", reset)]);
+        let servers = MockCluster::new(&[&[0]]).await;
+        let mut consumer = servers.consumer(&[("auto.offset.reset", reset)]);
         change(&mut consumer).await;
         if reset == "none" {
-            // It is assigned, although there is no place to read from.
+            // The partition is assigned, although it has no position.
             assert_eq!(consumer.position(&at(0)).unwrap(), None);
             assert_eq!(consumer.readable_end(&at(0)).unwrap(), None);
-            let error = consumer.poll(PATIENCE).await.unwrap_err();
+            let error = consumer.poll(TIMEOUT).await.unwrap_err();
             assert!(
                 matches!(error, ConsumeError::NoCommittedOffset { partition: 0, .. }),
                 "{error}"
@@ -552,18 +552,18 @@ async fn where_nothing_is_committed_the_policy_says_where_to_begin() {
 }
 
 #[tokio::test]
-async fn whoever_is_dropped_leaves_without_committing() {
-    let stage = Stage::new(&[&[0]]).await;
-    let mut consumer = stage.consumer(&[]);
+async fn a_dropped_consumer_leaves_without_committing() {
+    let servers = MockCluster::new(&[&[0]]).await;
+    let mut consumer = servers.consumer(&[]);
     change(&mut consumer).await;
     read(&mut consumer).await;
     drop(consumer);
-    stage.hears(2).await;
-    assert_eq!(stage.heard(), ["join", "leave"]);
+    servers.hears(2).await;
+    assert_eq!(servers.received(), ["join", "leave"]);
 }
 
 #[tokio::test]
-async fn settings_that_make_no_member_are_refused() {
+async fn invalid_group_settings_are_rejected() {
     let rows = [
         ("group.id", "", "group.id must be set"),
         ("heartbeat.interval.ms", "45000", "below session.timeout.ms"),
@@ -599,12 +599,12 @@ async fn settings_of_the_other_protocol_are_refused() {
 
 #[tokio::test]
 async fn a_broker_without_the_consumer_protocol_is_an_error() {
-    let stage = Stage::new(&[]).await;
+    let servers = MockCluster::new(&[]).await;
     let settings = [
         ("group.protocol", "consumer"),
         ("heartbeat.interval.ms", "3000"),
     ];
-    let error = stage.consumer(&settings).poll(PATIENCE).await.unwrap_err();
+    let error = servers.consumer(&settings).poll(TIMEOUT).await.unwrap_err();
     assert!(
         error
             .to_string()
@@ -615,23 +615,23 @@ async fn a_broker_without_the_consumer_protocol_is_an_error() {
 
 #[tokio::test]
 async fn polls_that_never_wait_get_records() {
-    let stage = Stage::new(&[&[0]]).await;
-    let mut consumer = stage.consumer(&[]);
+    let servers = MockCluster::new(&[&[0]]).await;
+    let mut consumer = servers.consumer(&[]);
     let polls = async { while consumer.poll(Duration::ZERO).await.unwrap().is_empty() {} };
-    tokio::time::timeout(PATIENCE, polls).await.unwrap();
+    tokio::time::timeout(TIMEOUT, polls).await.unwrap();
 }
 
 #[tokio::test]
 async fn garbage_from_a_broker_is_an_error_and_loses_nothing() {
-    let stage = Stage::new(&[&[0]]).await;
-    stage.story.lock().is_confused = true;
-    let mut consumer = stage.consumer(&[("retry.backoff.ms", "100")]);
+    let servers = MockCluster::new(&[&[0]]).await;
+    servers.mock.lock().is_confused = true;
+    let mut consumer = servers.consumer(&[("retry.backoff.ms", "100")]);
     change(&mut consumer).await;
-    let error = consumer.poll(PATIENCE).await.unwrap_err();
+    let error = consumer.poll(TIMEOUT).await.unwrap_err();
     let ConsumeError::Client(ClientError::Call(CallError::Decode(_))) = error else {
         panic!("{error}");
     };
-    stage.story.lock().is_confused = false;
+    servers.mock.lock().is_confused = false;
     assert_eq!(consumer.poll(Duration::MAX).await.unwrap()[0].offset, 0);
     consumer.commit(Duration::MAX).await.unwrap();
     consumer.close(Duration::MAX).await.unwrap();
@@ -639,35 +639,35 @@ async fn garbage_from_a_broker_is_an_error_and_loses_nothing() {
 
 #[tokio::test]
 async fn what_cannot_be_read_is_named() {
-    let stage = Stage::new(&[]).await;
+    let servers = MockCluster::new(&[]).await;
     for name in ["", "..", "a,b", "payments\r"] {
-        assert!(stage.consumer(&[]).subscribe([name]).is_err(), "{name:?}");
+        assert!(servers.consumer(&[]).subscribe([name]).is_err(), "{name:?}");
     }
-    let config = ConsumerConfig::new(&format!("127.0.0.1:{}", stage.story.lock().port)).unwrap();
+    let config = ConsumerConfig::new(&format!("127.0.0.1:{}", servers.mock.lock().port)).unwrap();
     let mut consumer = Consumer::new(config.with("request.timeout.ms", "300").unwrap());
     consumer.assign([(at(7), StartAt::Beginning)]);
-    let error = consumer.poll(PATIENCE).await.unwrap_err();
+    let error = consumer.poll(TIMEOUT).await.unwrap_err();
     assert_eq!(error.to_string(), "topic payments has no partition 7");
 }
 
-/// Records under way are waited for and committed before the group hears that their partitions are
-/// free, and none is handled twice.
+/// Records in progress are finished and committed before their partitions are released, so none is
+/// handled twice.
 #[tokio::test]
 async fn an_ordered_processor_commits_what_is_under_way_before_partitions_go() {
-    let stage = Stage::new(&[&[0, 1], &[0]]).await;
+    let servers = MockCluster::new(&[&[0, 1], &[0]]).await;
     let handled = Arc::new(Mutex::new(Vec::new()));
-    let (story, seen) = (Arc::clone(&stage.story), Arc::clone(&handled));
+    let (mock, seen) = (Arc::clone(&servers.mock), Arc::clone(&handled));
     let handle = move |record: ConsumerRecord| {
-        let (story, seen) = (Arc::clone(&story), Arc::clone(&seen));
+        let (mock, seen) = (Arc::clone(&mock), Arc::clone(&seen));
         async move {
             if (record.partition, record.offset) == (1, RECORDS - 1) {
                 let news = [ErrorCode::RebalanceInProgress];
-                story.lock().beats.extend(news);
-                while !story.lock().beats.is_empty() {
+                mock.lock().beats.extend(news);
+                while !mock.lock().beats.is_empty() {
                     tokio::task::yield_now().await;
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
-                story.lock().hear("done");
+                mock.lock().hear("done");
             }
             seen.lock().push((record.partition, record.offset));
             Ok::<(), ConsumeError>(())
@@ -675,23 +675,23 @@ async fn an_ordered_processor_commits_what_is_under_way_before_partitions_go() {
     };
     let mut processor = OrderedProcessor::builder().process(handle).unwrap();
     let handle = processor.handle();
-    let consumer = stage.consumer(&[]);
+    let consumer = servers.consumer(&[]);
     let run = tokio::spawn(async move { processor.run(consumer).await });
     while handled.lock().len() < 2 * RECORDS as usize {
         tokio::task::yield_now().await;
     }
-    stage.hears(4).await;
+    servers.hears(4).await;
     handle.stop();
     run.await.unwrap().unwrap();
 
-    let heard = stage.heard();
+    let received = servers.received();
     assert_eq!(
-        (&*heard[0], &*heard[1], &*heard[3]),
+        (&*received[0], &*received[1], &*received[3]),
         ("join", "done", "join")
     );
-    assert!(heard[2].ends_with("1: 10}"), "{heard:?}");
-    assert_eq!(heard.last().unwrap(), "leave");
-    assert_eq!(stage.story.lock().committed, [(0, 10), (1, 10)].into());
+    assert!(received[2].ends_with("1: 10}"), "{received:?}");
+    assert_eq!(received.last().unwrap(), "leave");
+    assert_eq!(servers.mock.lock().committed, [(0, 10), (1, 10)].into());
     let mut handled = std::mem::take(&mut *handled.lock());
     handled.sort_by_key(|(partition, _)| *partition);
     let each_once = [0, 1].into_iter();
@@ -701,8 +701,8 @@ async fn an_ordered_processor_commits_what_is_under_way_before_partitions_go() {
 
 #[tokio::test]
 async fn an_ordered_processor_reports_a_reset() {
-    let stage = Stage::new(&[&[0]]).await;
-    stage.story.lock().committed.insert(0, RECORDS + 5);
+    let servers = MockCluster::new(&[&[0]]).await;
+    servers.mock.lock().committed.insert(0, RECORDS + 5);
     let (sender, mut handled) = tokio::sync::mpsc::channel(RECORDS as usize);
     let handle = move |record: ConsumerRecord| {
         let sender = sender.clone();
@@ -710,9 +710,9 @@ async fn an_ordered_processor_reports_a_reset() {
     };
     let mut processor = OrderedProcessor::builder().process(handle).unwrap();
     let handle = processor.handle();
-    let consumer = stage.consumer(&[("auto.offset.reset", "earliest")]);
+    let consumer = servers.consumer(&[("auto.offset.reset", "earliest")]);
     let run = tokio::spawn(async move { processor.run(consumer).await });
-    let first = tokio::time::timeout(PATIENCE, handled.recv()).await;
+    let first = tokio::time::timeout(TIMEOUT, handled.recv()).await;
     assert_eq!(first, Ok(Some(0)));
     let reset = handle.status()[&at(0)].reset.unwrap();
     assert_eq!((reset.offset, reset.cut_at), (RECORDS + 5, None));

@@ -1,7 +1,6 @@
-//! Stories of a transactional producer and a broker that says what the story asks for: on a real
-//! socket, with real frames.
+//! Tests of a transactional producer against a scripted broker on a real socket.
 
-#![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -44,33 +43,33 @@ use uuid::Uuid;
 const TOPIC: &str = "payments";
 const TOPIC_ID: Uuid = Uuid::from_u128(7);
 
-/// What the broker does with an EndTxn, in the order of the story.
+/// How the broker handles the next EndTxn request.
 #[derive(Clone, Copy, Debug)]
-enum Turn {
+enum Action {
     Refuse(ErrorCode),
-    /// It is decided, and the connection breaks before the answer.
+    /// Ends the transaction, and closes the connection before responding.
     BreakAfter,
-    /// Nothing is decided, and the connection breaks.
+    /// Closes the connection without ending the transaction.
     BreakBefore,
 }
 
-/// A broker that leads everything and coordinates everybody.
+/// The state of a broker that is the only leader and coordinator.
 #[derive(Debug, Default)]
-struct Story {
+struct MockState {
     port: u16,
     /// The level of `transaction.version`.
     level: i16,
     epoch: i16,
-    ends: VecDeque<Turn>,
-    /// Answers to Produce; then all is well.
+    ends: VecDeque<Action>,
+    /// The error codes of the next Produce requests. Later ones succeed.
     writes: VecDeque<ErrorCode>,
-    /// What was asked that belongs to transactions, with the version of the words and the epoch.
-    heard: Vec<String>,
+    /// The transaction requests received, each with its version.
+    received: Vec<String>,
     /// Whether each transaction was committed.
     ended: Vec<bool>,
 }
 
-impl Story {
+impl MockState {
     fn produce(&mut self, request: &ProduceRequest) -> ProduceResponse {
         let code = self.writes.pop_front().unwrap_or_default();
         let topics = request.topic_data.iter().map(|topic| {
@@ -95,18 +94,18 @@ impl Story {
         }
     }
 
-    /// The answer, or none if the connection breaks.
+    /// Returns the response, or `None` to close the connection.
     fn end(&mut self, request: &EndTxnRequest) -> Option<EndTxnResponse> {
         let turn = self.ends.pop_front();
         match turn {
-            Some(Turn::BreakBefore) => return None,
-            Some(Turn::Refuse(code)) => {
+            Some(Action::BreakBefore) => return None,
+            Some(Action::Refuse(code)) => {
                 return Some(EndTxnResponse {
                     error_code: code.code(),
                     ..Default::default()
                 });
             }
-            Some(Turn::BreakAfter) | None => {}
+            Some(Action::BreakAfter) | None => {}
         }
         let is_new = request.producer_epoch == self.epoch;
         assert!(is_new || request.producer_epoch + 1 == self.epoch);
@@ -159,7 +158,7 @@ impl Story {
     }
 }
 
-struct Broker(Arc<Mutex<Story>>);
+struct Broker(Arc<Mutex<MockState>>);
 
 impl Service for Broker {
     type Session = ();
@@ -169,7 +168,7 @@ impl Service for Broker {
     async fn handle(&self, (): &mut (), mut frame: Bytes) -> Outcome {
         let header = decode_request_header(&mut frame).expect("a header");
         let (version, id) = (header.api_version, header.correlation_id);
-        let mut story = self.0.lock();
+        let mut mock = self.0.lock();
         let asked = Request::decode(header.api_key, version, frame).expect("a request");
         if !matches!(
             asked,
@@ -180,12 +179,12 @@ impl Service for Broker {
                 Request::EndTxn(_) => " abort",
                 _ => "",
             };
-            let heard = format!("{} {version}{end}", header.api_key.name());
-            story.heard.push(heard);
+            let received = format!("{} {version}{end}", header.api_key.name());
+            mock.received.push(received);
         }
         match asked {
-            Request::ApiVersions(_) => reply(version, id, &story.versions()),
-            Request::Metadata(_) => reply(version, id, &story.metadata()),
+            Request::ApiVersions(_) => reply(version, id, &mock.versions()),
+            Request::Metadata(_) => reply(version, id, &mock.metadata()),
             Request::FindCoordinator(_) => {
                 let response = FindCoordinatorResponse {
                     coordinators: vec![Coordinator {
@@ -198,10 +197,10 @@ impl Service for Broker {
             }
             Request::InitProducerId(request) => {
                 assert_eq!(request.transactional_id.as_deref(), Some("transfers-1"));
-                story.epoch += 1;
+                mock.epoch += 1;
                 let response = InitProducerIdResponse {
                     producer_id: 7,
-                    producer_epoch: story.epoch,
+                    producer_epoch: mock.epoch,
                     ..Default::default()
                 };
                 reply(version, id, &response)
@@ -240,12 +239,12 @@ impl Service for Broker {
                 };
                 reply(version, id, &response)
             }
-            Request::Produce(request) => reply(version, id, &story.produce(&request)),
-            Request::EndTxn(request) => match story.end(&request) {
+            Request::Produce(request) => reply(version, id, &mock.produce(&request)),
+            Request::EndTxn(request) => match mock.end(&request) {
                 Some(response) => reply(version, id, &response),
-                None => Outcome::Close("the story says so".to_owned()),
+                None => Outcome::Close("scripted".to_owned()),
             },
-            other => panic!("nobody asks for {other:?}"),
+            other => panic!("unexpected request {other:?}"),
         }
     }
 }
@@ -255,22 +254,22 @@ fn reply<M: Message>(version: i16, correlation_id: i32, message: &M) -> Outcome 
     Outcome::Reply(frame.into())
 }
 
-struct Stage {
-    story: Arc<Mutex<Story>>,
+struct MockCluster {
+    mock: Arc<Mutex<MockState>>,
     _stop: DropGuard,
 }
 
-impl Stage {
+impl MockCluster {
     async fn new(level: i16) -> (Self, TransactionalProducer) {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let story = Arc::new(Mutex::new(Story {
+        let mock = Arc::new(Mutex::new(MockState {
             level,
-            ..Story::default()
+            ..MockState::default()
         }));
-        let broker = Broker(Arc::clone(&story));
+        let broker = Broker(Arc::clone(&mock));
         let server = Server::new(socket, ServerConfig::new("CLIENT"), broker);
         let port = server.local_addr().expect("it is bound").port();
-        story.lock().port = port;
+        mock.lock().port = port;
         let stop = CancellationToken::new();
         tokio::spawn(server.run(stop.clone()));
         let mut config = ProducerConfig::new(&format!("127.0.0.1:{port}")).unwrap();
@@ -282,16 +281,16 @@ impl Stage {
             config.set(name, value).unwrap();
         }
         let producer = TransactionalProducer::new(config).await.unwrap();
-        let stage = Self {
-            story,
+        let servers = Self {
+            mock,
             _stop: stop.drop_guard(),
         };
-        (stage, producer)
+        (servers, producer)
     }
 
-    /// What was asked since this was last called.
-    fn heard(&self) -> Vec<String> {
-        std::mem::take(&mut self.story.lock().heard)
+    /// Returns the requests received since the last call.
+    fn received(&self) -> Vec<String> {
+        std::mem::take(&mut self.mock.lock().received)
     }
 }
 
@@ -300,7 +299,7 @@ fn record() -> ProducerRecord {
 }
 
 #[tokio::test]
-async fn the_rules_are_those_that_the_cluster_has_agreed_on() {
+async fn the_finalized_transaction_version_is_used() {
     let first = [
         "AddPartitionsToTxn 3",
         "Produce 11",
@@ -310,8 +309,8 @@ async fn the_rules_are_those_that_the_cluster_has_agreed_on() {
     ];
     let second = ["Produce 13", "TxnOffsetCommit 5", "EndTxn 5 commit"];
     for (level, expected) in [(1, &first[..]), (2, &second)] {
-        let (stage, mut producer) = Stage::new(level).await;
-        assert_eq!(stage.heard(), ["InitProducerId 5"]);
+        let (servers, mut producer) = MockCluster::new(level).await;
+        assert_eq!(servers.received(), ["InitProducerId 5"]);
         for _ in 0..2 {
             let transaction = producer.begin().await.unwrap();
             let delivery = transaction.send(record()).await.unwrap();
@@ -320,40 +319,43 @@ async fn the_rules_are_those_that_the_cluster_has_agreed_on() {
             let group = GroupMetadata::new("billing");
             transaction.send_offsets(&group, offsets).await.unwrap();
             transaction.commit().await.unwrap();
-            assert_eq!(stage.heard(), expected);
+            assert_eq!(servers.received(), expected);
         }
-        assert_eq!(stage.story.lock().ended, [true, true]);
+        assert_eq!(servers.mock.lock().ended, [true, true]);
         assert!(producer.close(Duration::ZERO).await);
     }
 }
 
 #[tokio::test]
-async fn a_commit_is_asked_for_until_it_is_decided_once() {
-    let refuse = Turn::Refuse;
+async fn a_commit_is_retried_and_applied_once() {
+    let refuse = Action::Refuse;
     for turns in [
-        &[Turn::BreakBefore][..],
-        &[Turn::BreakAfter],
-        &[Turn::BreakAfter, refuse(ErrorCode::ConcurrentTransactions)],
+        &[Action::BreakBefore][..],
+        &[Action::BreakAfter],
+        &[
+            Action::BreakAfter,
+            refuse(ErrorCode::ConcurrentTransactions),
+        ],
         &[
             refuse(ErrorCode::NotCoordinator),
             refuse(ErrorCode::CoordinatorLoadInProgress),
         ],
     ] {
-        let (stage, mut producer) = Stage::new(2).await;
-        stage.story.lock().ends = turns.iter().copied().collect();
+        let (servers, mut producer) = MockCluster::new(2).await;
+        servers.mock.lock().ends = turns.iter().copied().collect();
         for _ in 0..2 {
             let transaction = producer.begin().await.unwrap();
             transaction.send(record()).await.unwrap();
             transaction.commit().await.unwrap();
         }
-        assert_eq!(stage.story.lock().ended, [true, true], "{turns:?}");
+        assert_eq!(servers.mock.lock().ended, [true, true], "{turns:?}");
     }
 }
 
 #[tokio::test]
 async fn whatever_is_not_committed_is_aborted_before_the_next_begins() {
     for level in [1, 2] {
-        let (stage, mut producer) = Stage::new(level).await;
+        let (servers, mut producer) = MockCluster::new(level).await;
         // Dropped.
         let transaction = producer.begin().await.unwrap();
         transaction.send(record()).await.unwrap().await.unwrap();
@@ -362,15 +364,15 @@ async fn whatever_is_not_committed_is_aborted_before_the_next_begins() {
         let transaction = producer.begin().await.unwrap();
         transaction.send(record()).await.unwrap();
         transaction.abort().await.unwrap();
-        // One record cannot be delivered, and takes the other with it.
-        stage.story.lock().writes = [ErrorCode::None, ErrorCode::InvalidRecord].into();
+        // One failed record aborts the whole transaction.
+        servers.mock.lock().writes = [ErrorCode::None, ErrorCode::InvalidRecord].into();
         let transaction = producer.begin().await.unwrap();
         transaction.send(record()).await.unwrap().await.unwrap();
         transaction.send(record()).await.unwrap();
         let error = transaction.commit().await.unwrap_err();
         assert!(matches!(error, TransactionError::Abortable(_)), "{error}");
         assert!(error.to_string().contains("INVALID_RECORD"), "{error}");
-        // A record that was not even taken does the same.
+        // So does a record that `send` rejects.
         let transaction = producer.begin().await.unwrap();
         let elsewhere = transaction.send(record().with_partition(9)).await;
         assert!(matches!(elsewhere, Err(TransactionError::Abortable(_))));
@@ -379,31 +381,31 @@ async fn whatever_is_not_committed_is_aborted_before_the_next_begins() {
         let transaction = producer.begin().await.unwrap();
         transaction.send(record()).await.unwrap();
         transaction.commit().await.unwrap();
-        let ended = stage.story.lock().ended.clone();
+        let ended = servers.mock.lock().ended.clone();
         assert_eq!(ended, [false, false, false, true], "level {level}");
     }
 }
 
 #[tokio::test]
 async fn a_commit_that_was_given_up_half_way_has_an_outcome() {
-    let (stage, mut producer) = Stage::new(2).await;
-    stage.story.lock().ends = [Turn::BreakBefore; 100_000].into();
+    let (servers, mut producer) = MockCluster::new(2).await;
+    servers.mock.lock().ends = [Action::BreakBefore; 100_000].into();
     let transaction = producer.begin().await.unwrap();
     transaction.send(record()).await.unwrap();
     let late = tokio::time::timeout(Duration::from_millis(50), transaction.commit());
     late.await.unwrap_err();
     let error = producer.begin().await.unwrap_err();
     assert!(matches!(error, TransactionError::Unknown(_)), "{error}");
-    stage.story.lock().ends.clear();
+    servers.mock.lock().ends.clear();
     producer.outcome().await.unwrap();
     producer.begin().await.unwrap().abort().await.unwrap();
-    assert_eq!(stage.story.lock().ended, [true]);
+    assert_eq!(servers.mock.lock().ended, [true]);
 }
 
 #[tokio::test]
 async fn a_fenced_producer_can_do_nothing_more() {
-    let (stage, mut producer) = Stage::new(2).await;
-    stage.story.lock().ends = [Turn::Refuse(ErrorCode::ProducerFenced)].into();
+    let (servers, mut producer) = MockCluster::new(2).await;
+    servers.mock.lock().ends = [Action::Refuse(ErrorCode::ProducerFenced)].into();
     let transaction = producer.begin().await.unwrap();
     transaction.send(record()).await.unwrap();
     let error = transaction.commit().await.unwrap_err();

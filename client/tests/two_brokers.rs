@@ -1,7 +1,6 @@
-//! Stories of the client and two brokers that say what the story asks for: on real sockets, with
-//! real frames.
+//! Tests of the client against two scripted brokers on real sockets.
 
-#![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -50,16 +49,16 @@ mod security;
 
 const TOPIC: &str = "payments";
 const TOPIC_ID: Uuid = Uuid::from_u128(7);
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a broker does with a Produce, in the order of the story.
+/// How a broker handles the next Produce request.
 #[derive(Clone, Copy, Debug)]
-enum Turn {
-    /// Appends nothing and says who leads instead.
+enum Action {
+    /// Appends nothing and names another leader.
     Elsewhere { leader: i32 },
     /// Appends nothing and refuses.
     Refuse(ErrorCode),
-    /// Appends, and the connection breaks before the answer.
+    /// Appends, and closes the connection before responding.
     BreakAfter,
     /// Appends nothing, and the connection breaks.
     BreakBefore,
@@ -70,16 +69,16 @@ struct Cluster {
     ports: Vec<u16>,
     leader: i32,
     epoch: i32,
-    script: VecDeque<Turn>,
+    script: VecDeque<Action>,
     /// How many producers have got an id.
     producers: i64,
-    /// Every Produce that was read: to whom, and the batch's base sequence.
+    /// The broker id and base sequence of every Produce request.
     produced: Vec<(i32, i32)>,
     /// Batches, one log for both brokers.
     log: Vec<Bytes>,
     start: i64,
-    metadata_asked: u32,
-    /// Fetches that get a code before they get records.
+    metadata_requests: u32,
+    /// The error codes of the next fetches.
     fetch_codes: VecDeque<ErrorCode>,
     /// The throttle time of every Produce and Fetch response.
     throttle_time_ms: i32,
@@ -123,7 +122,7 @@ impl Cluster {
     }
 
     fn metadata(&mut self, request: &MetadataRequest) -> MetadataResponse {
-        self.metadata_asked += 1;
+        self.metadata_requests += 1;
         let names = request
             .topics
             .iter()
@@ -164,7 +163,7 @@ impl Cluster {
         }
     }
 
-    /// The answer, or none if the connection breaks.
+    /// Returns the response, or `None` to close the connection.
     fn produce(&mut self, broker: i32, request: &ProduceRequest) -> Option<ProduceResponse> {
         let topic = &request.topic_data[0];
         let bytes = topic.partition_data[0].records.clone().unwrap();
@@ -172,7 +171,7 @@ impl Cluster {
             .push((broker, BatchView::parse(&bytes).unwrap().base_sequence().0));
         let mut part = PartitionProduceResponse::default();
         match self.script.pop_front() {
-            Some(Turn::Elsewhere { leader }) => {
+            Some(Action::Elsewhere { leader }) => {
                 self.leader = leader;
                 self.epoch += 1;
                 part.error_code = ErrorCode::NotLeaderOrFollower.code();
@@ -181,9 +180,9 @@ impl Cluster {
                     leader_epoch: self.epoch,
                 };
             }
-            Some(Turn::Refuse(code)) => part.error_code = code.code(),
-            Some(Turn::BreakBefore) => return None,
-            Some(Turn::BreakAfter) => {
+            Some(Action::Refuse(code)) => part.error_code = code.code(),
+            Some(Action::BreakBefore) => return None,
+            Some(Action::BreakAfter) => {
                 self.append(&bytes);
                 return None;
             }
@@ -302,11 +301,11 @@ impl Service for Broker {
             Request::Produce(request) => match cluster.produce(self.id, &request) {
                 Some(_) if request.acks == 0 => Outcome::Silent,
                 Some(response) => reply(version, id, &response),
-                None => Outcome::Close("the story says so".to_owned()),
+                None => Outcome::Close("scripted".to_owned()),
             },
             Request::Fetch(request) => reply(version, id, &cluster.fetch(self.id, &request)),
             Request::ListOffsets(request) => reply(version, id, &cluster.list_offsets(&request)),
-            other => panic!("nobody asks for {other:?}"),
+            other => panic!("unexpected request {other:?}"),
         }
     }
 }
@@ -316,19 +315,19 @@ fn reply<M: Message>(version: i16, correlation_id: i32, message: &M) -> Outcome 
     Outcome::Reply(frame.into())
 }
 
-struct Stage {
+struct MockCluster {
     cluster: Arc<Mutex<Cluster>>,
     bootstrap: String,
     _stop: DropGuard,
 }
 
-impl Stage {
-    async fn new(script: &[Turn]) -> Self {
+impl MockCluster {
+    async fn new(script: &[Action]) -> Self {
         Self::serve(script, None, |broker| broker).await
     }
 
     async fn serve<S: Service>(
-        script: &[Turn],
+        script: &[Action],
         tls: Option<Acceptor>,
         wrap: impl Fn(Broker) -> S,
     ) -> Self {
@@ -398,7 +397,7 @@ impl Stage {
             let record = ProducerRecord::new(TOPIC, record.to_string());
             producer.send(record).await.unwrap().await.unwrap();
         }
-        producer.close(PATIENCE).await;
+        producer.close(TIMEOUT).await;
     }
 }
 
@@ -418,7 +417,7 @@ async fn send_three(producer: &Producer) -> Vec<Result<i64, ProduceError>> {
 async fn read(consumer: &mut Consumer, count: usize) -> Vec<i64> {
     let mut offsets = Vec::new();
     while offsets.len() < count {
-        let records = consumer.poll(PATIENCE).await.unwrap();
+        let records = consumer.poll(TIMEOUT).await.unwrap();
         assert!(!records.is_empty(), "only {offsets:?} came");
         offsets.extend(records.iter().map(|record| record.offset));
     }
@@ -427,24 +426,24 @@ async fn read(consumer: &mut Consumer, count: usize) -> Vec<i64> {
 
 #[tokio::test]
 async fn whatever_happens_on_the_way_a_record_is_there_once_and_in_order() {
-    let refuse = Turn::Refuse;
-    // What happens, and every try as (broker, sequence).
-    type Story<'a> = (&'a str, &'a [Turn], &'a [(i32, i32)]);
-    let stories: [Story<'_>; 6] = [
+    let refuse = Action::Refuse;
+    // (the script, each attempt as broker and sequence)
+    type Row<'a> = (&'a str, &'a [Action], &'a [(i32, i32)]);
+    let rows: [Row<'_>; 6] = [
         ("nothing", &[], &[(1, 0), (1, 1), (1, 2)]),
         (
             "a lost request",
-            &[Turn::BreakBefore],
+            &[Action::BreakBefore],
             &[(1, 0), (1, 0), (1, 1), (1, 2)],
         ),
         (
             "a lost answer",
-            &[Turn::BreakAfter],
+            &[Action::BreakAfter],
             &[(1, 0), (1, 0), (1, 1), (1, 2)],
         ),
         (
             "a new leader",
-            &[Turn::Elsewhere { leader: 2 }],
+            &[Action::Elsewhere { leader: 2 }],
             &[(1, 0), (2, 0), (2, 1), (2, 2)],
         ),
         (
@@ -457,43 +456,43 @@ async fn whatever_happens_on_the_way_a_record_is_there_once_and_in_order() {
         ),
         (
             "a lost answer and then a new leader",
-            &[Turn::BreakAfter, Turn::Elsewhere { leader: 2 }],
+            &[Action::BreakAfter, Action::Elsewhere { leader: 2 }],
             &[(1, 0), (1, 0), (2, 0), (2, 1), (2, 2)],
         ),
     ];
-    for (name, script, expected) in stories {
-        let stage = Stage::new(script).await;
-        let producer = stage.producer(&[]);
+    for (name, script, expected) in rows {
+        let servers = MockCluster::new(script).await;
+        let producer = servers.producer(&[]);
         assert!(producer.is_idempotent());
-        let offsets = tokio::time::timeout(PATIENCE, send_three(&producer))
+        let offsets = tokio::time::timeout(TIMEOUT, send_three(&producer))
             .await
             .unwrap();
         assert_eq!(offsets, [Ok(0), Ok(1), Ok(2)], "{name}");
-        assert_eq!(stage.cluster().produced, expected, "{name}");
-        assert_eq!(stage.cluster().sequences(), [0, 1, 2], "{name}");
-        assert!(producer.close(PATIENCE).await);
+        assert_eq!(servers.cluster().produced, expected, "{name}");
+        assert_eq!(servers.cluster().sequences(), [0, 1, 2], "{name}");
+        assert!(producer.close(TIMEOUT).await);
     }
 }
 
 #[tokio::test]
-async fn a_leader_named_in_the_answer_is_not_asked_for() {
-    let stage = Stage::new(&[Turn::Elsewhere { leader: 2 }]).await;
-    let producer = stage.producer(&[]);
+async fn a_leader_hint_saves_a_metadata_request() {
+    let servers = MockCluster::new(&[Action::Elsewhere { leader: 2 }]).await;
+    let producer = servers.producer(&[]);
     send_three(&producer).await;
-    assert_eq!(stage.cluster().metadata_asked, 1);
+    assert_eq!(servers.cluster().metadata_requests, 1);
 }
 
 #[tokio::test]
-async fn a_refusal_for_good_is_the_records_outcome() {
-    let stage = Stage::new(&[Turn::Refuse(ErrorCode::InvalidRecord)]).await;
-    let outcomes = send_three(&stage.producer(&[])).await;
+async fn a_permanent_error_fails_the_record() {
+    let servers = MockCluster::new(&[Action::Refuse(ErrorCode::InvalidRecord)]).await;
+    let outcomes = send_three(&servers.producer(&[])).await;
     let refused = outcomes[0].as_ref().unwrap_err();
     let code = ErrorCode::InvalidRecord;
     assert!(matches!(refused, ProduceError::Refused { code: found, .. } if *found == code));
     assert!(!refused.possibly_persisted());
     assert_eq!(outcomes[1..], [Ok(0), Ok(1)]);
     assert_eq!(
-        stage.cluster().sequences(),
+        servers.cluster().sequences(),
         [0, 1],
         "its number was taken by the next"
     );
@@ -501,16 +500,16 @@ async fn a_refusal_for_good_is_the_records_outcome() {
 
 #[tokio::test]
 async fn without_acknowledgements_offsets_are_not_known() {
-    let stage = Stage::new(&[]).await;
-    let producer = stage.producer(&[("acks", "0")]);
+    let servers = MockCluster::new(&[]).await;
+    let producer = servers.producer(&[("acks", "0")]);
     assert!(!producer.is_idempotent());
     assert_eq!(send_three(&producer).await, [Ok(-1), Ok(-1), Ok(-1)]);
 }
 
 #[tokio::test]
-async fn what_cannot_be_sent_is_said_at_once_or_after_max_block() {
-    let stage = Stage::new(&[]).await;
-    let producer = stage.producer(&[("max.block.ms", "50"), ("max.request.size", "1000")]);
+async fn send_fails_at_once_or_after_max_block() {
+    let servers = MockCluster::new(&[]).await;
+    let producer = servers.producer(&[("max.block.ms", "50"), ("max.request.size", "1000")]);
     let unknown = producer
         .send(ProducerRecord::new("nowhere", "1"))
         .await
@@ -537,8 +536,8 @@ async fn what_cannot_be_sent_is_said_at_once_or_after_max_block() {
 
 #[tokio::test]
 async fn a_full_buffer_makes_send_wait_and_then_fail() {
-    let stage = Stage::new(&[Turn::Refuse(ErrorCode::NotEnoughReplicas); 1000]).await;
-    let producer = stage.producer(&[
+    let servers = MockCluster::new(&[Action::Refuse(ErrorCode::NotEnoughReplicas); 1000]).await;
+    let producer = servers.producer(&[
         ("max.block.ms", "100"),
         ("buffer.memory", "20000"),
         ("batch.size", "10000"),
@@ -554,8 +553,8 @@ async fn a_full_buffer_makes_send_wait_and_then_fail() {
 
 #[tokio::test]
 async fn a_record_gives_back_its_share_of_the_buffer_however_it_ends() {
-    let stage = Stage::new(&[Turn::Refuse(ErrorCode::InvalidRecord)]).await;
-    let producer = stage.producer(&[("buffer.memory", "20000")]);
+    let servers = MockCluster::new(&[Action::Refuse(ErrorCode::InvalidRecord)]).await;
+    let producer = servers.producer(&[("buffer.memory", "20000")]);
     let record = || ProducerRecord::new(TOPIC, vec![0; 9000]);
     producer
         .send(record().with_partition(-1))
@@ -571,8 +570,8 @@ async fn a_record_gives_back_its_share_of_the_buffer_however_it_ends() {
 
 #[tokio::test]
 async fn a_full_buffer_ends_the_lingering() {
-    let stage = Stage::new(&[]).await;
-    let producer = stage.producer(&[
+    let servers = MockCluster::new(&[]).await;
+    let producer = servers.producer(&[
         ("linger.ms", "60000"),
         ("buffer.memory", "20000"),
         ("batch.size", "16000"),
@@ -580,7 +579,7 @@ async fn a_full_buffer_ends_the_lingering() {
     let record = || ProducerRecord::new(TOPIC, vec![0; 9000]);
     let first = producer.send(record()).await.unwrap();
     let second = producer.send(record()).await.unwrap();
-    let _third = tokio::time::timeout(PATIENCE, producer.send(record()))
+    let _third = tokio::time::timeout(TIMEOUT, producer.send(record()))
         .await
         .unwrap()
         .unwrap();
@@ -590,16 +589,16 @@ async fn a_full_buffer_ends_the_lingering() {
 
 #[tokio::test]
 async fn a_consumer_reads_on_at_the_new_leader() {
-    let stage = Stage::new(&[]).await;
-    stage.fill(0..6).await;
-    let mut consumer = stage.consumer(&[("max.poll.records", "1")]);
+    let servers = MockCluster::new(&[]).await;
+    servers.fill(0..6).await;
+    let mut consumer = servers.consumer(&[("max.poll.records", "1")]);
     consumer
-        .assign_topic(TOPIC, StartAt::Beginning, PATIENCE)
+        .assign_topic(TOPIC, StartAt::Beginning, TIMEOUT)
         .await
         .unwrap();
     assert_eq!(read(&mut consumer, 3).await, [0, 1, 2]);
     {
-        let mut cluster = stage.cluster();
+        let mut cluster = servers.cluster();
         cluster.leader = 2;
         cluster.epoch += 1;
         cluster.fetch_codes = [ErrorCode::UnknownLeaderEpoch, ErrorCode::KafkaStorageError].into();
@@ -617,18 +616,18 @@ async fn a_consumer_reads_on_at_the_new_leader() {
 }
 
 #[tokio::test]
-async fn a_position_that_is_not_in_the_log_is_reset_or_said() {
+async fn an_invalid_position_is_reset_or_reported() {
     let rows = [("earliest", Some(2)), ("latest", None), ("none", None)];
     for (reset, first) in rows {
-        let stage = Stage::new(&[]).await;
-        stage.cluster().start = 2;
-        stage.fill(2..4).await;
-        let mut consumer = stage.consumer(&[("auto.offset.reset", reset)]);
+        let servers = MockCluster::new(&[]).await;
+        servers.cluster().start = 2;
+        servers.fill(2..4).await;
+        let mut consumer = servers.consumer(&[("auto.offset.reset", reset)]);
         let partition = TopicPartition::new(TOPIC, 0);
         consumer.assign([(partition.clone(), StartAt::Offset(0))]);
         match (reset, first) {
             ("none", _) => {
-                let error = consumer.poll(PATIENCE).await.unwrap_err().to_string();
+                let error = consumer.poll(TIMEOUT).await.unwrap_err().to_string();
                 assert_eq!(error, "offset 0 of payments-0 is not in the log");
             }
             (_, Some(first)) => assert_eq!(read(&mut consumer, 2).await, [first, first + 1]),
@@ -639,7 +638,7 @@ async fn a_position_that_is_not_in_the_log_is_reset_or_said() {
                         assert!(none.is_empty());
                     }
                 };
-                tokio::time::timeout(PATIENCE, reset).await.unwrap();
+                tokio::time::timeout(TIMEOUT, reset).await.unwrap();
             }
         }
     }
@@ -647,12 +646,12 @@ async fn a_position_that_is_not_in_the_log_is_reset_or_said() {
 
 #[tokio::test]
 async fn a_consumer_begins_where_it_is_told() {
-    let stage = Stage::new(&[]).await;
-    stage.fill(0..4).await;
+    let servers = MockCluster::new(&[]).await;
+    servers.fill(0..4).await;
     let partition = TopicPartition::new(TOPIC, 0);
-    let mut consumer = stage.consumer(&[]);
+    let mut consumer = servers.consumer(&[]);
     let ends = consumer
-        .offsets(std::slice::from_ref(&partition), StartAt::End, PATIENCE)
+        .offsets(std::slice::from_ref(&partition), StartAt::End, TIMEOUT)
         .await;
     assert_eq!(ends.unwrap()[&partition], 4);
     consumer.assign([(partition.clone(), StartAt::Offset(2))]);
@@ -672,13 +671,13 @@ async fn a_consumer_begins_where_it_is_told() {
     assert_eq!(read(&mut consumer, 3).await, [1, 2, 3]);
 }
 
-/// Who can be read is read, whoever else cannot.
+/// A partition without a leader does not block the others.
 #[tokio::test]
 async fn a_partition_without_a_leader_holds_up_no_other() {
-    let stage = Stage::new(&[]).await;
-    stage.fill(0..4).await;
+    let servers = MockCluster::new(&[]).await;
+    servers.fill(0..4).await;
     let [here, gone] = [0, 1].map(|partition| TopicPartition::new(TOPIC, partition));
-    let mut consumer = stage.consumer(&[]);
+    let mut consumer = servers.consumer(&[]);
     let both = [here.clone(), gone.clone()];
     let (found, missing) = consumer
         .offsets_found(&both, StartAt::End, Duration::from_secs(2))
@@ -693,11 +692,11 @@ async fn a_partition_without_a_leader_holds_up_no_other() {
 
 #[tokio::test]
 async fn an_event_that_two_producers_have_sent_has_one_effect() {
-    let stage = Stage::new(&[]).await;
+    let servers = MockCluster::new(&[]).await;
     let place = tempfile::tempdir().unwrap();
-    let store = SledStore::open(place.path(), PATIENCE).await.unwrap();
+    let store = SledStore::open(place.path(), TIMEOUT).await.unwrap();
     let mut out = Vec::new();
-    restarted_producer::run(&stage.bootstrap, TOPIC, &store, &mut out)
+    restarted_producer::run(&servers.bootstrap, TOPIC, &store, &mut out)
         .await
         .unwrap();
     let expected = "record 1: done Now\nrecord 2: done Before\nrecords in the log: 2\neffects: 1\n";

@@ -15,7 +15,7 @@ use kuorum_protocol::messages::create_topics::{CreatableTopic, CreateTopicsReque
 
 pub type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A name that no earlier run has used.
 pub fn unique(name: &str) -> String {
@@ -64,7 +64,7 @@ impl Brokers {
         let answer =
             cluster.ask_any(
                 &request,
-                cluster.deadline(PATIENCE),
+                cluster.deadline(TIMEOUT),
                 |answer| match ErrorCode::from(answer.topics.first()?.error_code) {
                     ErrorCode::None | ErrorCode::TopicAlreadyExists => None,
                     code => Some(code.name().to_owned()),
@@ -77,17 +77,15 @@ impl Brokers {
     /// The high watermark of each partition.
     async fn ends(&self, topic: &str) -> Result<BTreeMap<TopicPartition, i64>> {
         let mut consumer = Consumer::new(ConsumerConfig::new(&self.0)?);
-        consumer.assign_topic(topic, StartAt::End, PATIENCE).await?;
+        consumer.assign_topic(topic, StartAt::End, TIMEOUT).await?;
         let partitions: Vec<_> = consumer.assignment().cloned().collect();
-        let ends = consumer
-            .offsets(&partitions, StartAt::End, PATIENCE)
-            .await?;
+        let ends = consumer.offsets(&partitions, StartAt::End, TIMEOUT).await?;
         Ok(ends)
     }
 
     /// With `acks=1` a record is acknowledged before consumers may see it.
     pub async fn wait_until_readable(&self, record: &RecordMetadata) -> Result {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let partition = TopicPartition::new(&*record.topic, record.partition);
         while self.ends(&record.topic).await?.get(&partition) <= Some(&record.offset) {
             if Instant::now() > deadline {
@@ -103,7 +101,7 @@ impl Brokers {
         let config = ConsumerConfig::new(&self.0)?.with("isolation.level", "read_committed")?;
         let mut consumer = Consumer::new(config);
         consumer
-            .assign_topic(topic, StartAt::Beginning, PATIENCE)
+            .assign_topic(topic, StartAt::Beginning, TIMEOUT)
             .await?;
         let read = async {
             let mut values = Vec::new();
@@ -117,6 +115,6 @@ impl Brokers {
             }
             Ok(values)
         };
-        tokio::time::timeout(PATIENCE, Box::pin(read)).await?
+        tokio::time::timeout(TIMEOUT, Box::pin(read)).await?
     }
 }

@@ -53,12 +53,12 @@ impl SecuritySettings {
     /// ```
     /// use kuorum_client::{BearerToken, ConsumerConfig};
     ///
-    /// # async fn ask_the_issuer() -> std::io::Result<String> { Ok(String::new()) }
+    /// # async fn request_token() -> std::io::Result<String> { Ok(String::new()) }
     /// let mut config = ConsumerConfig::new("localhost:9092")?
     ///     .with("security.protocol", "SASL_SSL")?
     ///     .with("sasl.mechanism", "OAUTHBEARER")?;
     /// let security = &mut config.client.security;
-    /// security.set_token_provider(|| async { Ok(BearerToken::new(ask_the_issuer().await?)) });
+    /// security.set_token_provider(|| async { Ok(BearerToken::new(request_token().await?)) });
     /// # Ok::<(), kuorum_client::ConfigError>(())
     /// ```
     pub fn set_token_provider<F>(&mut self, provider: impl Fn() -> F + Send + Sync + 'static)

@@ -6,14 +6,14 @@ use kuorum_protocol::{LeaderEpoch, TopicId};
 use kuorum_transport::Instant;
 
 use super::TopicPartition;
-use super::batches::{Fetched, Handout};
-use super::position::Place;
+use super::batches::{Fetched, PollBatch};
+use super::position::FetchPosition;
 use crate::cluster::View;
 use crate::error::{ClientError, ConsumeError};
 
 #[derive(Debug)]
 pub(super) struct Assigned {
-    pub(super) place: Place,
+    pub(super) fetch_position: FetchPosition,
     /// The id of the topic that the position belongs to, or zero until it is known.
     pub(super) topic_id: TopicId,
     /// The id of the deleted topic of the same name that was consumed before.
@@ -23,9 +23,9 @@ pub(super) struct Assigned {
     /// Responses to requests from an older generation are ignored.
     pub(super) generation: u64,
     /// The broker and the send time of the in-flight request.
-    pub(super) asking: Option<(i32, Instant)>,
+    pub(super) in_flight: Option<(i32, Instant)>,
     /// Whether the last fetch succeeded.
-    pub(super) answers: bool,
+    pub(super) is_responding: bool,
     /// When the partition was first found missing from the metadata.
     pub(super) missing_since: Option<Instant>,
     pub(super) paused: bool,
@@ -72,25 +72,25 @@ impl Assigned {
     }
 
     pub(super) fn position(&self) -> Option<i64> {
-        match self.place {
-            Place::At(offset) => Some(offset),
-            Place::Unknown(_) => None,
+        match self.fetch_position {
+            FetchPosition::At(offset) => Some(offset),
+            FetchPosition::Unknown(_) => None,
         }
     }
 
-    /// Returns whether to report the partition as missing. Reports come once per `patience` and
-    /// never immediately, because a new topic takes a moment to reach every broker.
+    /// Returns whether to report the partition as missing. Reports come once per `stall_timeout`
+    /// and never immediately, because a new topic takes a moment to reach every broker.
     pub(super) fn stays_missing(
         &mut self,
         why: &ClientError,
         now: Instant,
-        patience: Duration,
+        stall_timeout: Duration,
     ) -> bool {
         let since = self.missing_since.take().unwrap_or(now);
         if why.is_retriable() {
             return false;
         }
-        let is_due = now >= since + patience;
+        let is_due = now >= since + stall_timeout;
         self.missing_since = Some(if is_due { now } else { since });
         is_due
     }
@@ -105,16 +105,16 @@ impl Assigned {
 
     /// Moves buffered records into `out`. On error, the remaining data is dropped and fetched
     /// again.
-    pub(super) fn hand_out(
+    pub(super) fn drain_into(
         &mut self,
         at: &TopicPartition,
-        out: &mut Handout,
+        out: &mut PollBatch,
     ) -> Result<(), ConsumeError> {
         let Some(mut fetched) = self.fetched.take_if(|_| !self.paused) else {
             return Ok(());
         };
         let read = fetched.read(at, self.topic_id, out);
-        self.place = Place::At(fetched.next);
+        self.fetch_position = FetchPosition::At(fetched.next);
         self.last_epoch = fetched.epoch.unwrap_or(self.last_epoch);
         self.fetched = (read.is_ok() && !fetched.is_empty()).then_some(fetched);
         read

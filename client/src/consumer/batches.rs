@@ -20,14 +20,14 @@ use crate::error::{ConsumeError, corrupt};
 
 /// The records of one poll, limited by count and size. The record that crosses the size limit is
 /// included.
-pub(super) struct Handout {
+pub(super) struct PollBatch {
     pub(super) records: Vec<ConsumerRecord>,
     pub(super) bytes: usize,
     max_records: usize,
     max_bytes: usize,
 }
 
-impl Handout {
+impl PollBatch {
     pub(super) fn new(max_records: usize, max_bytes: usize) -> Self {
         Self {
             records: Vec::new(),
@@ -127,7 +127,7 @@ impl Fetched {
         &mut self,
         at: &TopicPartition,
         topic_id: TopicId,
-        out: &mut Handout,
+        out: &mut PollBatch,
     ) -> Result<(), ConsumeError> {
         let fail = |offset, error: RecordError| corrupt(&at.topic, at.partition, offset, &error);
         while !self.is_empty() {
@@ -170,7 +170,7 @@ impl Fetched {
         at: &TopicPartition,
         topic_id: TopicId,
         batch: &BatchView<'_>,
-        out: &mut Handout,
+        out: &mut PollBatch,
     ) -> Result<bool, RecordError> {
         let open = || RecordsReader::new(&self.bytes, DecompressLimit::CONSUMED);
         if batch.is_control() {
@@ -258,7 +258,7 @@ mod tests {
 
     use super::*;
 
-    /// `count` records of a producer that begin at `offset`; −1 is a producer without transactions.
+    /// Builds `count` records from `offset` on. Producer −1 is not transactional.
     fn batch(offset: i64, count: i64, producer: i64) -> Vec<u8> {
         let mut builder = BatchBuilder::new(if count > 2 { Codec::Lz4 } else { Codec::None });
         if producer >= 0 {
@@ -284,7 +284,7 @@ mod tests {
         placed(offset, &bytes)
     }
 
-    /// What Kafka's cleaner leaves of a batch whose last records, or all, are gone.
+    /// Builds a batch whose last records, or all records, were removed by compaction.
     fn compacted(mut batch: Vec<u8>, last_offset_delta: i32, is_empty: bool) -> Vec<u8> {
         batch[23..27].copy_from_slice(&last_offset_delta.to_be_bytes());
         if is_empty {
@@ -322,7 +322,7 @@ mod tests {
     }
 
     /// The offsets that one poll gets.
-    fn poll(fetched: &mut Fetched, mut out: Handout) -> Result<Vec<i64>, ConsumeError> {
+    fn poll(fetched: &mut Fetched, mut out: PollBatch) -> Result<Vec<i64>, ConsumeError> {
         fetched.read(&TopicPartition::new("t", 0), TopicId::ZERO, &mut out)?;
         for record in &out.records {
             assert_eq!(record.value.clone().unwrap(), record.offset.to_string());
@@ -373,7 +373,7 @@ mod tests {
                 let mut fetched = fetched(from, bytes, aborted);
                 let mut found = Vec::new();
                 while !fetched.is_empty() {
-                    found.extend(poll(&mut fetched, Handout::new(max_records, 1000)).unwrap());
+                    found.extend(poll(&mut fetched, PollBatch::new(max_records, 1000)).unwrap());
                     assert_eq!(fetched.epoch, Some(LeaderEpoch(3)));
                     if pauses {
                         fetched.shrink();
@@ -385,13 +385,13 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_opened_than_a_poll_has_room_for() {
+    fn only_batches_that_fit_in_a_poll_are_decoded() {
         let mut fetched = fetched(10, &[batch(10, 3, -1), batch(13, 3, -1)].concat(), &[]);
         // Each value has two bytes.
         let rows: [(usize, &[i64], bool); 3] =
             [(3, &[10, 11], true), (0, &[12], false), (2, &[13], true)];
         for (max_bytes, offsets, is_open) in rows {
-            let found = poll(&mut fetched, Handout::new(500, max_bytes)).unwrap();
+            let found = poll(&mut fetched, PollBatch::new(500, max_bytes)).unwrap();
             assert_eq!((&*found, fetched.reader.is_some()), (offsets, is_open));
         }
         let response = fetched.bytes.clone();
@@ -410,7 +410,7 @@ mod tests {
             b"nonsense that is no batch",
         ] {
             assert!(matches!(
-                poll(&mut fetched(0, bytes, &[]), Handout::new(500, 1000)),
+                poll(&mut fetched(0, bytes, &[]), PollBatch::new(500, 1000)),
                 Err(ConsumeError::Corrupt { .. })
             ));
         }

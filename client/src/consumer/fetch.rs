@@ -8,8 +8,8 @@ use kuorum_transport::Instant;
 
 use super::assigned::ReadReplica;
 use super::batches::Fetched;
-use super::position::Place;
-use super::requests::{Asked, Event, isolation};
+use super::position::FetchPosition;
+use super::requests::{Event, RequestedPartitions, isolation};
 use super::{Consumer, PositionReset, StartAt, TopicPartition};
 use crate::cluster::View;
 use crate::config::{IsolationLevel, OffsetReset};
@@ -18,13 +18,13 @@ use crate::error::{ClientError, ConsumeError};
 impl Consumer {
     pub(super) fn fetch(&mut self, leader: i32, view: &View, partitions: &[TopicPartition]) {
         let request = self.fetch_request(view, partitions);
-        let asked = self.asked(partitions.iter().cloned());
+        let requested = self.requested(partitions.iter().cloned());
         let cluster = self.cluster.clone();
         let link = self.links.remove(&leader).filter(|link| !link.is_closed());
         let timeout = self.config.client.request_timeout + self.config.own.fetch_max_wait;
         let deadline = Instant::now() + timeout;
         self.busy.insert(leader);
-        self.waits.spawn(async move {
+        self.tasks.spawn(async move {
             let link = match link {
                 Some(link) => Ok(link),
                 None => cluster.open_link(leader, deadline).await,
@@ -38,7 +38,7 @@ impl Consumer {
             };
             Event::Fetched {
                 broker: leader,
-                asked,
+                requested,
                 link,
                 result,
             }
@@ -50,7 +50,7 @@ impl Consumer {
         let mut topics: Vec<FetchTopic> = Vec::new();
         for partition in partitions {
             let assigned = &self.assigned[partition];
-            let Place::At(fetch_offset) = assigned.place else {
+            let FetchPosition::At(fetch_offset) = assigned.fetch_position else {
                 continue;
             };
             let epoch = view
@@ -87,14 +87,18 @@ impl Consumer {
         }
     }
 
-    pub(super) fn on_fetched(&mut self, asked: Asked, result: Result<FetchResponse, ClientError>) {
+    pub(super) fn on_fetched(
+        &mut self,
+        requested: RequestedPartitions,
+        result: Result<FetchResponse, ClientError>,
+    ) {
         let view = self.cluster.view();
         let retry_at = Instant::now() + self.config.client.retry_backoff;
         let response = match result {
             Ok(response) if response.error_code == 0 => Some(response),
             Ok(response) => {
                 let code = ErrorCode::from(response.error_code).name();
-                tracing::debug!(code, "a fetch was refused as a whole");
+                tracing::debug!(code, "a fetch failed with a top-level error");
                 None
             }
             Err(error) => {
@@ -105,7 +109,7 @@ impl Consumer {
         let lease_ends = self.cluster.deadline(self.config.client.metadata_max_age);
         let mut lost = response.is_none();
         self.last_turn += 1;
-        for (partition, generation) in asked {
+        for (partition, generation) in requested {
             // Match by the current topic id, because the epochs of a deleted topic no longer apply.
             let id = view.topic_id(&partition.topic);
             let Some(assigned) = self.awaited(&partition, generation) else {
@@ -114,10 +118,10 @@ impl Consumer {
             let data = response
                 .as_ref()
                 .and_then(|response| data_of(response, &partition, id));
-            assigned.answers = data.is_some_and(|data| data.error_code == 0);
+            assigned.is_responding = data.is_some_and(|data| data.error_code == 0);
             // A follower may lag, so trust only the leader to say that a position is invalid.
             let is_plain =
-                assigned.answers && data.is_some_and(|it| it.diverging_epoch.end_offset < 0);
+                assigned.is_responding && data.is_some_and(|it| it.diverging_epoch.end_offset < 0);
             let back_to_leader = !is_plain && assigned.read_replica.take().is_some();
             let Some(data) = data.filter(|_| !back_to_leader) else {
                 assigned.retry_at = retry_at;
@@ -151,14 +155,14 @@ impl Consumer {
         let Some(assigned) = self.assigned.get_mut(partition) else {
             return false;
         };
-        let Place::At(offset) = assigned.place else {
+        let FetchPosition::At(offset) = assigned.fetch_position else {
             return false;
         };
         let (topic, index) = (partition.topic.to_string(), partition.partition);
         match ErrorCode::from(data.error_code) {
             ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
                 let end_offset = data.diverging_epoch.end_offset;
-                tracing::warn!(%partition, offset, end_offset, "the log was cut below the position");
+                tracing::warn!(%partition, offset, end_offset, "the log was truncated below the position");
                 if reset == OffsetReset::None {
                     assigned.retry_at = retry_at;
                     let error = ConsumeError::LogTruncation {
@@ -169,7 +173,7 @@ impl Consumer {
                     };
                     self.failed = Some(error);
                 } else {
-                    assigned.place = Place::At(end_offset.min(offset));
+                    assigned.fetch_position = FetchPosition::At(end_offset.min(offset));
                     assigned.last_epoch = LeaderEpoch::UNKNOWN;
                     let cut_at = Some(end_offset.min(offset));
                     let reset = PositionReset {
@@ -201,8 +205,12 @@ impl Consumer {
             ErrorCode::OffsetOutOfRange => {
                 tracing::warn!(%partition, offset, "the position is not in the log");
                 match reset {
-                    OffsetReset::Earliest => assigned.place = Place::Unknown(StartAt::Beginning),
-                    OffsetReset::Latest => assigned.place = Place::Unknown(StartAt::End),
+                    OffsetReset::Earliest => {
+                        assigned.fetch_position = FetchPosition::Unknown(StartAt::Beginning)
+                    }
+                    OffsetReset::Latest => {
+                        assigned.fetch_position = FetchPosition::Unknown(StartAt::End)
+                    }
                     OffsetReset::None => {
                         assigned.retry_at = retry_at;
                         let error = ConsumeError::OffsetOutOfRange {
@@ -246,7 +254,7 @@ impl Consumer {
                 let doing = format!("fetch of {partition} at offset {offset}");
                 let message = match code {
                     // The error persists until an operator repairs the log.
-                    ErrorCode::CorruptMessage => "its leader's log is damaged there",
+                    ErrorCode::CorruptMessage => "the leader's log is corrupt at this offset",
                     _ => "",
                 };
                 let message = message.to_owned();
@@ -322,7 +330,7 @@ mod tests {
                 }],
                 ..FetchResponse::default()
             };
-            consumer.on_fetched(consumer.asked(partitions.map(at)), Ok(response));
+            consumer.on_fetched(consumer.requested(partitions.map(at)), Ok(response));
         }
         consumer
     }
@@ -371,7 +379,7 @@ mod tests {
 
     /// An automatic reset is reported, so that the application learns that the log has changed.
     #[test]
-    fn a_reset_is_told_once() {
+    fn a_reset_is_reported_once() {
         let cut = PartitionData {
             diverging_epoch: EpochEndOffset {
                 epoch: 3,
@@ -398,13 +406,13 @@ mod tests {
             consumer.assign([(partition.clone(), StartAt::Offset(150))]);
             consumer.on_data(&partition, data, Instant::now());
             assert_eq!(consumer.failed.is_some(), cut_at.is_none(), "{policy}");
-            let told = consumer.take_resets();
+            let reported = consumer.take_resets();
             let expected = cut_at.map(|cut_at| PositionReset {
                 offset: 150,
                 cut_at,
                 recreated: false,
             });
-            assert_eq!(told.get(&partition).copied(), expected, "{policy}");
+            assert_eq!(reported.get(&partition).copied(), expected, "{policy}");
             assert_eq!(consumer.take_resets(), BTreeMap::new());
         }
     }

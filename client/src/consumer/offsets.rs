@@ -10,29 +10,29 @@ use kuorum_protocol::messages::list_offsets::{
 use kuorum_protocol::{ErrorCode, LeaderEpoch};
 use kuorum_transport::Instant;
 
-use super::position::Place;
-use super::requests::{Asked, Event, isolation};
+use super::position::FetchPosition;
+use super::requests::{Event, RequestedPartitions, isolation};
 use super::{Consumer, StartAt, TopicPartition};
 use crate::cluster::View;
 use crate::config::IsolationLevel;
 use crate::error::ClientError;
 
 /// Timeout of the first ListOffsets attempt. It doubles with each retry.
-const FIRST_ANSWER: Duration = Duration::from_secs(2);
+const INITIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Consumer {
-    /// Looks up the offset of `place` in each partition, retrying until every leader has responded.
-    /// A timestamp later than every record yields −1.
+    /// Looks up the offset of `start` in each partition, retrying until every leader has
+    /// responded. A timestamp later than every record yields −1.
     ///
     /// # Errors
     /// If a leader does not respond within `timeout`, or returns an error.
     pub async fn offsets(
         &self,
         partitions: &[TopicPartition],
-        place: StartAt,
+        start: StartAt,
         timeout: Duration,
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
-        match self.offsets_found(partitions, place, timeout).await {
+        match self.offsets_found(partitions, start, timeout).await {
             (found, None) => Ok(found),
             (_, Some(error)) => Err(error),
         }
@@ -43,14 +43,14 @@ impl Consumer {
     pub async fn offsets_found(
         &self,
         partitions: &[TopicPartition],
-        place: StartAt,
+        start: StartAt,
         timeout: Duration,
     ) -> (BTreeMap<TopicPartition, i64>, Option<ClientError>) {
         let begin = Instant::now();
         let mut found = BTreeMap::new();
-        let places = partitions.iter().map(|at| (at, place)).collect();
-        let asked = self.find_offsets(places, begin, timeout, &mut found);
-        let error = asked.await.err();
+        let targets = partitions.iter().map(|at| (at, start)).collect();
+        let requested = self.find_offsets(targets, begin, timeout, &mut found);
+        let error = requested.await.err();
         (found, error.map(|error| error.after(begin)))
     }
 
@@ -67,11 +67,11 @@ impl Consumer {
     ) -> Result<BTreeMap<TopicPartition, Option<i64>>, ClientError> {
         let begin = Instant::now();
         let mut found = BTreeMap::new();
-        let places = times
+        let targets = times
             .iter()
             .map(|(at, time)| (at, StartAt::Timestamp(*time)));
-        let asked = self.find_offsets(places.collect(), begin, timeout, &mut found);
-        asked.await.map_err(|error| error.after(begin))?;
+        let requested = self.find_offsets(targets.collect(), begin, timeout, &mut found);
+        requested.await.map_err(|error| error.after(begin))?;
         Ok(found
             .into_iter()
             .map(|(at, offset)| (at, (offset >= 0).then_some(offset)))
@@ -80,7 +80,7 @@ impl Consumer {
 
     async fn find_offsets(
         &self,
-        places: BTreeMap<&TopicPartition, StartAt>,
+        targets: BTreeMap<&TopicPartition, StartAt>,
         begin: Instant,
         timeout: Duration,
         found: &mut BTreeMap<TopicPartition, i64>,
@@ -89,9 +89,9 @@ impl Consumer {
         let mut last = String::new();
         let mut before = None;
         let mut seen = 0;
-        let mut patience = FIRST_ANSWER;
+        let mut stall_timeout = INITIAL_TIMEOUT;
         loop {
-            let missing: Vec<_> = places
+            let missing: Vec<_> = targets
                 .keys()
                 .copied()
                 .filter(|partition| !found.contains_key(*partition))
@@ -103,7 +103,7 @@ impl Consumer {
                 .iter()
                 .for_each(|partition| self.cluster.want(&partition.topic));
             let refreshed = self.cluster.refresh(seen, deadline).await;
-            let view = refreshed.map_err(|error| error.or_before(before.take()))?;
+            let view = refreshed.map_err(|error| error.or_earlier(before.take()))?;
             seen = view.version;
             let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
             let (mut leaderless, mut refused) = (None, None);
@@ -115,36 +115,37 @@ impl Consumer {
                     Some((leader, _)) => by_leader
                         .entry(leader)
                         .or_default()
-                        .push((partition.clone(), places[partition])),
+                        .push((partition.clone(), targets[partition])),
                     None => leaderless = Some(partition),
                 }
             }
             // Query the leaders concurrently with a short timeout: an unresponsive one must not
             // delay the others, and leadership may have moved by the next attempt.
-            let answer_by = deadline.min(Instant::now() + patience);
-            patience = (patience * 2).min(self.config.client.request_timeout);
-            let questions = by_leader.into_iter().map(|(leader, asked)| {
-                let request = locate(&view, &asked, self.config.own.isolation_level);
+            let attempt_deadline = deadline.min(Instant::now() + stall_timeout);
+            stall_timeout = (stall_timeout * 2).min(self.config.client.request_timeout);
+            let calls = by_leader.into_iter().map(|(leader, requested)| {
+                let request =
+                    list_offsets_request(&view, &requested, self.config.own.isolation_level);
                 async move {
                     let response = async {
-                        let link = self.cluster.link(leader, answer_by).await?;
-                        link.call(&request, answer_by).await
+                        let link = self.cluster.link(leader, attempt_deadline).await?;
+                        link.call(&request, attempt_deadline).await
                     };
-                    (leader, asked, response.await)
+                    (leader, requested, response.await)
                 }
             });
-            for (leader, asked, response) in join_all(questions).await {
+            for (leader, requested, response) in join_all(calls).await {
                 let response = match response {
                     Ok(response) => response,
                     Err(error) if error.is_access_denied() => return Err(error),
                     Err(error) => {
-                        let (partition, _) = &asked[0];
+                        let (partition, _) = &requested[0];
                         last = format!("broker {leader}, which leads {partition}: {error}");
                         continue;
                     }
                 };
-                for (partition, _) in asked {
-                    let Some((offset, code)) = located(&response, &partition) else {
+                for (partition, _) in requested {
+                    let Some((offset, code)) = listed_offset(&response, &partition) else {
                         continue;
                     };
                     match code {
@@ -162,7 +163,7 @@ impl Consumer {
                     }
                 }
             }
-            if found.len() < places.len() {
+            if found.len() < targets.len() {
                 let error = match (leaderless, refused) {
                     (Some(partition), _) => why_not_found(&view, partition),
                     (None, Some((partition, code))) => ClientError::Refused {
@@ -170,9 +171,9 @@ impl Consumer {
                         code,
                         message: match code {
                             ErrorCode::OffsetNotAvailable => {
-                                "its leader was elected and does not know yet how far the others are"
+                                "the new leader's high watermark has not caught up yet"
                             }
-                            _ => "for as long as it was asked",
+                            _ => "on every retry",
                         }
                         .to_owned(),
                     },
@@ -197,11 +198,11 @@ impl Consumer {
         view: &View,
         partitions: Vec<(TopicPartition, StartAt)>,
     ) {
-        let request = locate(view, &partitions, self.config.own.isolation_level);
-        let asked = self.asked(partitions.into_iter().map(|(partition, _)| partition));
+        let request = list_offsets_request(view, &partitions, self.config.own.isolation_level);
+        let requested = self.requested(partitions.into_iter().map(|(partition, _)| partition));
         let cluster = self.cluster.clone();
         let deadline = Instant::now() + self.config.client.request_timeout;
-        self.waits.spawn(async move {
+        self.tasks.spawn(async move {
             let result = async {
                 cluster
                     .link(leader, deadline)
@@ -209,34 +210,36 @@ impl Consumer {
                     .call(&request, deadline)
                     .await
             };
-            Event::Located {
-                asked,
+            Event::OffsetsListed {
+                requested,
                 result: result.await,
             }
         });
     }
 
-    pub(super) fn on_located(
+    pub(super) fn on_offsets_listed(
         &mut self,
-        asked: Asked,
+        requested: RequestedPartitions,
         result: &Result<ListOffsetsResponse, ClientError>,
     ) {
         let retry_at = Instant::now() + self.config.client.retry_backoff;
         let mut lost = false;
-        for (partition, generation) in asked {
+        for (partition, generation) in requested {
             let Some(assigned) = self.awaited(&partition, generation) else {
                 continue;
             };
             assigned.retry_at = retry_at;
-            let answer = result
+            let reply = result
                 .as_ref()
                 .ok()
-                .and_then(|response| located(response, &partition));
-            match answer {
+                .and_then(|response| listed_offset(response, &partition));
+            match reply {
                 // No record is that recent, so start at the end.
-                Some((-1, ErrorCode::None)) => assigned.place = Place::Unknown(StartAt::End),
+                Some((-1, ErrorCode::None)) => {
+                    assigned.fetch_position = FetchPosition::Unknown(StartAt::End)
+                }
                 Some((offset, ErrorCode::None)) => {
-                    assigned.place = Place::At(offset);
+                    assigned.fetch_position = FetchPosition::At(offset);
                     assigned.retry_at = Instant::now();
                 }
                 Some((_, code)) if !code.is_retriable() => {
@@ -261,7 +264,7 @@ impl Consumer {
 }
 
 fn why_not_found(view: &View, at: &TopicPartition) -> ClientError {
-    match view.why_no_leader(&at.topic, at.partition) {
+    match view.no_leader_error(&at.topic, at.partition) {
         // The partition may have just been added, so return a retriable error.
         ClientError::UnknownPartition { topic, partition } => {
             ClientError::NoLeader { topic, partition }
@@ -271,7 +274,7 @@ fn why_not_found(view: &View, at: &TopicPartition) -> ClientError {
 }
 
 /// Builds the ListOffsets request for these partitions.
-fn locate(
+fn list_offsets_request(
     view: &View,
     partitions: &[(TopicPartition, StartAt)],
     level: IsolationLevel,
@@ -305,7 +308,10 @@ fn locate(
 }
 
 /// Returns a partition's offset and error code from the response.
-fn located(response: &ListOffsetsResponse, partition: &TopicPartition) -> Option<(i64, ErrorCode)> {
+fn listed_offset(
+    response: &ListOffsetsResponse,
+    partition: &TopicPartition,
+) -> Option<(i64, ErrorCode)> {
     response
         .topics
         .iter()

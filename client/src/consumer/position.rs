@@ -68,7 +68,7 @@ pub struct PositionReset {
 
 /// A partition's position: the next record to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum FetchPosition {
     /// The offset must still be looked up on the leader.
     Unknown(StartAt),
     At(i64),

@@ -11,24 +11,24 @@ use kuorum_transport::{CallError, Instant};
 use tokio::task::JoinError;
 
 use super::assigned::Assigned;
-use super::position::Place;
-use super::{Consumer, STALLED, StartAt, TopicPartition};
+use super::position::FetchPosition;
+use super::{Consumer, STALL_TIMEOUT, StartAt, TopicPartition};
 use crate::cluster::Link;
 use crate::config::{IsolationLevel, OffsetReset};
 use crate::error::{ClientError, ConsumeError};
 
 /// The partitions of an in-flight request, each with its generation at send time.
-pub(super) type Asked = Vec<(TopicPartition, u64)>;
+pub(super) type RequestedPartitions = Vec<(TopicPartition, u64)>;
 
 pub(super) enum Event {
     Fetched {
         broker: i32,
-        asked: Asked,
+        requested: RequestedPartitions,
         link: Option<Link>,
         result: Result<FetchResponse, ClientError>,
     },
-    Located {
-        asked: Asked,
+    OffsetsListed {
+        requested: RequestedPartitions,
         result: Result<ListOffsetsResponse, ClientError>,
     },
     Metadata(Result<(), ClientError>),
@@ -36,14 +36,14 @@ pub(super) enum Event {
 
 impl Consumer {
     /// Sends all requests that are due, and returns when to call this again.
-    pub(crate) fn ask(&mut self) -> Instant {
+    pub(crate) fn send_requests(&mut self) -> Instant {
         let now = Instant::now();
         let view = self.cluster.view();
-        let mut wake_at = now + STALLED;
+        let mut wake_at = now + STALL_TIMEOUT;
         let mut wants_metadata = self.cluster.is_stale();
         let mut fetch: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         let mut find: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
-        let patience = self.config.own.fetch_max_wait + STALLED;
+        let stall_timeout = self.config.own.fetch_max_wait + STALL_TIMEOUT;
         // Skip brokers with undrained data. A fetch for only their idle partitions would wait at
         // the broker and delay the busy ones.
         let unread: BTreeSet<i32> = self
@@ -54,21 +54,21 @@ impl Consumer {
             .collect();
         for (partition, assigned) in &mut self.assigned {
             if assigned
-                .asking
-                .is_some_and(|(_, since)| now >= since + patience)
+                .in_flight
+                .is_some_and(|(_, since)| now >= since + stall_timeout)
             {
                 wants_metadata = true;
                 assigned.read_replica = None;
             }
             let source = assigned.source(partition, &view, now);
-            if let Some((broker, _)) = assigned.asking {
+            if let Some((broker, _)) = assigned.in_flight {
                 if source.is_none_or(|source| source == broker) {
                     continue;
                 }
                 // The source broker has changed, so ignore any late response from the old one.
                 self.generation += 1;
                 assigned.generation = self.generation;
-                assigned.asking = None;
+                assigned.in_flight = None;
             }
             if assigned.paused || assigned.fetched.is_some() {
                 continue;
@@ -94,10 +94,10 @@ impl Consumer {
             }
             let Some(source) = source else {
                 wants_metadata = true;
-                assigned.answers = false;
+                assigned.is_responding = false;
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);
-                let why = view.why_no_leader(&partition.topic, partition.partition);
+                let why = view.no_leader_error(&partition.topic, partition.partition);
                 if why.is_access_denied()
                     || assigned.stays_missing(&why, now, self.config.client.request_timeout)
                 {
@@ -107,21 +107,23 @@ impl Consumer {
             };
             assigned.missing_since = None;
             let throttled_until = self.links.get(&source).and_then(Link::throttled_until);
-            match assigned.place {
-                Place::Unknown(start) => {
+            match assigned.fetch_position {
+                FetchPosition::Unknown(start) => {
                     find.entry(source)
                         .or_default()
                         .push((partition.clone(), start));
-                    assigned.asking = Some((source, now));
+                    assigned.in_flight = Some((source, now));
                 }
-                Place::At(_) if throttled_until.is_some() => {
+                FetchPosition::At(_) if throttled_until.is_some() => {
                     wake_at = throttled_until.map_or(wake_at, |until| wake_at.min(until));
                 }
-                Place::At(_) if !self.busy.contains(&source) && !unread.contains(&source) => {
+                FetchPosition::At(_)
+                    if !self.busy.contains(&source) && !unread.contains(&source) =>
+                {
                     fetch.entry(source).or_default().push(partition.clone());
-                    assigned.asking = Some((source, now));
+                    assigned.in_flight = Some((source, now));
                 }
-                Place::At(_) => {}
+                FetchPosition::At(_) => {}
             }
         }
         for (leader, partitions) in find {
@@ -132,9 +134,9 @@ impl Consumer {
             self.cluster.shuffle(&mut partitions);
             self.fetch(leader, &view, &partitions);
         }
-        if wants_metadata && !self.metadata_asked {
+        if wants_metadata && !self.metadata_in_flight {
             if self.next_metadata <= now {
-                self.ask_metadata(now);
+                self.refresh_metadata(now);
             } else {
                 wake_at = wake_at.min(self.next_metadata);
             }
@@ -142,7 +144,10 @@ impl Consumer {
         wake_at
     }
 
-    pub(super) fn asked(&self, partitions: impl IntoIterator<Item = TopicPartition>) -> Asked {
+    pub(super) fn requested(
+        &self,
+        partitions: impl IntoIterator<Item = TopicPartition>,
+    ) -> RequestedPartitions {
         partitions
             .into_iter()
             .map(|partition| {
@@ -156,18 +161,18 @@ impl Consumer {
     /// off.
     pub(crate) fn want_metadata(&mut self) {
         let now = Instant::now();
-        if !self.metadata_asked && self.next_metadata <= now {
-            self.ask_metadata(now);
+        if !self.metadata_in_flight && self.next_metadata <= now {
+            self.refresh_metadata(now);
         }
     }
 
-    fn ask_metadata(&mut self, now: Instant) {
-        self.metadata_asked = true;
+    fn refresh_metadata(&mut self, now: Instant) {
+        self.metadata_in_flight = true;
         self.next_metadata = now + self.config.client.retry_backoff;
         let cluster = self.cluster.clone();
         let seen = cluster.view().version;
         let deadline = now + self.config.client.request_timeout;
-        self.waits.spawn(async move {
+        self.tasks.spawn(async move {
             Event::Metadata(cluster.refresh(seen, deadline).await.map(|_| ()))
         });
     }
@@ -185,7 +190,7 @@ impl Consumer {
         if let Event::Fetched {
             result: Err(error), ..
         }
-        | Event::Located {
+        | Event::OffsetsListed {
             result: Err(error), ..
         }
         | Event::Metadata(Err(error)) = &event
@@ -195,15 +200,17 @@ impl Consumer {
         }
         match event {
             Event::Metadata(result) => {
-                self.metadata_asked = false;
+                self.metadata_in_flight = false;
                 if let Err(error) = result {
                     tracing::warn!(%error, "metadata could not be refreshed");
                 }
             }
-            Event::Located { asked, result } => self.on_located(asked, &result),
+            Event::OffsetsListed { requested, result } => {
+                self.on_offsets_listed(requested, &result)
+            }
             Event::Fetched {
                 broker,
-                asked,
+                requested,
                 link,
                 result,
             } => {
@@ -211,7 +218,7 @@ impl Consumer {
                 if let Some(link) = link {
                     self.links.insert(broker, link);
                 }
-                self.on_fetched(asked, result);
+                self.on_fetched(requested, result);
             }
         }
     }
@@ -225,7 +232,7 @@ impl Consumer {
     ) -> Option<&mut Assigned> {
         let assigned = self.assigned.get_mut(partition)?;
         (assigned.generation == generation).then(|| {
-            assigned.asking = None;
+            assigned.in_flight = None;
             assigned
         })
     }

@@ -39,7 +39,7 @@ impl DeliverySemantics {
     pub fn with_dedup<S: DedupStore>(self, store: S) -> Result<Deduplicated<S>, ConfigError> {
         match self {
             Self::AtMostOnce => Err(ConfigError::Conflict(
-                "at most once loses events, and a store cannot bring them back: \
+                "at-most-once delivery loses events, which a store cannot recover: \
                  use with_dedup with AtLeastOnce or ExactlyOnce",
             )),
             semantics => Ok(Deduplicated { semantics, store }),

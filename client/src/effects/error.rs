@@ -45,7 +45,7 @@ pub enum DedupError {
     /// effect may already have been applied.
     #[error(
         "{partition} is done up to {position}, but the event id of record {offset} is not known: \
-         ids are kept for less time than records are read again, or records are not worked on in order \
+         the ids expired before the records were redelivered, or records are not processed in order \
          (then Source::Group is right), or the log has changed (then resume or forget_position)"
     )]
     Behind {

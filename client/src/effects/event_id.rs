@@ -14,7 +14,7 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 use crate::producer::ProducerRecord;
 
 /// The maximum length of an event id in bytes.
-const LONGEST: usize = 255;
+const MAX_LEN: usize = 255;
 
 /// The id of an event: 1 to 255 bytes of text without control characters. Records carry it as the
 /// value of the `event-id` header, so clients in any language can set it.
@@ -49,9 +49,7 @@ pub struct EventId(Arc<str>);
 #[non_exhaustive]
 pub enum EventIdError {
     /// The record has no `event-id` header.
-    #[error(
-        "record {offset} of {partition} has no header event-id: whoever writes the event must set it"
-    )]
+    #[error("record {offset} of {partition} has no header event-id: the producer must set it")]
     Missing {
         /// The record's partition.
         partition: TopicPartition,
@@ -73,7 +71,7 @@ impl EventId {
     /// If the text is empty, longer than 255 bytes or has control characters.
     pub fn new(text: impl AsRef<str>) -> Result<Self, EventIdError> {
         let text = text.as_ref();
-        if text.is_empty() || text.len() > LONGEST || text.contains(char::is_control) {
+        if text.is_empty() || text.len() > MAX_LEN || text.contains(char::is_control) {
             return Err(EventIdError::Invalid(text.chars().take(40).collect()));
         }
         Ok(Self(text.into()))

@@ -42,7 +42,7 @@ use crate::consumer::{Consumer, TopicPartition};
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Timeout for beginning a store transaction, and for committing one.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// When an event's effect was applied.
 ///
@@ -198,7 +198,7 @@ pub trait DedupStore: Send + Sync {
 }
 
 async fn in_time<T>(step: impl Future<Output = Result<T, DedupError>>) -> Result<T, DedupError> {
-    let step = tokio::time::timeout(PATIENCE, step).await;
+    let step = tokio::time::timeout(STORE_TIMEOUT, step).await;
     step.unwrap_or_else(|late| Err(DedupError::Busy(late.into())))
 }
 
@@ -206,5 +206,5 @@ async fn in_time<T>(step: impl Future<Output = Result<T, DedupError>>) -> Result
 fn words(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().copied();
     let text = text.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    text.unwrap_or("without a word").to_owned()
+    text.unwrap_or("no message").to_owned()
 }

@@ -22,7 +22,7 @@ use crate::consumer::TopicPartition;
 /// The storage format version. Increase it when older releases could not read the data.
 const FORMAT: u32 = 1;
 /// The maximum size of a key or value, limited because sled rewrites a whole page at a time.
-const LARGEST: usize = 32 * 1024;
+const MAX_VALUE_LEN: usize = 32 * 1024;
 
 /// The first byte of each key, which identifies the kind of row.
 mod kind {
@@ -244,10 +244,10 @@ impl SledTransaction {
     ) -> Result<(), DedupError> {
         let (key, value) = (key.as_ref(), value.into());
         let size = key.len().max(value.len());
-        if size > LARGEST {
+        if size > MAX_VALUE_LEN {
             return Err(DedupError::TooLarge {
                 size,
-                limit: LARGEST,
+                limit: MAX_VALUE_LEN,
             });
         }
         self.changes.insert(data(key), Some(value));
@@ -284,7 +284,7 @@ fn open(path: &Path) -> Result<Database, DedupError> {
             let format = i64::from(FORMAT).to_be_bytes();
             db.write([(key.to_vec(), Some(format.to_vec()))].into())?;
         }
-        None => return Err(damaged("it is no store of effects")),
+        None => return Err(damaged("it is not a deduplication store")),
     }
     Ok(db)
 }

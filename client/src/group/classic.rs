@@ -2,8 +2,8 @@
 //!
 //! Does no I/O: the caller passes in the time, randomness and responses.
 
-mod answers;
 mod requests;
+mod responses;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,14 +22,14 @@ use kuorum_transport::Backoff;
 
 use super::assignor::{Counts, Member};
 use super::holdings::Holdings;
-use super::membership::{Answer, Membership, Question, Settings, Step, Ticket, millis};
+use super::membership::{GroupRequest, GroupResponse, Membership, Settings, Step, Ticket, millis};
 use super::offset_fetch;
 use super::subscription::NO_GENERATION;
 use crate::config::AssignmentStrategy;
 use crate::consumer::TopicPartition;
 
 /// How often the group leader checks for a subscribed topic that does not exist yet.
-const LOOK_FOR_TOPIC: Duration = Duration::from_secs(5);
+const MISSING_TOPIC_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How many times in a row a static member handles `FENCED_INSTANCE_ID` by requesting a new member
 /// id.
@@ -67,7 +67,7 @@ enum Phase {
         shares: Vec<SyncGroupRequestAssignment>,
     },
     /// Fetching the committed offsets of newly assigned partitions.
-    Locating {
+    FetchingOffsets {
         added: BTreeSet<TopicPartition>,
     },
     Stable,
@@ -82,17 +82,17 @@ enum Phase {
 
 #[derive(Debug)]
 struct Heartbeat {
-    under_way: bool,
+    in_flight: bool,
     next: Monotonic,
     /// The send time of the latest request that confirmed the membership.
-    heard: Monotonic,
+    confirmed_at: Monotonic,
 }
 
 /// The state that the group leader monitors to decide when to rebalance.
 #[derive(Debug)]
 struct Watched {
     counts: Counts,
-    next_look: Monotonic,
+    next_check: Monotonic,
     /// Whether some partitions await a second rebalance. Their old owner normally triggers it, but
     /// if that is a static member that restarts first, the leader must.
     is_partial: bool,
@@ -115,7 +115,7 @@ pub(super) struct Classic {
     phase: Phase,
     turn: u64,
     /// Whether this phase's request is in flight.
-    asked: bool,
+    requested: bool,
     retry_at: Monotonic,
     backoff: Backoff,
     /// Whether the coordinator or this member wants a rebalance.
@@ -132,7 +132,7 @@ pub(super) struct Classic {
     /// rebalance. The member stays until then because the commit may need the next generation.
     closing: Option<(Monotonic, Monotonic)>,
     /// A LeaveGroup request to send once, without waiting for the response.
-    farewell: Option<LeaveGroupRequest>,
+    pending_leave: Option<LeaveGroupRequest>,
     /// The latest error, cleared on success.
     trouble: Option<String>,
 }
@@ -148,23 +148,23 @@ impl Classic {
             strategy: settings.strategies[0],
             phase: Phase::Out,
             turn: 0,
-            asked: false,
+            requested: false,
             retry_at: Monotonic::default(),
             backoff: Backoff::new(settings.retry_backoff, settings.retry_backoff_max),
             rejoin: false,
             holdings: Holdings::default(),
             last_poll: Monotonic::default(),
             heartbeat: Heartbeat {
-                under_way: false,
+                in_flight: false,
                 next: Monotonic::default(),
-                heard: Monotonic::default(),
+                confirmed_at: Monotonic::default(),
             },
             watched: None,
             retry_commit_at: Monotonic::default(),
             commit_backoff: Backoff::new(settings.retry_backoff, settings.retry_backoff_max),
             commit_until: Monotonic::default(),
             closing: None,
-            farewell: None,
+            pending_leave: None,
             trouble: None,
             settings,
         }
@@ -173,7 +173,7 @@ impl Classic {
     fn enter(&mut self, phase: Phase) {
         self.phase = phase;
         self.turn += 1;
-        self.asked = false;
+        self.requested = false;
         self.retry_at = Monotonic::default();
     }
 
@@ -185,28 +185,28 @@ impl Classic {
     }
 
     /// Starts a rebalance, first revoking the partitions that the next generation may reassign.
-    fn begin_anew(&mut self, now: Monotonic) {
+    fn start_rebalance(&mut self, now: Monotonic) {
         self.rejoin = false;
         self.holdings.granted.clear();
         let topics = &self.topics;
         let keeps =
             |at: &TopicPartition| self.settings.is_cooperative() && topics.contains(&*at.topic);
-        let going = self
+        let revoking = self
             .holdings
             .held
             .iter()
             .filter(|at| !keeps(at))
             .cloned()
             .collect();
-        self.release(now, going);
+        self.release(now, revoking);
     }
 
-    /// Revokes `going`, and then rejoins.
-    fn release(&mut self, now: Monotonic, going: BTreeSet<TopicPartition>) {
-        if going.is_empty() {
+    /// Revokes `revoking`, and then rejoins.
+    fn release(&mut self, now: Monotonic, revoking: BTreeSet<TopicPartition>) {
+        if revoking.is_empty() {
             return self.join(now);
         }
-        self.holdings.revoke(going);
+        self.holdings.revoke(revoking);
         self.enter(Phase::Releasing);
     }
 
@@ -235,11 +235,17 @@ impl Membership for Classic {
     }
 
     fn step(&mut self, now: Monotonic) -> Step {
-        self.ask(now)
+        self.send_requests(now)
     }
 
-    fn answered(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
-        self.hear(now, random, ticket, answer);
+    fn on_response(
+        &mut self,
+        now: Monotonic,
+        random: u64,
+        ticket: Ticket,
+        response: GroupResponse,
+    ) {
+        self.handle_response(now, random, ticket, response);
     }
 
     fn subscribe(&mut self, topics: BTreeSet<String>) {
@@ -265,8 +271,8 @@ impl Membership for Classic {
     }
 
     fn may_read(&self, now: Monotonic) -> bool {
-        now < self.heartbeat.heard + self.settings.session_timeout
-            && !self.holdings.has_untold_loss()
+        now < self.heartbeat.confirmed_at + self.settings.session_timeout
+            && !self.holdings.has_unreported_loss()
     }
 
     fn refusal(&self) -> Option<ErrorCode> {
@@ -292,7 +298,7 @@ impl Membership for Classic {
         &self.member_id
     }
 
-    fn leave(&mut self, now: Monotonic, patience: Duration) {
+    fn leave(&mut self, now: Monotonic, max_wait: Duration) {
         if matches!(self.phase, Phase::Left) {
             return;
         }
@@ -301,7 +307,7 @@ impl Membership for Classic {
         // the session timeout.
         let says_goodbye = is_known && self.settings.instance.is_none();
         let has_work = self.generation >= 0 && !self.holdings.commits.is_idle();
-        let (commit_until, until) = (now + (patience - patience / 4), now + patience);
+        let (commit_until, until) = (now + (max_wait - max_wait / 4), now + max_wait);
         if has_work && !self.may_commit() {
             self.closing = Some((commit_until, until));
         } else if says_goodbye || has_work {

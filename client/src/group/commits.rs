@@ -34,7 +34,7 @@ pub(super) struct Commits {
     /// The offsets to send in the next request.
     wanted: Positions,
     /// The offsets of the in-flight request.
-    under_way: Option<Positions>,
+    in_flight: Option<Positions>,
     /// The last known committed offsets.
     kept: Positions,
     last: Number,
@@ -52,8 +52,8 @@ impl Commits {
     pub(super) fn want(&mut self, positions: Positions) -> Number {
         self.last += 1;
         for (partition, position) in positions {
-            let under_way = self.under_way.as_ref();
-            let latest = under_way
+            let in_flight = self.in_flight.as_ref();
+            let latest = in_flight
                 .and_then(|positions| positions.get(&partition))
                 .or(self.kept.get(&partition));
             if latest == Some(&position) {
@@ -78,12 +78,12 @@ impl Commits {
 
     /// Returns whether no commit is queued or in flight.
     pub(super) fn is_idle(&self) -> bool {
-        self.wanted.is_empty() && self.under_way.is_none()
+        self.wanted.is_empty() && self.in_flight.is_none()
     }
 
     /// Returns whether a commit for this partition is queued or in flight.
     pub(super) fn is_pending(&self, partition: &TopicPartition) -> bool {
-        let mut pending = self.under_way.iter().chain([&self.wanted]);
+        let mut pending = self.in_flight.iter().chain([&self.wanted]);
         pending.any(|positions| positions.contains_key(partition))
     }
 
@@ -94,7 +94,7 @@ impl Commits {
 
     /// Returns whether the request identified by `sent` is still in flight.
     pub(super) fn awaits(&self, sent: Number) -> bool {
-        self.under_way.is_some() && self.sent == sent
+        self.in_flight.is_some() && self.sent == sent
     }
 
     /// Returns the result of a commit call, or `None` while it is pending.
@@ -116,7 +116,7 @@ impl Commits {
     /// Marks the queued offsets as in flight and returns them. Returns `None` if none are queued or
     /// a request is already in flight.
     pub(super) fn send(&mut self) -> Option<Vec<OffsetCommitRequestTopic>> {
-        if self.wanted.is_empty() || self.under_way.is_some() {
+        if self.wanted.is_empty() || self.in_flight.is_some() {
             return None;
         }
         let positions = std::mem::take(&mut self.wanted);
@@ -134,27 +134,27 @@ impl Commits {
                 topic_id: of_topic[0].1.topic_id.0,
             })
             .collect();
-        self.under_way = Some(positions);
+        self.in_flight = Some(positions);
         self.sent = self.last;
         Some(topics)
     }
 
     /// Completes the in-flight request successfully.
     pub(super) fn done(&mut self) {
-        self.kept.extend(self.under_way.take().unwrap_or_default());
+        self.kept.extend(self.in_flight.take().unwrap_or_default());
         self.settle(ErrorCode::None);
     }
 
     /// Requeues the in-flight offsets for a retry, except where newer ones are queued.
     pub(super) fn again(&mut self) {
         let newer = std::mem::take(&mut self.wanted);
-        self.wanted = self.under_way.take().unwrap_or_default();
+        self.wanted = self.in_flight.take().unwrap_or_default();
         self.wanted.extend(newer);
     }
 
     /// Fails the in-flight request with `code`.
     pub(super) fn refuse(&mut self, code: ErrorCode) {
-        self.under_way = None;
+        self.in_flight = None;
         self.settle(code);
     }
 
@@ -162,7 +162,7 @@ impl Commits {
     pub(super) fn give_up(&mut self, code: ErrorCode) {
         let failed = !self.is_idle();
         self.wanted.clear();
-        self.under_way = None;
+        self.in_flight = None;
         self.kept.clear();
         if failed {
             self.settle(code);
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn only_news_are_sent_and_one_request_at_a_time() {
+    fn only_changed_offsets_are_sent_one_request_at_a_time() {
         let mut commits = Commits::default();
         let first = commits.want(at(0, 5));
         assert_eq!(
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_says_what_is_worst() {
+    fn the_most_significant_error_is_reported() {
         use ErrorCode::{IllegalGeneration, None, NotCoordinator};
         use kuorum_protocol::messages::offset_commit::{
             OffsetCommitResponsePartition, OffsetCommitResponseTopic,

@@ -15,7 +15,7 @@ pub(super) type Starts = BTreeMap<TopicPartition, Option<Position>>;
 
 /// An assignment change to report to the application. Changes are reported in variant order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum News {
+pub(super) enum AssignmentEvent {
     /// Other members may already own these partitions.
     Lost(BTreeSet<TopicPartition>),
     /// These partitions are released at the next poll.
@@ -32,26 +32,26 @@ pub(super) struct Holdings {
     pub(super) granted: Starts,
     pub(super) commits: Commits,
     /// The part of `held` that is being revoked.
-    going: BTreeSet<TopicPartition>,
-    /// Whether `going` has been reported to the application.
-    told: bool,
+    revoking: BTreeSet<TopicPartition>,
+    /// Whether `revoking` has been reported to the application.
+    reported: bool,
     /// Partitions lost but not yet reported to the application.
     lost: BTreeSet<TopicPartition>,
 }
 
 impl Holdings {
-    pub(super) fn news(&mut self) -> Option<News> {
+    pub(super) fn news(&mut self) -> Option<AssignmentEvent> {
         if !self.lost.is_empty() {
-            return Some(News::Lost(std::mem::take(&mut self.lost)));
+            return Some(AssignmentEvent::Lost(std::mem::take(&mut self.lost)));
         }
-        if self.is_revoking() && !self.told {
-            self.told = true;
-            return Some(News::Revoke(self.going.clone()));
+        if self.is_revoking() && !self.reported {
+            self.reported = true;
+            return Some(AssignmentEvent::Revoke(self.revoking.clone()));
         }
         if !self.granted.is_empty() {
             let granted = std::mem::take(&mut self.granted);
             self.held.extend(granted.keys().cloned());
-            return Some(News::Assign(granted));
+            return Some(AssignmentEvent::Assign(granted));
         }
         None
     }
@@ -64,34 +64,34 @@ impl Holdings {
     }
 
     /// Starts revoking these partitions.
-    pub(super) fn revoke(&mut self, going: BTreeSet<TopicPartition>) {
-        self.going = going;
-        self.told = false;
+    pub(super) fn revoke(&mut self, revoking: BTreeSet<TopicPartition>) {
+        self.revoking = revoking;
+        self.reported = false;
     }
 
     pub(super) fn is_revoking(&self) -> bool {
-        !self.going.is_empty()
+        !self.revoking.is_empty()
     }
 
     /// Completes a revocation that was reported to the application. Returns `false` if there is
     /// none.
     pub(super) fn release(&mut self) -> bool {
-        let is_due = self.is_revoking() && self.told;
+        let is_due = self.is_revoking() && self.reported;
         if is_due {
-            self.held = &self.held - &std::mem::take(&mut self.going);
+            self.held = &self.held - &std::mem::take(&mut self.revoking);
         }
         is_due
     }
 
     /// Returns whether any lost partitions have not been reported to the application yet.
-    pub(super) fn has_untold_loss(&self) -> bool {
+    pub(super) fn has_unreported_loss(&self) -> bool {
         !self.lost.is_empty()
     }
 
     /// Marks all partitions as lost. Pending commits fail with `code`.
     pub(super) fn lose(&mut self, code: ErrorCode) {
         self.lost.append(&mut self.held);
-        self.going.clear();
+        self.revoking.clear();
         self.granted.clear();
         self.commits.give_up(code);
     }

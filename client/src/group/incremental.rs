@@ -7,8 +7,8 @@
 //! Every heartbeat carries the member's full state. The coordinator then repeats the assignment, so
 //! a lost response needs no special handling.
 
-mod answers;
 mod requests;
+mod responses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use kuorum_protocol::{ErrorCode, Monotonic, TopicId};
 use kuorum_transport::Backoff;
 
 use super::holdings::Holdings;
-use super::membership::{Answer, Membership, Settings, Step, Ticket, TopicNames};
+use super::membership::{GroupResponse, Membership, Settings, Step, Ticket, TopicNames};
 use crate::consumer::TopicPartition;
 
 /// Special member epochs for joining and leaving.
@@ -98,7 +98,7 @@ pub(super) struct Incremental {
     /// Whether the coordinator may have registered this member.
     is_known: bool,
     /// Whether a leave heartbeat must be sent because the application stopped polling.
-    owes_goodbye: bool,
+    must_leave: bool,
     last_poll: Monotonic,
     /// The latest assignment from the coordinator.
     assigned: ById,
@@ -113,7 +113,7 @@ pub(super) struct Incremental {
     next_beat: Monotonic,
     beat_retry: Retry,
     /// The send time of the last successful heartbeat.
-    heard: Monotonic,
+    confirmed_at: Monotonic,
     /// The send time of the last successful heartbeat that left nothing to revoke. The rebalance
     /// timeout starts no earlier than this.
     reconciled: Monotonic,
@@ -138,7 +138,7 @@ impl Incremental {
             epoch: JOIN,
             phase: Phase::Out,
             is_known: false,
-            owes_goodbye: false,
+            must_leave: false,
             last_poll: Monotonic::default(),
             assigned: ById::new(),
             taken: BTreeMap::new(),
@@ -148,7 +148,7 @@ impl Incremental {
             interval: Duration::ZERO,
             next_beat: Monotonic::default(),
             beat_retry: Retry::new(&settings),
-            heard: Monotonic::default(),
+            confirmed_at: Monotonic::default(),
             reconciled: Monotonic::default(),
             lookup: None,
             turn: 0,
@@ -192,8 +192,8 @@ impl Incremental {
         let holdings = &mut self.holdings;
         holdings.granted.retain(|at, _| stays(at));
         if !holdings.is_revoking() {
-            let going = holdings.held.iter().filter(|at| !stays(at));
-            holdings.revoke(going.cloned().collect());
+            let revoking = holdings.held.iter().filter(|at| !stays(at));
+            holdings.revoke(revoking.cloned().collect());
         }
         let is_late = |at| !holdings.held.contains(at) && holdings.commits.is_pending(at);
         if now >= self.commit_until && self.taken.keys().any(is_late) {
@@ -240,11 +240,17 @@ impl Membership for Incremental {
     }
 
     fn step(&mut self, now: Monotonic) -> Step {
-        self.ask(now)
+        self.send_requests(now)
     }
 
-    fn answered(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
-        self.hear(now, random, ticket, answer);
+    fn on_response(
+        &mut self,
+        now: Monotonic,
+        random: u64,
+        ticket: Ticket,
+        response: GroupResponse,
+    ) {
+        self.handle_response(now, random, ticket, response);
     }
 
     fn subscribe(&mut self, topics: BTreeSet<String>) {
@@ -272,9 +278,9 @@ impl Membership for Incremental {
     }
 
     fn may_read(&self, now: Monotonic) -> bool {
-        now < self.heard + self.session()
+        now < self.confirmed_at + self.session()
             && now < self.reconciled + self.settings.max_poll_interval
-            && !self.holdings.has_untold_loss()
+            && !self.holdings.has_unreported_loss()
     }
 
     fn refusal(&self) -> Option<ErrorCode> {
@@ -304,11 +310,11 @@ impl Membership for Incremental {
         self.taken.get(partition).copied()
     }
 
-    fn leave(&mut self, now: Monotonic, patience: Duration) {
+    fn leave(&mut self, now: Monotonic, max_wait: Duration) {
         if self.phase != Phase::Left {
-            self.commit_until = now + (patience - patience / 4);
+            self.commit_until = now + (max_wait - max_wait / 4);
             self.phase = Phase::Leaving {
-                until: now + patience,
+                until: now + max_wait,
             };
         }
     }

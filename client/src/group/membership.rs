@@ -28,7 +28,7 @@ use kuorum_protocol::{ErrorCode, Monotonic, TopicId};
 
 use super::assignor::Counts;
 use super::commits::{Number, Positions};
-use super::holdings::{Holdings, News};
+use super::holdings::{AssignmentEvent, Holdings};
 use crate::config::AssignmentStrategy;
 use crate::consumer::TopicPartition;
 
@@ -52,13 +52,13 @@ pub(super) type TopicNames = BTreeMap<TopicId, Arc<str>>;
 
 /// A request to send. All except `Count` and `Names` go to the coordinator.
 #[derive(Debug)]
-pub(super) enum Question {
+pub(super) enum GroupRequest {
     Join(JoinGroupRequest),
     /// A metadata request for the current partition counts of these topics.
     Count(BTreeSet<String>),
     Sync(SyncGroupRequest),
     Describe(DescribeGroupsRequest),
-    Locate(OffsetFetchRequest),
+    OffsetFetch(OffsetFetchRequest),
     Heartbeat(HeartbeatRequest),
     Commit(OffsetCommitRequest),
     /// The response is ignored if the member is leaving only until the next poll.
@@ -68,14 +68,14 @@ pub(super) enum Question {
     Names(BTreeSet<String>),
 }
 
-/// The response to a `Question`, or the reason why the request failed.
+/// The response to a `GroupRequest`, or the reason why the request failed.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum GroupResponse {
     Join(Result<JoinGroupResponse, String>),
     Count(Result<Counts, String>),
     Sync(Result<SyncGroupResponse, String>),
     Describe(Result<DescribeGroupsResponse, String>),
-    Locate(Result<OffsetFetchResponse, String>),
+    OffsetFetch(Result<OffsetFetchResponse, String>),
     Heartbeat(Result<HeartbeatResponse, String>),
     Commit(Result<OffsetCommitResponse, String>),
     Leave(Result<LeaveGroupResponse, String>),
@@ -88,14 +88,14 @@ pub(super) enum Answer {
 pub(super) struct Ticket {
     /// The state machine's turn counter at send time, used to detect stale responses.
     pub(super) turn: u64,
-    pub(super) asked_at: Monotonic,
+    pub(super) sent_at: Monotonic,
     pub(super) commit: Number,
 }
 
 /// The requests to send now, and when to step again.
 #[derive(Debug)]
 pub(super) struct Step {
-    pub(super) questions: Vec<(Ticket, Question)>,
+    pub(super) due_requests: Vec<(Ticket, GroupRequest)>,
     /// When to step again if no event occurs earlier.
     pub(super) wake_at: Monotonic,
     /// Whether the member has left for good, so that the task can exit.
@@ -111,7 +111,7 @@ pub(super) trait Membership: Debug + Send {
     fn step(&mut self, now: Monotonic) -> Step;
 
     /// Handles a response or a request failure. `random` adds jitter to the retry backoff.
-    fn answered(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer);
+    fn on_response(&mut self, now: Monotonic, random: u64, ticket: Ticket, response: GroupResponse);
 
     /// Replaces the subscription. A member that was rejected tries to join again.
     fn subscribe(&mut self, topics: BTreeSet<String>);
@@ -141,9 +141,9 @@ pub(super) trait Membership: Debug + Send {
 
     fn member_id(&self) -> &str;
 
-    /// Finishes pending commits and leaves for good, all within `patience`. The last quarter of
+    /// Finishes pending commits and leaves for good, all within `max_wait`. The last quarter of
     /// that time is reserved for the leave request.
-    fn leave(&mut self, now: Monotonic, patience: Duration);
+    fn leave(&mut self, now: Monotonic, max_wait: Duration);
 
     /// Returns the topic id under which a partition was assigned, if the protocol provides one.
     fn assigned_topic_id(&self, _partition: &TopicPartition) -> Option<TopicId> {
@@ -155,11 +155,11 @@ pub(super) trait Membership: Debug + Send {
     /// generation must not validate offsets of the lost partitions.
     fn generation_for_offsets(&self) -> Option<i32> {
         self.generation()
-            .filter(|_| !self.holdings().has_untold_loss())
+            .filter(|_| !self.holdings().has_unreported_loss())
     }
 
     /// Takes the next assignment change to report to the application.
-    fn news(&mut self) -> Option<News> {
+    fn news(&mut self) -> Option<AssignmentEvent> {
         self.holdings_mut().news()
     }
 

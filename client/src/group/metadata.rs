@@ -19,13 +19,13 @@ use kuorum_protocol::TopicId;
 pub struct GroupMetadata {
     group: String,
     instance: Option<String>,
-    standing: Standing,
+    member_state: MemberState,
     /// The ids of the topics that the member's positions belong to.
     pub(crate) topic_ids: BTreeMap<Arc<str>, TopicId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Standing {
+enum MemberState {
     /// Not a group member: the application assigns partitions manually.
     Outside,
     Member {
@@ -43,7 +43,7 @@ impl GroupMetadata {
         Self {
             group: group_id.into(),
             instance: None,
-            standing: Standing::Outside,
+            member_state: MemberState::Outside,
             topic_ids: BTreeMap::new(),
         }
     }
@@ -60,12 +60,12 @@ impl GroupMetadata {
         Self {
             group: group.to_owned(),
             instance: instance.map(str::to_owned),
-            standing: match generation {
-                Some(generation) => Standing::Member {
+            member_state: match generation {
+                Some(generation) => MemberState::Member {
                     generation,
                     id: id.to_owned(),
                 },
-                None => Standing::Missing,
+                None => MemberState::Missing,
             },
             topic_ids,
         }
@@ -78,7 +78,7 @@ impl GroupMetadata {
 
     /// Returns whether the consumer has no valid generation, so that others may own its partitions.
     pub(crate) fn is_missing(&self) -> bool {
-        self.standing == Standing::Missing
+        self.member_state == MemberState::Missing
     }
 
     pub(crate) fn instance(&self) -> Option<&str> {
@@ -87,9 +87,9 @@ impl GroupMetadata {
 
     /// Returns the generation and member id to put in a request.
     pub(crate) fn member(&self) -> (i32, &str) {
-        match &self.standing {
-            Standing::Member { generation, id } => (*generation, id),
-            Standing::Outside | Standing::Missing => (-1, ""),
+        match &self.member_state {
+            MemberState::Member { generation, id } => (*generation, id),
+            MemberState::Outside | MemberState::Missing => (-1, ""),
         }
     }
 }

@@ -13,8 +13,8 @@ use super::holdings::Starts;
 use crate::consumer::TopicPartition;
 use crate::coordinator::worst;
 
-pub(super) fn request(group: &str, asked: &BTreeSet<TopicPartition>) -> OffsetFetchRequest {
-    let all: Vec<&TopicPartition> = asked.iter().collect();
+pub(super) fn request(group: &str, requested: &BTreeSet<TopicPartition>) -> OffsetFetchRequest {
+    let all: Vec<&TopicPartition> = requested.iter().collect();
     let by_topic = all.chunk_by(|one, two| one.topic == two.topic);
     let by_topic: Vec<(String, Vec<i32>)> = by_topic
         .map(|of_topic| {
@@ -55,13 +55,13 @@ pub(super) fn request(group: &str, asked: &BTreeSet<TopicPartition>) -> OffsetFe
 /// Returns the committed position of each requested partition.
 pub(super) fn starts(
     response: &OffsetFetchResponse,
-    asked: &BTreeSet<TopicPartition>,
+    requested: &BTreeSet<TopicPartition>,
 ) -> Result<Starts, ErrorCode> {
     let (code, found) = committed_in(response);
     let codes = found.values().map(|(_, code)| *code).chain([code]);
     // A topic that was just deleted must not block the other topics.
     let codes = codes.filter(|code| *code != ErrorCode::UnknownTopicOrPartition);
-    let starts = asked.iter().map(|at| {
+    let starts = requested.iter().map(|at| {
         let found = found.get(&(&*at.topic, at.partition));
         (at.clone(), found.and_then(|(position, _)| *position))
     });

@@ -1,9 +1,10 @@
-//! The real memberships against the real coordinator, on seeded time and a seeded network.
+//! Runs the real membership state machines against the real coordinator, with simulated time and
+//! network.
 //!
 //! Members start, close and change their subscription; topics grow. Unless the seed is a multiple
-//! of four, members also die, stall or are cut off, requests and answers are lost or late, and the
-//! coordinator moves. A request never arrives after its sender has given it up: neither protocol
-//! could tell it from a new one.
+//! of four, members also crash, stall or are partitioned, messages are lost or delayed, and the
+//! coordinator moves. A request never arrives after its timeout, because neither protocol could
+//! distinguish it from a new one.
 //!
 //! `SEEDS=n` runs more seeds. `SEED=s` replays one and prints its messages.
 

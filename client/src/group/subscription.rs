@@ -178,7 +178,7 @@ mod tests {
         let empty = [0; 4];
         let one = [0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 1, 0, 0, 0, 5];
         let nine = [0, 0, 0, 4, 0, 0, 0, 9];
-        // What the bytes are, with the partition held and the generation.
+        // (encoded subscription, owned partition, generation)
         type Row<'a> = (&'a str, Vec<&'a [u8]>, &'a [(&'a str, i32)], i32);
         let rows: [Row<'_>; 6] = [
             (
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn assignments_go_there_and_back_and_nonsense_is_refused() {
+    fn assignments_round_trip_and_garbage_is_rejected() {
         for partitions in [held(&[]), held(&[("a", 1), ("a", 2), ("b", 0)])] {
             let bytes = encode_assignment(&partitions).expect("short names");
             assert_eq!(decode_assignment(&bytes), Ok(partitions));

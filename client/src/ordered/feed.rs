@@ -13,8 +13,8 @@ use futures_util::stream::FuturesUnordered;
 use kuorum_transport::Instant;
 use tokio::task::JoinSet;
 
-use super::memory::{Kept, recall, remember};
-use super::partition::Known;
+use super::memory::{FailedRecords, recall, remember};
+use super::partition::SavedState;
 use super::workers::Shared;
 use super::{FailurePolicy, ProcessError};
 use crate::consumer::{ConsumerRecord, StartAt, TopicPartition};
@@ -26,16 +26,16 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// The minimum timeout for the commit of released partitions, and the timeout for closing the
 /// consumer.
-const LAST_WORDS: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often to check which dead letters have been replayed.
-const ASK_REPLAYED: Duration = Duration::from_secs(2);
+const REPLAY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of a lookup that ran concurrently with polling.
-enum Heard {
+enum LookupResult {
     /// A partition's saved failure state. The number identifies the assignment that it was loaded
     /// for.
-    Known(TopicPartition, u64, Known, Kept),
+    SavedState(TopicPartition, u64, SavedState, FailedRecords),
     /// The replay group's committed dead-letter offset for each source partition.
     Replayed(Vec<(TopicPartition, i64)>),
 }
@@ -49,22 +49,22 @@ pub(super) struct Feed {
     /// The number and the offsets of the in-flight commit.
     commit: Option<(u64, BTreeMap<TopicPartition, i64>)>,
     next_commit: Instant,
-    questions: FuturesUnordered<BoxFuture<'static, Heard>>,
+    lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,
     /// Partitions that are held back until their saved failure state is loaded.
     opening: BTreeMap<TopicPartition, u64>,
     opened: u64,
     /// Failed records from the retry store, kept until the consumer reaches their offsets in case
     /// the log has deleted them.
-    kept: BTreeMap<TopicPartition, Kept>,
+    kept: BTreeMap<TopicPartition, FailedRecords>,
     /// Records that have exceeded the handler timeout and were already logged.
     hanging: BTreeMap<TopicPartition, i64>,
     /// When to check the replay progress next, or `None` while a check is in flight.
-    ask_replayed: Option<Instant>,
+    next_replay_check: Option<Instant>,
 }
 
 impl Feed {
     pub(super) fn new(shared: Arc<Shared>, mut consumer: GroupConsumer) -> Self {
-        consumer.commit_only_when_told();
+        consumer.disable_auto_commit();
         shared.plan.lock().clear();
         let now = Instant::now();
         Self {
@@ -73,12 +73,12 @@ impl Feed {
             shared,
             consumer,
             commit: None,
-            questions: FuturesUnordered::new(),
+            lookups: FuturesUnordered::new(),
             opening: BTreeMap::new(),
             opened: 0,
             kept: BTreeMap::new(),
             hanging: BTreeMap::new(),
-            ask_replayed: Some(now),
+            next_replay_check: Some(now),
         }
     }
 
@@ -91,7 +91,7 @@ impl Feed {
         }
         let all = self.consumer.assignment().cloned().collect();
         let committed = self.give_back(all).await;
-        let closed = self.consumer.close(LAST_WORDS).await;
+        let closed = self.consumer.close(SHUTDOWN_TIMEOUT).await;
         // Discard any failure raised during shutdown. The next owner retries that record.
         self.shared.take_ending();
         outcome?;
@@ -104,10 +104,10 @@ impl Feed {
             if let Some(ending) = self.shared.take_ending() {
                 return ending;
             }
-            self.look_after_partitions();
+            self.apply_backpressure();
             self.commit();
-            self.ask_what_was_replayed();
-            self.name_those_that_hang();
+            self.check_replayed();
+            self.warn_of_hung_handlers();
             let timeout = match self.commit {
                 Some(_) => LOOK,
                 None => LOOK.min(self.next_commit.saturating_duration_since(Instant::now())),
@@ -115,12 +115,14 @@ impl Feed {
             let mut polled = None;
             tokio::select! {
                 records = self.consumer.poll(timeout) => polled = Some(records),
-                Some(heard) = self.questions.next(), if !self.questions.is_empty() => self.hear(heard),
+                Some(lookup_result) = self.lookups.next(), if !self.lookups.is_empty() => {
+                    self.on_lookup(lookup_result);
+                }
                 () = self.shared.news.notified() => {}
             }
             self.note_resets();
             if let Some(records) = polled {
-                self.take_in(records?)?;
+                self.enqueue_records(records?)?;
             }
             self.follow().await;
         }
@@ -143,7 +145,7 @@ impl Feed {
     }
 
     /// Pauses the partitions whose queues are full, and resumes the others.
-    fn look_after_partitions(&mut self) {
+    fn apply_backpressure(&mut self) {
         let assigned: Vec<TopicPartition> = self.consumer.assignment().cloned().collect();
         let mut plan = self.shared.plan.lock();
         for at in &assigned {
@@ -156,13 +158,13 @@ impl Feed {
             let is_found = matches!(self.consumer.position(at), Ok(Some(_)));
             self.consumer.pause(at, is_found && !plan.takes(at)).ok();
         }
-        let is_alone = self.consumer.is_heard();
+        let is_alone = self.consumer.may_consume();
         if plan.freeze(!is_alone) && is_alone {
             self.shared.wake_workers();
         }
     }
 
-    fn take_in(&mut self, records: Vec<ConsumerRecord>) -> Result<(), ConsumeError> {
+    fn enqueue_records(&mut self, records: Vec<ConsumerRecord>) -> Result<(), ConsumeError> {
         let mut back = BTreeMap::new();
         {
             let mut plan = self.shared.plan.lock();
@@ -191,7 +193,7 @@ impl Feed {
         for (at, from) in back {
             self.consumer.seek(&at, StartAt::Offset(from))?;
             if !self.opening.contains_key(&at) {
-                tracing::warn!(%at, from, "the log has gone back: what is not done is read again");
+                tracing::warn!(%at, from, "the position was reset, so unfinished records are read again");
                 self.forget(&at);
                 self.open(at);
             }
@@ -209,7 +211,7 @@ impl Feed {
             let (_, offsets) = self.commit.take().unwrap_or_default();
             match outcome {
                 Ok(()) => self.shared.plan.lock().committed(offsets),
-                Err(error) => tracing::warn!(%error, "not committed; the next time tells more"),
+                Err(error) => tracing::warn!(%error, "the commit failed and will be retried"),
             }
         }
         if Instant::now() < self.next_commit {
@@ -228,7 +230,7 @@ impl Feed {
 
     /// Logs handlers that have exceeded their timeout. A handler that never yields cannot be
     /// cancelled.
-    fn name_those_that_hang(&mut self) {
+    fn warn_of_hung_handlers(&mut self) {
         let Some(limit) = self.shared.times.handler else {
             return;
         };
@@ -241,44 +243,44 @@ impl Feed {
         let hanging: BTreeMap<TopicPartition, i64> = hanging.collect();
         for (at, offset) in &hanging {
             if self.hanging.get(at) != Some(offset) {
-                tracing::warn!(%at, offset, ?limit, "still under way, and blocks its worker");
+                tracing::warn!(%at, offset, ?limit, "a handler is still running and blocks its worker");
             }
         }
         self.hanging = hanging;
     }
 
-    fn ask_what_was_replayed(&mut self) {
+    fn check_replayed(&mut self) {
         let FailurePolicy::DeadLetter(letters) = &self.shared.policy else {
             return;
         };
-        if self.ask_replayed.is_none_or(|at| Instant::now() < at) {
+        if self.next_replay_check.is_none_or(|at| Instant::now() < at) {
             return;
         }
         let sources: Vec<_> = self.shared.plan.lock().with_keys_aside().cloned().collect();
         if sources.is_empty() {
             return;
         }
-        self.ask_replayed = None;
+        self.next_replay_check = None;
         let letters = letters.clone();
-        self.questions.push(Box::pin(async move {
+        self.lookups.push(Box::pin(async move {
             let replayed = letters.replayed(sources).await;
-            Heard::Replayed(replayed.unwrap_or_else(|error| {
-                tracing::warn!(%error, "nobody says which dead letters were replayed");
+            LookupResult::Replayed(replayed.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot look up which dead letters were replayed");
                 Vec::new()
             }))
         }));
     }
 
-    fn hear(&mut self, heard: Heard) {
+    fn on_lookup(&mut self, lookup_result: LookupResult) {
         let mut plan = self.shared.plan.lock();
-        match heard {
-            Heard::Replayed(replayed) => {
-                self.ask_replayed = Some(Instant::now() + ASK_REPLAYED);
+        match lookup_result {
+            LookupResult::Replayed(replayed) => {
+                self.next_replay_check = Some(Instant::now() + REPLAY_CHECK_INTERVAL);
                 for (at, place) in replayed {
                     plan.replayed(&at, place);
                 }
             }
-            Heard::Known(at, number, known, kept) => {
+            LookupResult::SavedState(at, number, known, kept) => {
                 if self.opening.get(&at) == Some(&number) {
                     self.opening.remove(&at);
                     self.kept.insert(at.clone(), kept);
@@ -290,18 +292,18 @@ impl Feed {
 
     /// Applies the group's assignment changes.
     async fn follow(&mut self) {
-        let mut going = Vec::new();
+        let mut revoking = Vec::new();
         for (at, change) in self.consumer.take_changes() {
             match change {
                 PartitionChange::Assigned => self.open(at),
-                PartitionChange::Revoked => going.push(at),
+                PartitionChange::Revoked => revoking.push(at),
                 PartitionChange::Lost => self.forget(&at),
             }
         }
-        if !going.is_empty()
-            && let Err(error) = self.give_back(going).await
+        if !revoking.is_empty()
+            && let Err(error) = self.give_back(revoking).await
         {
-            tracing::warn!(%error, "not committed: whoever gets the partitions repeats records");
+            tracing::warn!(%error, "the commit failed, so the partitions' next owner will repeat records");
         }
     }
 
@@ -312,7 +314,7 @@ impl Feed {
             FailurePolicy::StopAndRetry | FailurePolicy::PauseKey => false,
         };
         if !remembers {
-            self.shared.plan.lock().assign(at, Known::default());
+            self.shared.plan.lock().assign(at, SavedState::default());
             return;
         }
         self.opened += 1;
@@ -321,9 +323,9 @@ impl Feed {
         let start = self.consumer.position(&at).ok().flatten();
         let topic_id = self.consumer.topic_id(&at);
         let shared = Arc::clone(&self.shared);
-        self.questions.push(Box::pin(async move {
+        self.lookups.push(Box::pin(async move {
             let (known, kept) = remember(&shared, &at, topic_id, start).await;
-            Heard::Known(at, number, known, kept)
+            LookupResult::SavedState(at, number, known, kept)
         }));
     }
 
@@ -336,32 +338,32 @@ impl Feed {
     }
 
     /// Waits for these partitions to drain, commits their offsets, and drops their state.
-    async fn give_back(&mut self, going: Vec<TopicPartition>) -> Result<(), ConsumeError> {
-        let patience = self.shared.times.drain;
-        let patience = patience.min(self.consumer.max_poll_interval() / 2);
-        let deadline = Instant::now() + patience;
+    async fn give_back(&mut self, revoking: Vec<TopicPartition>) -> Result<(), ConsumeError> {
+        let max_wait = self.shared.times.drain;
+        let max_wait = max_wait.min(self.consumer.max_poll_interval() / 2);
+        let deadline = Instant::now() + max_wait;
         {
             let mut plan = self.shared.plan.lock();
-            going.iter().for_each(|at| plan.close(at));
+            revoking.iter().for_each(|at| plan.close(at));
         }
-        while !self.are_quiet(&going) {
+        while !self.are_quiet(&revoking) {
             let news = tokio::time::timeout_at(deadline, self.shared.news.notified());
             if news.await.is_err() {
-                self.name_the_late(&going, patience);
+                self.warn_of_late_records(&revoking, max_wait);
                 break;
             }
         }
         let mut offsets = self.shared.plan.lock().to_commit();
-        offsets.retain(|at, _| going.contains(at));
+        offsets.retain(|at, _| revoking.contains(at));
         let left = deadline.saturating_duration_since(Instant::now());
         let committed = match offsets.is_empty() {
             true => Ok(()),
             false => {
-                let timeout = left.max(LAST_WORDS);
+                let timeout = left.max(SHUTDOWN_TIMEOUT);
                 self.consumer.commit_offsets(offsets, timeout).await
             }
         };
-        going.iter().for_each(|at| self.forget(at));
+        revoking.iter().for_each(|at| self.forget(at));
         committed
     }
 
@@ -370,11 +372,11 @@ impl Feed {
         partitions.iter().all(|at| plan.is_quiet(at))
     }
 
-    fn name_the_late(&self, going: &[TopicPartition], patience: Duration) {
+    fn warn_of_late_records(&self, revoking: &[TopicPartition], max_wait: Duration) {
         let plan = self.shared.plan.lock();
-        for (at, partition) in plan.partitions().filter(|(at, _)| going.contains(at)) {
+        for (at, partition) in plan.partitions().filter(|(at, _)| revoking.contains(at)) {
             if let Some((offset, _)) = partition.longest() {
-                tracing::warn!(%at, offset, ?patience, "stopped: not handled in time");
+                tracing::warn!(%at, offset, ?max_wait, "cancelled a handler that did not finish in time");
             }
         }
     }
@@ -389,7 +391,7 @@ pub(super) async fn hand_in(
     for record in records {
         let at = TopicPartition::new(Arc::clone(&record.topic), record.partition);
         if shared.plan.lock().is_new(&at) {
-            shared.plan.lock().assign(at.clone(), Known::default());
+            shared.plan.lock().assign(at.clone(), SavedState::default());
         }
         while !shared.plan.lock().takes(&at) {
             if let Some(ending) = shared.take_ending() {

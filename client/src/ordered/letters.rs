@@ -10,7 +10,7 @@ use std::time::Duration;
 use kuorum_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use kuorum_protocol::{ErrorCode, LeaderEpoch, TopicId};
 
-use super::notes::{self, Notes};
+use super::notes::{self, ErrorHeaders};
 use super::partition::{Failure, Key, Letter};
 use crate::config::{ConsumerConfig, OffsetReset};
 use crate::consumer::{Consumer, ConsumerRecord, StartAt, TopicPartition};
@@ -18,7 +18,7 @@ use crate::error::{ClientError, ConsumeError};
 use crate::producer::{Producer, ProducerRecord};
 
 /// Timeout for metadata and coordinator requests.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(100);
 
 /// A dead-letter topic for records that could not be processed.
@@ -73,7 +73,7 @@ impl DeadLetters {
     /// Returns the dead-letter partition for a source partition.
     async fn place_of(&self, source: i32) -> Result<TopicPartition, ClientError> {
         let cluster = self.producer.cluster();
-        let deadline = cluster.deadline(PATIENCE);
+        let deadline = cluster.deadline(REQUEST_TIMEOUT);
         let count = cluster.topic(&self.topic, deadline).await?.partitions.len();
         let count = i32::try_from(count).unwrap_or(i32::MAX).max(1);
         Ok(TopicPartition::new(Arc::clone(&self.topic), source % count))
@@ -135,18 +135,18 @@ impl DeadLetters {
             ..OffsetFetchRequest::default()
         };
         let cluster = self.producer.cluster();
-        let deadline = cluster.deadline(PATIENCE);
-        let (_, answer) = cluster
-            .ask_coordinator(group, &request, deadline, |answer| {
-                let of_group = answer.groups.first().map(|group| group.error_code);
-                ErrorCode::from(of_group.unwrap_or(answer.error_code))
+        let deadline = cluster.deadline(REQUEST_TIMEOUT);
+        let (_, response) = cluster
+            .ask_coordinator(group, &request, deadline, |response| {
+                let of_group = response.groups.first().map(|group| group.error_code);
+                ErrorCode::from(of_group.unwrap_or(response.error_code))
             })
             .await?;
-        let of_group = answer.groups.iter().flat_map(|group| &group.topics);
+        let of_group = response.groups.iter().flat_map(|group| &group.topics);
         let of_group = of_group.filter(|topic| *topic.name == *self.topic);
         let of_group = of_group.flat_map(|topic| &topic.partitions);
         let of_group = of_group.map(|at| (at.partition_index, at.committed_offset));
-        let alone = answer.topics.iter();
+        let alone = response.topics.iter();
         let alone = alone.filter(|topic| *topic.name == *self.topic);
         let alone = alone.flat_map(|topic| &topic.partitions);
         let alone = alone.map(|at| (at.partition_index, at.committed_offset));
@@ -185,7 +185,7 @@ impl DeadLetters {
         reader.assign([(place.clone(), start)]);
         while reader.position(&place)?.is_none_or(|next| next < end) {
             for mut letter in reader.poll(LOOK).await? {
-                let notes = Notes::take(&mut letter.headers);
+                let notes = ErrorHeaders::take(&mut letter.headers);
                 if notes.is_from(&source.topic, source.partition)
                     && let Some(offset) = notes.number(notes::OFFSET)
                 {

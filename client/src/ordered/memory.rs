@@ -10,19 +10,19 @@ use std::time::Duration;
 use kuorum_protocol::{Now, TopicId};
 use kuorum_transport::Backoff;
 
-use super::partition::Known;
+use super::partition::SavedState;
 use super::plan::Plan;
 use super::workers::Shared;
 use super::{BoxError, FailurePolicy, RetryStore, notes, retries};
 use crate::consumer::{ConsumerRecord, TopicPartition};
 
 /// Records that failed in an earlier assignment, by offset.
-pub(super) type Kept = BTreeMap<i64, ConsumerRecord>;
+pub(super) type FailedRecords = BTreeMap<i64, ConsumerRecord>;
 
 /// Queues the stored records below `offset`. The consumer has passed them without receiving them,
 /// so the log has deleted them.
 pub(super) fn recall(
-    kept: &mut BTreeMap<TopicPartition, Kept>,
+    kept: &mut BTreeMap<TopicPartition, FailedRecords>,
     plan: &mut Plan<ConsumerRecord>,
     at: &TopicPartition,
     offset: i64,
@@ -46,17 +46,19 @@ pub(super) async fn remember(
     at: &TopicPartition,
     topic_id: TopicId,
     start: Option<i64>,
-) -> (Known, Kept) {
+) -> (SavedState, FailedRecords) {
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
     loop {
         let found: Result<_, BoxError> = match &shared.policy {
             FailurePolicy::DeadLetter(letters) => {
                 let aside = letters.outstanding(at, topic_id).await;
-                let known = aside.map(|aside| Known {
+                let known = aside.map(|aside| SavedState {
                     aside,
-                    ..Known::default()
+                    ..SavedState::default()
                 });
-                known.map(|known| (known, Kept::new())).map_err(Into::into)
+                known
+                    .map(|known| (known, FailedRecords::new()))
+                    .map_err(Into::into)
             }
             FailurePolicy::PausePartition(store) => {
                 let (store, at, now) = (Arc::clone(store), at.clone(), shared.clock.now());
@@ -69,7 +71,7 @@ pub(super) async fn remember(
         match found {
             Ok(found) => return found,
             Err(error) => {
-                tracing::warn!(%at, %error, "waits until it is known which records have failed");
+                tracing::warn!(%at, %error, "waiting for the retry store to load");
                 let random = shared.clock.random();
                 shared.clock.sleep(backoff.next_wait(random)).await;
             }
@@ -85,11 +87,11 @@ fn failures(
     topic_id: TopicId,
     start: Option<i64>,
     now: Now,
-) -> Result<(Known, Kept), BoxError> {
-    let (mut known, mut kept) = (Known::default(), Kept::new());
+) -> Result<(SavedState, FailedRecords), BoxError> {
+    let (mut known, mut kept) = (SavedState::default(), FailedRecords::new());
     for bytes in store.load(at)? {
         let Some((record, failure)) = retries::decode(at, &bytes, now) else {
-            tracing::warn!(%at, "the store of failed records has one that cannot be read");
+            tracing::warn!(%at, "the retry store has a record that cannot be decoded");
             continue;
         };
         if notes::is_other_topic(record.topic_id, topic_id) {

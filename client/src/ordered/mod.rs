@@ -24,7 +24,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use self::feed::Feed;
-use self::plan::{LastResort, Rules};
+use self::plan::{ExhaustedAction, Rules};
 use self::workers::Shared;
 use crate::config::ConfigError;
 use crate::consumer::{ConsumerRecord, TopicPartition};
@@ -93,7 +93,7 @@ pub enum ProcessError {
     /// A record has failed `max_tries` times. Neither it nor any later record of its partition is
     /// committed.
     #[error(
-        "offset {offset} of {at} has failed {tries} times: {error}; mend the cause and run again, \
+        "offset {offset} of {at} has failed {tries} times: {error}; fix the cause and run again, \
          or set such records aside with FailurePolicy::DeadLetter"
     )]
     GaveUp {
@@ -145,7 +145,7 @@ impl Default for OrderedProcessorBuilder {
                 first_wait: Duration::from_millis(100),
                 longest_wait: Duration::from_secs(30),
                 tries: None,
-                last_resort: LastResort::GiveUp,
+                exhausted_action: ExhaustedAction::GiveUp,
             },
             policy: FailurePolicy::default(),
             times: Times {
@@ -264,9 +264,9 @@ impl OrderedProcessorBuilder {
         );
         if let FailurePolicy::DeadLetter(letters) = &self.policy {
             rules.tries.get_or_insert(TRIES);
-            rules.last_resort = match letters.keeps_order() {
-                true => LastResort::SetAsideWithKey,
-                false => LastResort::SetAside,
+            rules.exhausted_action = match letters.keeps_order() {
+                true => ExhaustedAction::SetAsideWithKey,
+                false => ExhaustedAction::SetAside,
             };
         }
         let handler = Box::new(move |record| {

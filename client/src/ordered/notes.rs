@@ -44,9 +44,9 @@ pub(super) fn is_other_topic(one: TopicId, two: TopicId) -> bool {
 
 /// The error headers read from a dead letter or a stored record.
 #[derive(Debug)]
-pub(super) struct Notes(Vec<Header>);
+pub(super) struct ErrorHeaders(Vec<Header>);
 
-impl Notes {
+impl ErrorHeaders {
     /// Removes the last set of error headers from `headers` and returns it.
     pub(super) fn take(headers: &mut Vec<Header>) -> Self {
         let begin = headers.iter().rposition(|(name, _)| name == TOPIC);

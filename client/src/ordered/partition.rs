@@ -37,7 +37,7 @@ pub(super) struct Letter {
 
 /// A partition's saved state from earlier assignments.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
+pub(super) struct SavedState {
     pub(super) failures: BTreeMap<i64, Failure>,
     /// The keys that are diverted to the dead-letter topic.
     pub(super) aside: HashMap<Key, Letter>,
@@ -83,7 +83,7 @@ pub(super) struct Partition<T> {
 }
 
 impl<T> Partition<T> {
-    pub(super) fn new(generation: u64, workers: usize, stops: bool, known: Known) -> Self {
+    pub(super) fn new(generation: u64, workers: usize, stops: bool, known: SavedState) -> Self {
         Self {
             generation,
             committed: None,
@@ -134,7 +134,7 @@ impl<T> Partition<T> {
         };
         self.records.insert(offset, record);
         if is_first {
-            self.line_up(offset);
+            self.make_runnable(offset);
         }
         true
     }
@@ -146,7 +146,7 @@ impl<T> Partition<T> {
     }
 
     /// Makes a record runnable once it is at the head of its key's queue.
-    fn line_up(&mut self, offset: i64) {
+    fn make_runnable(&mut self, offset: i64) {
         let queue = &mut self.queues[self.records[&offset].worker];
         match self.failing.get(&offset) {
             Some(failure) => queue.later.insert((failure.until, offset)),
@@ -192,7 +192,7 @@ impl<T> Partition<T> {
         if let Some(of_key) = self.keys.get_mut(&key) {
             of_key.pop_front();
             match of_key.front().copied() {
-                Some(next) => self.line_up(next),
+                Some(next) => self.make_runnable(next),
                 None => drop(self.keys.remove(&key)),
             }
         }
@@ -202,7 +202,7 @@ impl<T> Partition<T> {
     pub(super) fn fail(&mut self, offset: i64, failure: Failure) {
         self.working.remove(&offset);
         self.failing.insert(offset, failure);
-        self.line_up(offset);
+        self.make_runnable(offset);
     }
 
     /// Drops the records after the highest started offset, leaving them to the next owner. Earlier

@@ -10,17 +10,17 @@ use std::time::Duration;
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now};
 use kuorum_transport::Backoff;
 
-use super::partition::{Failure, Key, Known, Letter, Partition};
+use super::partition::{Failure, Key, Letter, Partition, SavedState};
 use crate::consumer::TopicPartition;
 use crate::partitioner::{murmur2, place};
 
 /// The maximum number of diverted keys per partition. More failures suggest that the records are
 /// not at fault, so further keys keep retrying instead.
-const MOST_KEYS_ASIDE: usize = 10_000;
+const MAX_DIVERTED_KEYS: usize = 10_000;
 
 /// What happens to a record that has run out of attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LastResort {
+pub(super) enum ExhaustedAction {
     /// The processor stops with an error that identifies the record.
     GiveUp,
     SetAside,
@@ -41,7 +41,7 @@ pub(super) struct Rules {
     pub(super) longest_wait: Duration,
     /// The maximum number of attempts, or `None` for no limit.
     pub(super) tries: Option<u32>,
-    pub(super) last_resort: LastResort,
+    pub(super) exhausted_action: ExhaustedAction,
 }
 
 /// Identifies a started job, and is passed back with its outcome.
@@ -112,7 +112,7 @@ impl<T: Clone> Plan<T> {
     }
 
     /// Adds a partition, replacing any previous state for it.
-    pub(super) fn assign(&mut self, at: TopicPartition, known: Known) {
+    pub(super) fn assign(&mut self, at: TopicPartition, known: SavedState) {
         self.generation += 1;
         let workers = usize::from(self.rules.workers);
         let stops = self.rules.stops_partition;
@@ -195,15 +195,15 @@ impl<T: Clone> Plan<T> {
         })?;
         let partition = self.partitions.get_mut(&at)?;
         let failure = partition.failure(offset).cloned();
-        let is_spent = failure.as_ref().is_some_and(|failure| {
-            self.rules.last_resort != LastResort::GiveUp
-                && self.rules.is_spent(failure)
-                && partition.aside.len() < MOST_KEYS_ASIDE
+        let is_exhausted = failure.as_ref().is_some_and(|failure| {
+            self.rules.exhausted_action != ExhaustedAction::GiveUp
+                && self.rules.is_exhausted(failure)
+                && partition.aside.len() < MAX_DIVERTED_KEYS
         });
         let generation = partition.generation;
         let (key, record) = partition.begin(offset, now);
         let (key, record) = (key.clone(), record.clone());
-        let task = match is_spent || partition.aside.contains_key(&key) {
+        let task = match is_exhausted || partition.aside.contains_key(&key) {
             true => Task::SetAside,
             false => Task::Handle,
         };
@@ -259,7 +259,7 @@ impl<T: Clone> Plan<T> {
             }
             Outcome::SetAside(place) => {
                 if let Some((key, epoch)) = partition.finish(offset)
-                    && self.rules.last_resort == LastResort::SetAsideWithKey
+                    && self.rules.exhausted_action == ExhaustedAction::SetAsideWithKey
                 {
                     let letter = Letter {
                         epoch,
@@ -275,7 +275,8 @@ impl<T: Clone> Plan<T> {
                     .rules
                     .next_try(now, random, partition.failure(offset), error);
                 partition.fail(offset, failure.clone());
-                match self.rules.last_resort == LastResort::GiveUp && self.rules.is_spent(&failure)
+                match self.rules.exhausted_action == ExhaustedAction::GiveUp
+                    && self.rules.is_exhausted(&failure)
                 {
                     true => Verdict::GiveUp(failure),
                     false => Verdict::TryAgain(failure),
@@ -352,7 +353,7 @@ impl<T: Clone> Plan<T> {
 }
 
 impl Rules {
-    fn is_spent(&self, failure: &Failure) -> bool {
+    fn is_exhausted(&self, failure: &Failure) -> bool {
         self.tries.is_some_and(|tries| failure.tries >= tries)
     }
 

@@ -12,7 +12,7 @@ use kuorum_protocol::{Now, Timestamp};
 use parking_lot::Mutex;
 
 use super::BoxError;
-use super::notes::{self, Notes};
+use super::notes::{self, ErrorHeaders};
 use super::partition::Failure;
 use crate::consumer::{ConsumerRecord, TopicPartition};
 
@@ -169,7 +169,7 @@ pub(super) fn decode(
 ) -> Option<(ConsumerRecord, Failure)> {
     let mut records = RecordsReader::new(bytes, DecompressLimit::CONSUMED).ok()?;
     let mut kept = records.next()?.ok()?;
-    let notes = Notes::take(&mut kept.headers);
+    let notes = ErrorHeaders::take(&mut kept.headers);
     let until = Timestamp(notes.number(UNTIL)?).millis_since(now.wall);
     let wait = Duration::from_millis(u64::try_from(until).unwrap_or(0));
     let failure = Failure {

@@ -47,9 +47,9 @@ async fn each_key_is_handled_in_order_and_keys_at_once() {
     );
 }
 
-/// Whatever a handler does to itself is the failure of one record, and says what it was.
+/// Any failure of a handler affects only its record, and the error names the cause.
 #[tokio::test(start_paused = true)]
-async fn what_fails_is_named_and_hurts_no_other() {
+async fn a_failure_is_named_and_affects_no_other_record() {
     async fn handle(how: &'static str) -> Result<(), io::Error> {
         match how {
             "error" => Err(io::Error::other("no account")),
@@ -101,7 +101,7 @@ async fn what_fails_is_named_and_hurts_no_other() {
     }
 }
 
-/// A record that waits is in the store, and goes on from there.
+/// A record that awaits a retry is saved in the store and resumed from it.
 #[tokio::test(start_paused = true)]
 async fn a_record_that_failed_is_kept_until_it_is_done() {
     let at = TopicPartition::new("users", 0);
@@ -136,7 +136,7 @@ async fn a_record_that_failed_is_kept_until_it_is_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_processor_that_is_stopped_says_what_it_leaves() {
+async fn a_stopped_processor_reports_unfinished_records() {
     let handler = |_| async { Err(io::Error::other("no account")) };
     let mut processor = OrderedProcessor::builder().process(handler).unwrap();
     let handle = processor.handle();

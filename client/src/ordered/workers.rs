@@ -122,7 +122,7 @@ impl Shared {
                 match letters.send(record, job.failure.as_ref()).await {
                     Ok(place) => Outcome::SetAside(place),
                     Err(error) => {
-                        tracing::warn!(%at, offset, error, "not among the dead letters yet");
+                        tracing::warn!(%at, offset, error, "cannot write the dead letter yet");
                         // Keep the handler's error, since that is what the dead letter should
                         // report.
                         let first = job.failure.as_ref().map(|failure| failure.error.clone());
@@ -205,8 +205,8 @@ impl Shared {
         match outcome.await {
             Ok(Ok(())) => {}
             // A store failure is not fatal: the record is still in the log and is not committed.
-            Ok(Err(error)) => tracing::warn!(%error, "the store of failed records does not work"),
-            Err(error) => tracing::warn!(%error, "the store of failed records has panicked"),
+            Ok(Err(error)) => tracing::warn!(%error, "the retry store failed"),
+            Err(error) => tracing::warn!(%error, "the retry store panicked"),
         }
     }
 }

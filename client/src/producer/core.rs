@@ -38,13 +38,13 @@ use kuorum_transport::Backoff;
 use crate::error::{ClientError, ProduceError};
 
 /// After this long without an acknowledgement, a broker may have expired the producer's state.
-const WARMTH: Duration = Duration::from_secs(600);
+const PRODUCER_STATE_EXPIRY: Duration = Duration::from_secs(600);
 
 /// Retry delay for `CONCURRENT_TRANSACTIONS`. It is short because the previous transaction ends
 /// soon.
-pub(super) const STILL_ENDING: Duration = Duration::from_millis(20);
+pub(super) const CONCURRENT_TRANSACTIONS_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The gap between the `place` values of new batches, which leaves room for the parts of a split
+/// The gap between the `batch_id` values of new batches, which leaves room for the parts of a split
 /// batch.
 const SPAN: u64 = 1 << 24;
 
@@ -118,7 +118,7 @@ pub(crate) struct Leader {
 /// Identifies one send attempt of one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Ticket {
-    place: u64,
+    batch_id: u64,
     attempt: i32,
 }
 
@@ -149,7 +149,7 @@ pub(crate) struct Drained {
     /// Whether batches are waiting for a partition whose leader is unknown.
     pub(crate) needs_metadata: bool,
     /// Whether batches are waiting for a producer id.
-    pub(crate) needs_identity: bool,
+    pub(crate) needs_producer_id: bool,
     /// Partitions that must be added to the transaction before their batches can be sent.
     pub(crate) to_add: BTreeSet<Key>,
     /// When to drain again if no event occurs earlier.
@@ -171,7 +171,7 @@ pub(crate) enum Failure {
     /// The request was never sent.
     NotSent(String),
     /// The request was sent, but no response arrived.
-    NoAnswer(String),
+    NoResponse(String),
     /// The broker returned an error.
     Refused {
         code: ErrorCode,
@@ -201,8 +201,8 @@ enum Content {
 #[derive(Debug)]
 struct Batch<T> {
     /// Identifies the batch and orders it within its partition.
-    place: u64,
-    /// The batch owns the values from `place` up to `place + span`, for splitting.
+    batch_id: u64,
+    /// The batch owns the values from `batch_id` up to `batch_id + span`, for splitting.
     span: u64,
     content: Content,
     records: Vec<(T, Timestamp)>,
@@ -215,7 +215,7 @@ struct Batch<T> {
     /// Whether an earlier attempt may have written the batch.
     in_doubt: bool,
     /// Brokers that were sent the batch and never responded.
-    unanswered: Vec<i32>,
+    unresponsive: Vec<i32>,
     last_error: String,
 }
 
@@ -253,9 +253,10 @@ impl<T> Batch<T> {
         }
     }
 
-    /// Fails the batch with a timeout. `asked` is the broker that it is in flight to, if any.
-    fn time_out(self, asked: Option<i32>, done: &mut Done<T>) {
-        let last = match (asked, self.attempts) {
+    /// Fails the batch with a timeout. `in_flight_to` is the broker that it is in flight to, if
+    /// any.
+    fn time_out(self, in_flight_to: Option<i32>, done: &mut Done<T>) {
+        let last = match (in_flight_to, self.attempts) {
             (None, _) => self.last_error.clone(),
             (Some(broker), ..=1) => format!("broker {broker} has not answered"),
             (Some(broker), _) => {
@@ -266,7 +267,7 @@ impl<T> Batch<T> {
             }
         };
         let error = ProduceError::Timeout {
-            possibly_persisted: asked.is_some() || self.in_doubt,
+            possibly_persisted: in_flight_to.is_some() || self.in_doubt,
             last,
         };
         self.fail(&error, &[], done);
@@ -282,9 +283,9 @@ struct InFlight<T> {
 
 #[derive(Debug)]
 struct Queue<T> {
-    /// Unsent batches and retries, by ascending `place`. Only the last may be open.
+    /// Unsent batches and retries, by ascending `batch_id`. Only the last may be open.
     waiting: VecDeque<Batch<T>>,
-    /// In-flight batches, by ascending `place`.
+    /// In-flight batches, by ascending `batch_id`.
     in_flight: VecDeque<InFlight<T>>,
     producer: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: Sequence,
@@ -324,30 +325,30 @@ impl<T> Queue<T> {
     fn put_back(&mut self, batch: Batch<T>) {
         let at = self
             .waiting
-            .partition_point(|other| other.place < batch.place);
+            .partition_point(|other| other.batch_id < batch.batch_id);
         self.waiting.insert(at, batch);
     }
 
-    /// Returns whether an unresolved batch before `place` has a sequence.
-    fn has_older(&self, place: u64) -> bool {
+    /// Returns whether an unresolved batch before `batch_id` has a sequence.
+    fn has_older(&self, batch_id: u64) -> bool {
         self.in_flight
             .iter()
-            .any(|flight| flight.batch.place < place)
+            .any(|flight| flight.batch.batch_id < batch_id)
             || self
                 .waiting
                 .iter()
-                .any(|batch| batch.place < place && batch.sequence.is_some())
+                .any(|batch| batch.batch_id < batch_id && batch.sequence.is_some())
     }
 
-    /// Returns whether an unresolved batch after `place` has a sequence.
-    fn has_younger(&self, place: u64) -> bool {
+    /// Returns whether an unresolved batch after `batch_id` has a sequence.
+    fn has_younger(&self, batch_id: u64) -> bool {
         self.in_flight
             .iter()
-            .any(|flight| flight.batch.place > place)
+            .any(|flight| flight.batch.batch_id > batch_id)
             || self
                 .waiting
                 .iter()
-                .any(|batch| batch.place > place && batch.sequence.is_some())
+                .any(|batch| batch.batch_id > batch_id && batch.sequence.is_some())
     }
 
     /// Estimates the bytes and records to reserve for a new batch: a quarter more than the previous
@@ -365,8 +366,9 @@ impl<T> Queue<T> {
         (size + size / 4, count + count / 4)
     }
 
-    fn is_warm(&self, now: Monotonic) -> bool {
-        self.acknowledged.is_some_and(|at| now.since(at) < WARMTH)
+    fn is_known_to_broker(&self, now: Monotonic) -> bool {
+        self.acknowledged
+            .is_some_and(|at| now.since(at) < PRODUCER_STATE_EXPIRY)
     }
 
     /// Returns the index of the waiting batch that may be sent next to the leader `broker`.
@@ -390,7 +392,7 @@ impl<T> Queue<T> {
         let Some(oldest) = self.in_flight.front() else {
             return Some(0);
         };
-        if front.attempts > 0 || !self.is_warm(now) {
+        if front.attempts > 0 || !self.is_known_to_broker(now) {
             return None;
         }
         // A broker remembers five batches, and the oldest in-flight batch must still be among them
@@ -402,11 +404,11 @@ impl<T> Queue<T> {
     /// Restarts the sequence numbers: in a transaction from the first one not in the log, otherwise
     /// from 0 in the next epoch. Returns `false` if the epochs are exhausted and a new producer id
     /// is needed.
-    fn begin_again(&mut self, transactional: bool) -> bool {
+    fn reset_sequences(&mut self, transactional: bool) -> bool {
         let first = self.waiting.iter().find_map(|batch| batch.sequence);
         for batch in &mut self.waiting {
             batch.sequence = None;
-            batch.unanswered.clear();
+            batch.unresponsive.clear();
         }
         self.renumber = false;
         if transactional {
@@ -449,7 +451,7 @@ impl<T> Queue<T> {
             (Content::Sealed(bytes), Some((id, epoch, sequence))) => {
                 let mut bytes = bytes.to_vec();
                 BatchMut::parse(&mut bytes)
-                    .expect("it was built here")
+                    .expect("the producer built this batch")
                     .set_producer(id, epoch, sequence);
                 bytes.into()
             }
@@ -469,7 +471,7 @@ pub(crate) struct Core<T> {
     settings: Settings,
     producer: Option<(ProducerId, ProducerEpoch)>,
     queues: BTreeMap<Key, Queue<T>>,
-    next_place: u64,
+    next_batch_id: u64,
     next_request: u64,
     /// The broker of each in-flight request, by request id.
     requests: HashMap<u64, i32>,
@@ -486,7 +488,7 @@ impl<T> Core<T> {
             settings,
             producer: None,
             queues: BTreeMap::new(),
-            next_place: SPAN,
+            next_batch_id: SPAN,
             next_request: 0,
             requests: HashMap::new(),
             turn: 0,
@@ -527,7 +529,7 @@ impl<T> Core<T> {
             let (size, count) = queue.likely_batch();
             let now = now();
             queue.waiting.push_back(Batch {
-                place: self.next_place,
+                batch_id: self.next_batch_id,
                 span: SPAN,
                 content: Content::Open(self.settings.builder().with_capacity(size.min(limit))),
                 records: Vec::with_capacity(count),
@@ -537,12 +539,15 @@ impl<T> Core<T> {
                 ordinal: 0,
                 attempts: 0,
                 in_doubt: false,
-                unanswered: Vec::new(),
+                unresponsive: Vec::new(),
                 last_error: "it was never sent: the cluster is slow or does not answer".to_owned(),
             });
-            self.next_place += SPAN;
+            self.next_batch_id += SPAN;
         }
-        let batch = queue.waiting.back_mut().expect("one was just made sure of");
+        let batch = queue
+            .waiting
+            .back_mut()
+            .expect("a batch was just found or created");
         let Content::Open(builder) = &mut batch.content else {
             unreachable!("a sealed batch does not fit");
         };
@@ -584,22 +589,22 @@ impl<T> Core<T> {
         self.requests.is_empty()
     }
 
-    /// Returns an upper bound for the `place` of all existing batches.
-    pub(crate) fn last_place(&self) -> u64 {
-        self.next_place - 1
+    /// Returns an upper bound for the `batch_id` of all existing batches.
+    pub(crate) fn last_batch_id(&self) -> u64 {
+        self.next_batch_id - 1
     }
 
-    /// Returns whether all batches with a `place` up to `up_to` have completed.
+    /// Returns whether all batches with a `batch_id` up to `up_to` have completed.
     pub(crate) fn is_resolved(&self, up_to: u64) -> bool {
         !self.queues.values().any(|queue| {
             queue
                 .waiting
                 .front()
-                .is_some_and(|batch| batch.place <= up_to)
+                .is_some_and(|batch| batch.batch_id <= up_to)
                 || queue
                     .in_flight
                     .front()
-                    .is_some_and(|flight| flight.batch.place <= up_to)
+                    .is_some_and(|flight| flight.batch.batch_id <= up_to)
         })
     }
 
@@ -610,7 +615,7 @@ impl<T> Core<T> {
     }
 
     /// Decides what to send. `leader` looks up a partition's leader, and `connected` tells whether
-    /// a broker is connected. Batches with a `place` up to `flush` skip `linger.ms`.
+    /// a broker is connected. Batches with a `batch_id` up to `flush` skip `linger.ms`.
     pub(crate) fn drain(
         &mut self,
         now: Monotonic,
@@ -689,7 +694,7 @@ impl<T> Core<T> {
                 if queue.renumber
                     && queue.in_flight.is_empty()
                     && !queue.waiting.iter().any(doubt)
-                    && !queue.begin_again(settings.transactional)
+                    && !queue.reset_sequences(settings.transactional)
                 {
                     self.producer = None;
                 }
@@ -697,7 +702,7 @@ impl<T> Core<T> {
                     queue.producer = self.producer;
                 }
                 if queue.producer.is_none() {
-                    drained.needs_identity = true;
+                    drained.needs_producer_id = true;
                     continue;
                 }
             }
@@ -710,7 +715,7 @@ impl<T> Core<T> {
                 Content::Open(builder) => more_behind || builder.size() >= settings.batch_size,
                 Content::Sealed(_) => true,
             };
-            let due = match full || batch.place <= flush {
+            let due = match full || batch.batch_id <= flush {
                 true => queue.retry_at,
                 false => queue.retry_at.max(batch.created + settings.linger),
             };
@@ -753,14 +758,14 @@ impl<T> Core<T> {
                 key: key.clone(),
                 topic_id,
                 ticket: Ticket {
-                    place: batch.place,
+                    batch_id: batch.batch_id,
                     attempt: batch.attempts,
                 },
                 bytes,
             });
             let at = queue
                 .in_flight
-                .partition_point(|f| f.batch.place < batch.place);
+                .partition_point(|f| f.batch.batch_id < batch.batch_id);
             queue.in_flight.insert(
                 at,
                 InFlight {
@@ -796,7 +801,7 @@ impl<T> Core<T> {
             return;
         };
         let found = queue.in_flight.iter().position(|flight| {
-            flight.batch.place == ticket.place && flight.batch.attempts == ticket.attempt
+            flight.batch.batch_id == ticket.batch_id && flight.batch.attempts == ticket.attempt
         });
         let Some(flight) = found.and_then(|at| queue.in_flight.remove(at)) else {
             return;
@@ -821,9 +826,9 @@ impl<T> Core<T> {
             Failure::NotSent(reason) => {
                 self.retry(key, batch, ErrorCode::NetworkException, reason, now, done);
             }
-            Failure::NoAnswer(reason) => {
+            Failure::NoResponse(reason) => {
                 batch.in_doubt = true;
-                batch.unanswered.push(broker);
+                batch.unresponsive.push(broker);
                 self.retry(key, batch, ErrorCode::NetworkException, reason, now, done);
             }
             Failure::Refused {
@@ -868,7 +873,7 @@ impl<T> Core<T> {
                 records,
             } => {
                 let in_doubt = batch.in_doubt || !proves_absence(code);
-                if !in_doubt && !queue.has_younger(batch.place) {
+                if !in_doubt && !queue.has_younger(batch.batch_id) {
                     // The sequence was not used, so the next batch reuses it.
                     queue.next_sequence = batch.sequence.unwrap_or(queue.next_sequence);
                 }
@@ -911,7 +916,7 @@ impl<T> Core<T> {
         }
         let mut backoff =
             Backoff::new(self.settings.retry_backoff, self.settings.retry_backoff_max);
-        let mut wait = STILL_ENDING;
+        let mut wait = CONCURRENT_TRANSACTIONS_BACKOFF;
         if code != ErrorCode::ConcurrentTransactions {
             for _ in 0..batch.attempts.clamp(1, 16) {
                 // Use the middle of the jitter range: one producer's batches need not be spread
@@ -919,7 +924,10 @@ impl<T> Core<T> {
                 wait = backoff.next_wait(u64::MAX / 2);
             }
         }
-        let queue = self.queues.get_mut(key).expect("the batch came out of it");
+        let queue = self
+            .queues
+            .get_mut(key)
+            .expect("the batch came from this queue");
         queue.retry_at = now + wait;
         queue.put_back(batch);
     }
@@ -935,14 +943,14 @@ impl<T> Core<T> {
             while let Some(batch) = queue.waiting.pop_front_if(|batch| is_late(batch)) {
                 late.push((batch, None));
             }
-            late.sort_by_key(|(batch, _)| batch.place);
-            for (batch, asked) in late {
+            late.sort_by_key(|(batch, _)| batch.batch_id);
+            for (batch, in_flight_to) in late {
                 let Some(since) = queue.leaderless else {
-                    batch.time_out(asked, done);
+                    batch.time_out(in_flight_to, done);
                     continue;
                 };
                 let error = ProduceError::Timeout {
-                    possibly_persisted: asked.is_some() || batch.in_doubt,
+                    possibly_persisted: in_flight_to.is_some() || batch.in_doubt,
                     last: no_leader(key, since, now),
                 };
                 batch.fail(&error, &[], done);
@@ -1002,7 +1010,7 @@ fn take_leader_change<T>(queue: &mut Queue<T>, leader: i32) {
     while let Some(flight) = queue.in_flight.pop_back() {
         let mut batch = flight.batch;
         batch.in_doubt = true;
-        batch.unanswered.push(flight.broker);
+        batch.unresponsive.push(flight.broker);
         batch.last_error = format!("broker {} no longer leads", flight.broker);
         queue.put_back(batch);
     }
@@ -1017,7 +1025,7 @@ fn on_out_of_order<T>(
     done: &mut Done<T>,
 ) {
     "the broker expected another sequence".clone_into(&mut batch.last_error);
-    if queue.has_older(batch.place) && !queue.renumber {
+    if queue.has_older(batch.batch_id) && !queue.renumber {
         // This is expected: an earlier batch failed and will be retried first.
         return queue.put_back(batch);
     }
@@ -1035,14 +1043,14 @@ fn on_out_of_order<T>(
     for younger in queue
         .waiting
         .iter_mut()
-        .filter(|younger| younger.place > batch.place)
+        .filter(|younger| younger.batch_id > batch.batch_id)
     {
-        younger.in_doubt &= younger.unanswered.contains(&broker);
+        younger.in_doubt &= younger.unresponsive.contains(&broker);
     }
-    if batch.unanswered.contains(&broker) {
+    if batch.unresponsive.contains(&broker) {
         let error = ProduceError::Refused {
             code: ErrorCode::OutOfOrderSequenceNumber,
-            message: "an earlier try was never answered and may still reach the log".to_owned(),
+            message: "an earlier attempt got no response and may still reach the log".to_owned(),
             possibly_persisted: true,
         };
         return batch.fail(&error, &[], done);
@@ -1070,14 +1078,14 @@ fn split<T>(queue: &mut Queue<T>, batch: Batch<T>, settings: &Settings, done: &m
     let span = (batch.span / 2).max(1);
     let mut tokens = batch.records;
     let second_tokens = tokens.split_off(half);
-    let part = |place, sequence, tokens, records: &[kuorum_protocol::record::Record]| {
+    let part = |batch_id, sequence, tokens, records: &[kuorum_protocol::record::Record]| {
         let mut builder = settings.builder();
         for record in records {
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
             builder.append(record.timestamp, key, value, &record.headers);
         }
         Batch {
-            place,
+            batch_id,
             span,
             content: Content::Sealed(builder.build()),
             records: tokens,
@@ -1087,14 +1095,14 @@ fn split<T>(queue: &mut Queue<T>, batch: Batch<T>, settings: &Settings, done: &m
             ordinal: 0,
             attempts: 0,
             in_doubt: false,
-            unanswered: Vec::new(),
+            unresponsive: Vec::new(),
             last_error: "the batch was too large and has been split".to_owned(),
         }
     };
     // The first part carries the old sequence only to mark where a transaction's numbering
     // restarts.
-    let first = part(batch.place, batch.sequence, tokens, &records[..half]);
-    let second = part(batch.place + span, None, second_tokens, &records[half..]);
+    let first = part(batch.batch_id, batch.sequence, tokens, &records[..half]);
+    let second = part(batch.batch_id + span, None, second_tokens, &records[half..]);
     queue.put_back(first);
     queue.put_back(second);
     // Later batches cannot be in the log, and need new sequences after the two parts.

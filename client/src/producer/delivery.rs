@@ -45,7 +45,7 @@ pub(super) struct Token {
 /// in parts.
 #[derive(Debug)]
 struct Receipt {
-    place: Key,
+    batch_id: Key,
     /// Grown on first access to a slot, so that `send` never takes this lock.
     slots: Mutex<Vec<Slot>>,
 }
@@ -60,12 +60,12 @@ enum Slot {
 impl Token {
     /// Creates a record's token and its `Delivery`. `previous` is the preceding token in the same
     /// batch.
-    pub(super) fn new(place: &Key, previous: Option<&Self>, memory: usize) -> (Self, Delivery) {
+    pub(super) fn new(batch_id: &Key, previous: Option<&Self>, memory: usize) -> (Self, Delivery) {
         let (receipt, index) = match previous.and_then(|it| it.delivery.as_ref()) {
             Some(previous) => (Arc::clone(&previous.receipt), previous.index + 1),
             None => {
-                let (place, slots) = (place.clone(), Mutex::default());
-                (Arc::new(Receipt { place, slots }), 0)
+                let (batch_id, slots) = (batch_id.clone(), Mutex::default());
+                (Arc::new(Receipt { batch_id, slots }), 0)
             }
         };
         let delivery = Some(Delivery {
@@ -107,15 +107,15 @@ impl Future for Delivery {
     type Output = Result<RecordMetadata, ProduceError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let place = &self.receipt.place;
+        let batch_id = &self.receipt.batch_id;
         self.with_slot(|slot| match slot {
             Slot::Open(waker) => {
                 *waker = Some(context.waker().clone());
                 Poll::Pending
             }
             Slot::Written(written) => Poll::Ready(Ok(RecordMetadata {
-                topic: Arc::clone(&place.topic),
-                partition: place.partition,
+                topic: Arc::clone(&batch_id.topic),
+                partition: batch_id.partition,
                 offset: written.offset,
                 timestamp: written.timestamp,
             })),
@@ -130,13 +130,13 @@ mod tests {
 
     #[tokio::test]
     async fn records_of_one_batch_get_their_own_outcomes_in_any_order() {
-        let place = Key {
+        let batch_id = Key {
             topic: "payments".into(),
             partition: 3,
         };
-        let (mut first, written) = Token::new(&place, None, 1);
-        let (mut second, refused) = Token::new(&place, Some(&first), 1);
-        let (third, dropped) = Token::new(&place, Some(&second), 1);
+        let (mut first, written) = Token::new(&batch_id, None, 1);
+        let (mut second, refused) = Token::new(&batch_id, Some(&first), 1);
+        let (third, dropped) = Token::new(&batch_id, Some(&second), 1);
         let waiting = [written, refused, dropped].map(tokio::spawn);
         tokio::task::yield_now().await;
         drop(third);

@@ -139,7 +139,7 @@ struct Shared {
     wake: Notify,
     /// Notifies waiters when records complete or the transaction state changes.
     progress: Notify,
-    /// Batches with a `place` up to this value skip `linger.ms`.
+    /// Batches with a `batch_id` up to this value skip `linger.ms`.
     flush: AtomicU64,
     closing: AtomicBool,
 }
@@ -312,7 +312,7 @@ impl Producer {
             Ok(memory) => memory,
             Err(_) => {
                 // Lingering batches hold the memory that this call needs, so send them now.
-                self.hurry();
+                self.start_flush();
                 let memory = shared.memory.acquire_many(permits);
                 tokio::time::timeout_at(deadline(), memory)
                     .await
@@ -324,7 +324,7 @@ impl Producer {
         let timestamp = record
             .timestamp
             .map_or_else(|| shared.clock.wall(), Timestamp);
-        let (news, delivery) = {
+        let (has_work, delivery) = {
             let mut state = shared.state.lock();
             if shared.closing.load(Ordering::Acquire) {
                 return Err(ProduceError::Closed);
@@ -334,7 +334,7 @@ impl Producer {
             if let Some(transactions) = &mut state.transactions {
                 transactions.take_record()?;
             }
-            let place = Key {
+            let topic_partition = Key {
                 topic: name,
                 partition,
             };
@@ -344,12 +344,13 @@ impl Producer {
                 value,
                 headers: &record.headers,
             };
-            let token = |previous: Option<&_>| Token::new(&place, previous, memory.num_permits());
+            let token =
+                |previous: Option<&_>| Token::new(&topic_partition, previous, memory.num_permits());
             let now = || shared.clock.now().monotonic;
-            state.core.append(&place, record, token, now)?
+            state.core.append(&topic_partition, record, token, now)?
         };
         memory.forget();
-        if news {
+        if has_work {
             shared.wake.notify_one();
         }
         Ok(delivery)
@@ -362,9 +363,10 @@ impl Producer {
         enough.then_some(topic)
     }
 
-    /// Makes all existing batches skip `linger.ms`, and returns an upper bound for their `place`.
-    fn hurry(&self) -> u64 {
-        let up_to = self.shared.state.lock().core.last_place();
+    /// Makes all existing batches skip `linger.ms`, and returns an upper bound for their
+    /// `batch_id`.
+    fn start_flush(&self) -> u64 {
+        let up_to = self.shared.state.lock().core.last_batch_id();
         self.shared.flush.fetch_max(up_to, Ordering::AcqRel);
         self.shared.wake.notify_one();
         up_to
@@ -373,7 +375,7 @@ impl Producer {
     /// Sends all queued records without lingering, and waits until each is acknowledged or has
     /// failed.
     pub async fn flush(&self) {
-        let up_to = self.hurry();
+        let up_to = self.start_flush();
         loop {
             let progress = self.shared.progress.notified();
             tokio::pin!(progress);

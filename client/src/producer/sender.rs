@@ -22,29 +22,29 @@ use kuorum_transport::{Backoff, CallError, Instant};
 
 use super::Shared;
 use super::core::{Ack, Failure, Key, Leader, OutRequest, Ticket};
-use super::transaction::{Answer as Verdict, Coordinators, Transactions};
+use super::transaction::{CoordinatorResponse, Coordinators, Transactions};
 use crate::cluster::Link;
 use crate::config::Acks;
 use crate::error::{ClientError, is_unauthorized};
 
 /// A request or connection attempt that takes this long triggers a metadata refresh.
-const STALLED: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The interval between metadata refreshes while a request stays stalled.
-const ASK_AGAIN: Duration = Duration::from_millis(250);
+const STALLED_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The completion of an asynchronous operation of the sender.
 enum Event {
-    Produced(Answer),
+    Produced(ProduceResult),
     Connected(i32, Result<Link, ClientError>),
-    Identity(Result<InitProducerIdResponse, ClientError>),
+    InitProducerId(Result<InitProducerIdResponse, ClientError>),
     Metadata(Result<(), ClientError>),
-    Coordinator(Result<Verdict, ClientError>),
+    Coordinator(Result<CoordinatorResponse, ClientError>),
 }
 
 /// Parameters shared by all produce requests of one drain.
 #[derive(Clone)]
-struct Terms {
+struct ProduceOptions {
     acks: Acks,
     timeout: Duration,
     transactional_id: Option<String>,
@@ -53,18 +53,18 @@ struct Terms {
 }
 
 /// The result of one produce request.
-struct Answer {
+struct ProduceResult {
     request: u64,
     broker: i32,
     results: Vec<(Key, Ticket, Result<Ack, Failure>)>,
     /// Leader hints from error responses.
     leaders: Vec<(Key, i32, LeaderEpoch)>,
     /// How many batches went to a broker that is unreachable or not their leader.
-    astray: usize,
+    misrouted: usize,
 }
 
 /// The state of the connection to one broker.
-enum Line {
+enum ConnectionState {
     Connecting {
         since: Instant,
     },
@@ -77,36 +77,36 @@ enum Line {
 
 struct Sender {
     shared: Arc<Shared>,
-    lines: HashMap<i32, Line>,
+    connections: HashMap<i32, ConnectionState>,
     reconnect: HashMap<i32, Backoff>,
-    waits: FuturesUnordered<BoxFuture<'static, Event>>,
+    pending_events: FuturesUnordered<BoxFuture<'static, Event>>,
     coordinators: Arc<Coordinators>,
-    identity_asked: bool,
-    metadata_asked: bool,
+    producer_id_in_flight: bool,
+    metadata_in_flight: bool,
     /// Whether to refresh metadata even if no batch is waiting for it.
-    ask_again: bool,
+    refresh_wanted: bool,
     /// The earliest time for the next metadata refresh.
     next_metadata: Instant,
-    next_identity: Instant,
-    asking: Backoff,
+    next_producer_id: Instant,
+    producer_id_backoff: Backoff,
 }
 
 /// Runs until the producer is dropped, which aborts it.
 pub(super) async fn run(shared: Arc<Shared>) {
     let client = &shared.config.client;
-    let asking = Backoff::new(client.retry_backoff, client.retry_backoff_max);
+    let producer_id_backoff = Backoff::new(client.retry_backoff, client.retry_backoff_max);
     let now = Instant::now();
     let mut sender = Sender {
-        lines: HashMap::new(),
+        connections: HashMap::new(),
         reconnect: HashMap::new(),
-        waits: FuturesUnordered::new(),
+        pending_events: FuturesUnordered::new(),
         coordinators: Arc::new(Coordinators::new(shared.cluster.clone())),
-        identity_asked: false,
-        metadata_asked: false,
-        ask_again: false,
+        producer_id_in_flight: false,
+        metadata_in_flight: false,
+        refresh_wanted: false,
         next_metadata: now,
-        next_identity: now,
-        asking,
+        next_producer_id: now,
+        producer_id_backoff,
         shared,
     };
     loop {
@@ -114,7 +114,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
         let shared = Arc::clone(&sender.shared);
         tokio::select! {
             biased;
-            Some(event) = sender.waits.next(), if !sender.waits.is_empty() => sender.on_event(event),
+            Some(event) = sender.pending_events.next(), if !sender.pending_events.is_empty() => {
+                sender.on_event(event);
+            }
             () = shared.wake.notified() => {}
             () = tokio::time::sleep_until(wake_at) => {}
         }
@@ -124,10 +126,10 @@ pub(super) async fn run(shared: Arc<Shared>) {
 impl Sender {
     /// Does all work that is due, and returns when to run again.
     async fn act(&mut self) -> Instant {
-        self.lines.retain(|_, line| match line {
-            Line::Open(link) => !link.is_closed(),
-            Line::Connecting { .. } => true,
-            Line::Broken { until } => *until > Instant::now(),
+        self.connections.retain(|_, state| match state {
+            ConnectionState::Open(link) => !link.is_closed(),
+            ConnectionState::Connecting { .. } => true,
+            ConnectionState::Broken { until } => *until > Instant::now(),
         });
         let time = self.shared.clock.now();
         let now = time.monotonic;
@@ -144,8 +146,8 @@ impl Sender {
                 Some(Leader { broker, topic_id })
             };
             // Batches for a throttled connection stay queued, where they can still grow.
-            let connected = |broker| match self.lines.get(&broker) {
-                Some(Line::Open(link)) => link.throttled_until().is_none(),
+            let connected = |broker| match self.connections.get(&broker) {
+                Some(ConnectionState::Open(link)) => link.throttled_until().is_none(),
                 _ => false,
             };
             let mut drained = state.core.drain(now, flush, leader, connected);
@@ -157,19 +159,19 @@ impl Sender {
         self.shared.complete(done);
 
         let config = &self.shared.config;
-        let terms = Terms {
+        let options = ProduceOptions {
             acks: config.own.acks,
             timeout: config.client.request_timeout,
             transactional_id: config.own.transactional_id.clone(),
             newest,
         };
         for request in drained.requests {
-            self.send(request, terms.clone()).await;
+            self.send(request, options.clone()).await;
         }
-        if let Some(question) = step.question {
+        if let Some(coordinator_request) = step.coordinator_request {
             let coordinators = Arc::clone(&self.coordinators);
-            self.waits.push(Box::pin(async move {
-                Event::Coordinator(coordinators.ask(question).await)
+            self.pending_events.push(Box::pin(async move {
+                Event::Coordinator(coordinators.dispatch(coordinator_request).await)
             }));
         }
         let mut wake_at = self
@@ -178,39 +180,41 @@ impl Sender {
             .instant(now + self.shared.config.client.metadata_max_age);
         let mut waiting_since = oldest.map(|since| self.shared.clock.instant(since));
         for broker in drained.connect {
-            match self.lines.get(&broker) {
+            match self.connections.get(&broker) {
                 None => {
                     self.connect(broker);
                     waiting_since = waiting_since.or(Some(Instant::now()));
                 }
-                Some(Line::Broken { until }) => {
+                Some(ConnectionState::Broken { until }) => {
                     // A new leader may be elected well before the next reconnect attempt.
-                    self.ask_again = true;
+                    self.refresh_wanted = true;
                     wake_at = wake_at.min(*until);
                 }
                 // A suspended broker's kernel still accepts connections, so a slow handshake counts
                 // as a stall.
-                Some(Line::Connecting { since }) => {
+                Some(ConnectionState::Connecting { since }) => {
                     waiting_since = Some(waiting_since.map_or(*since, |other| other.min(*since)));
                 }
-                Some(Line::Open(link)) => {
+                Some(ConnectionState::Open(link)) => {
                     wake_at = wake_at.min(link.throttled_until().unwrap_or_else(Instant::now));
                 }
             }
         }
-        if drained.needs_identity && !self.identity_asked {
-            match self.next_identity <= Instant::now() {
-                true => self.ask_identity(),
-                false => wake_at = wake_at.min(self.next_identity),
+        if drained.needs_producer_id && !self.producer_id_in_flight {
+            match self.next_producer_id <= Instant::now() {
+                true => self.request_producer_id(),
+                false => wake_at = wake_at.min(self.next_producer_id),
             }
         }
-        let stalled_at = waiting_since.map(|since| since + STALLED);
+        let stalled_at = waiting_since.map(|since| since + STALL_TIMEOUT);
         let stalled = stalled_at.is_some_and(|at| at <= Instant::now());
-        let wanted =
-            drained.needs_metadata || self.ask_again || stalled || self.shared.cluster.is_stale();
-        if !self.metadata_asked && wanted {
+        let wanted = drained.needs_metadata
+            || self.refresh_wanted
+            || stalled
+            || self.shared.cluster.is_stale();
+        if !self.metadata_in_flight && wanted {
             match self.next_metadata <= Instant::now() {
-                true => self.ask_metadata(stalled),
+                true => self.refresh_metadata(stalled),
                 false => wake_at = wake_at.min(self.next_metadata),
             }
         }
@@ -225,34 +229,37 @@ impl Sender {
 
     /// Sends one request. The future is polled once here to enqueue the request on its connection,
     /// so that the wire order matches the call order.
-    async fn send(&mut self, request: OutRequest, terms: Terms) {
-        let Some(Line::Open(link)) = self.lines.get(&request.broker) else {
+    async fn send(&mut self, request: OutRequest, options: ProduceOptions) {
+        let Some(ConnectionState::Open(link)) = self.connections.get(&request.broker) else {
             unreachable!("the core sends only to brokers that are connected");
         };
         let link = link.clone();
         let mut call: BoxFuture<'static, Event> =
-            Box::pin(async move { Event::Produced(produce(&link, request, terms).await) });
+            Box::pin(async move { Event::Produced(produce(&link, request, options).await) });
         match poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await {
-            Poll::Ready(event) => self.waits.push(Box::pin(std::future::ready(event))),
-            Poll::Pending => self.waits.push(call),
+            Poll::Ready(event) => self
+                .pending_events
+                .push(Box::pin(std::future::ready(event))),
+            Poll::Pending => self.pending_events.push(call),
         }
     }
 
     fn connect(&mut self, broker: i32) {
         let since = Instant::now();
-        self.lines.insert(broker, Line::Connecting { since });
+        self.connections
+            .insert(broker, ConnectionState::Connecting { since });
         let cluster = self.shared.cluster.clone();
         let deadline = Instant::now() + self.shared.config.client.connection_setup_timeout;
-        self.waits.push(Box::pin(async move {
+        self.pending_events.push(Box::pin(async move {
             Event::Connected(broker, cluster.open_link(broker, deadline).await)
         }));
     }
 
-    fn ask_identity(&mut self) {
-        self.identity_asked = true;
+    fn request_producer_id(&mut self) {
+        self.producer_id_in_flight = true;
         let cluster = self.shared.cluster.clone();
         let deadline = Instant::now() + self.shared.config.client.request_timeout;
-        self.waits.push(Box::pin(async move {
+        self.pending_events.push(Box::pin(async move {
             // Without transactions the timeout is unused, but it must be positive.
             let request = InitProducerIdRequest {
                 transaction_timeout_ms: 60_000,
@@ -263,16 +270,16 @@ impl Sender {
                 let code = ErrorCode::from(response.error_code);
                 code.is_retriable().then(|| code.name().to_owned())
             };
-            Event::Identity(cluster.ask_any(&request, deadline, refuse).await)
+            Event::InitProducerId(cluster.ask_any(&request, deadline, refuse).await)
         }));
     }
 
-    fn ask_metadata(&mut self, stalled: bool) {
-        self.metadata_asked = true;
-        self.ask_again = false;
+    fn refresh_metadata(&mut self, stalled: bool) {
+        self.metadata_in_flight = true;
+        self.refresh_wanted = false;
         let client = &self.shared.config.client;
         let pause = if stalled {
-            ASK_AGAIN
+            STALLED_REFRESH_INTERVAL
         } else {
             client.retry_backoff
         };
@@ -280,17 +287,17 @@ impl Sender {
         let deadline = Instant::now() + client.request_timeout;
         let cluster = self.shared.cluster.clone();
         let seen = cluster.view().version;
-        self.waits.push(Box::pin(async move {
+        self.pending_events.push(Box::pin(async move {
             Event::Metadata(cluster.refresh(seen, deadline).await.map(|_| ()))
         }));
     }
 
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::Produced(answer) => self.on_answer(answer),
+            Event::Produced(response) => self.on_produced(response),
             Event::Connected(broker, Ok(link)) => {
                 self.reconnect.remove(&broker);
-                self.lines.insert(broker, Line::Open(link));
+                self.connections.insert(broker, ConnectionState::Open(link));
             }
             Event::Connected(broker, Err(error)) => {
                 tracing::debug!(broker, %error, "cannot connect");
@@ -301,13 +308,13 @@ impl Sender {
                     .entry(broker)
                     .or_insert_with(|| Backoff::new(first, max));
                 let wait = backoff.next_wait(self.shared.clock.random());
-                self.lines.insert(
+                self.connections.insert(
                     broker,
-                    Line::Broken {
+                    ConnectionState::Broken {
                         until: Instant::now() + wait,
                     },
                 );
-                self.ask_again = true;
+                self.refresh_wanted = true;
                 if error.is_access_denied() {
                     let view = self.shared.cluster.view();
                     self.fail_denied(|key| {
@@ -316,20 +323,20 @@ impl Sender {
                     });
                 }
             }
-            Event::Identity(result) => self.on_identity(result),
-            Event::Coordinator(answer) => self.shared.on_coordinator(answer),
+            Event::InitProducerId(result) => self.on_producer_id(result),
+            Event::Coordinator(response) => self.shared.on_coordinator(response),
             Event::Metadata(result) => self.on_metadata(result),
         }
     }
 
     fn on_metadata(&mut self, result: Result<(), ClientError>) {
-        self.metadata_asked = false;
+        self.metadata_in_flight = false;
         let view = self.shared.cluster.view();
         let Err(error) = result else {
             return self.fail_denied(|key| view.denial(&key.topic));
         };
         tracing::warn!(%error, "metadata could not be refreshed");
-        self.ask_again = true;
+        self.refresh_wanted = true;
         if error.is_access_denied() {
             self.next_metadata = Instant::now() + self.shared.config.client.retry_backoff_max;
             // Partitions with a leader may still be served by a connection that is already open.
@@ -351,8 +358,8 @@ impl Sender {
         self.shared.complete(done);
     }
 
-    fn on_identity(&mut self, result: Result<InitProducerIdResponse, ClientError>) {
-        self.identity_asked = false;
+    fn on_producer_id(&mut self, result: Result<InitProducerIdResponse, ClientError>) {
+        self.producer_id_in_flight = false;
         let response = match result {
             Ok(response) if response.error_code == 0 => response,
             failed => {
@@ -361,12 +368,14 @@ impl Sender {
                 if error.is_access_denied() {
                     self.fail_denied(|_| Some(error.clone()));
                 }
-                let wait = self.asking.next_wait(self.shared.clock.random());
-                self.next_identity = Instant::now() + wait;
+                let wait = self
+                    .producer_id_backoff
+                    .next_wait(self.shared.clock.random());
+                self.next_producer_id = Instant::now() + wait;
                 return;
             }
         };
-        self.asking.reset();
+        self.producer_id_backoff.reset();
         let (id, epoch) = (
             ProducerId(response.producer_id),
             ProducerEpoch(response.producer_epoch),
@@ -374,27 +383,27 @@ impl Sender {
         tracing::debug!(
             producer_id = id.0,
             producer_epoch = epoch.0,
-            "the producer has its id"
+            "obtained a producer id"
         );
         self.shared.state.lock().core.set_producer(id, epoch);
     }
 
-    fn on_answer(&mut self, answer: Answer) {
+    fn on_produced(&mut self, response: ProduceResult) {
         let now: Monotonic = self.shared.clock.now().monotonic;
-        let told = answer.leaders.iter();
-        let told = told.map(|(key, leader, epoch)| (&*key.topic, key.partition, *leader, *epoch));
-        let learned = self.shared.cluster.learn_leaders(told);
-        self.ask_again |= answer.astray > learned;
+        let hints = response.leaders.iter();
+        let hints = hints.map(|(key, leader, epoch)| (&*key.topic, key.partition, *leader, *epoch));
+        let learned = self.shared.cluster.learn_leaders(hints);
+        self.refresh_wanted |= response.misrouted > learned;
         let mut done = Vec::new();
         {
             let mut state = self.shared.state.lock();
-            state.core.request_done(answer.request);
-            for (key, ticket, result) in answer.results {
+            state.core.request_done(response.request);
+            for (key, ticket, result) in response.results {
                 if let Err(failure) = &result {
                     tracing::debug!(
                         topic = &*key.topic,
                         partition = key.partition,
-                        broker = answer.broker,
+                        broker = response.broker,
                         ?failure,
                         "a batch was not acknowledged"
                     );
@@ -421,22 +430,22 @@ fn no_id(code: ErrorCode) -> ClientError {
 }
 
 /// Sends one produce request and splits the response into per-batch results.
-async fn produce(link: &Link, request: OutRequest, terms: Terms) -> Answer {
-    let (acks, newest) = (terms.acks, terms.newest);
-    let deadline = Instant::now() + terms.timeout;
-    let (message, places) = to_message(&request, terms);
-    let mut answer = Answer {
+async fn produce(link: &Link, request: OutRequest, options: ProduceOptions) -> ProduceResult {
+    let (acks, newest) = (options.acks, options.newest);
+    let deadline = Instant::now() + options.timeout;
+    let (message, tickets) = to_message(&request, options);
+    let mut result = ProduceResult {
         request: request.id,
         broker: request.broker,
-        results: Vec::with_capacity(places.len()),
+        results: Vec::with_capacity(tickets.len()),
         leaders: Vec::new(),
-        astray: 0,
+        misrouted: 0,
     };
     let response = if acks == Acks::None {
         link.tell(&message, deadline).await.map(|()| None)
     } else {
-        let answer = link.call_up_to(newest, &message, deadline).await;
-        answer.map(Some)
+        let result = link.call_up_to(newest, &message, deadline).await;
+        result.map(Some)
     };
     match response {
         Ok(None) => {
@@ -444,15 +453,15 @@ async fn produce(link: &Link, request: OutRequest, terms: Terms) -> Answer {
                 base_offset: -1,
                 log_append_time: -1,
             };
-            answer.results.extend(
-                places
+            result.results.extend(
+                tickets
                     .into_iter()
                     .map(|(key, ticket)| (key, ticket, Ok(ack))),
             );
         }
-        Ok(Some(response)) => take_apart(&response, &request, places, &mut answer),
+        Ok(Some(response)) => split_response(&response, &request, tickets, &mut result),
         Err(error) => {
-            answer.astray = places.len();
+            result.misrouted = tickets.len();
             let sent = matches!(
                 error,
                 ClientError::Call(
@@ -464,23 +473,26 @@ async fn produce(link: &Link, request: OutRequest, terms: Terms) -> Answer {
                 link.close();
             }
             let reason = error.to_string();
-            answer
+            result
                 .results
-                .extend(places.into_iter().map(|(key, ticket)| {
+                .extend(tickets.into_iter().map(|(key, ticket)| {
                     let failure = match sent {
-                        true => Failure::NoAnswer(reason.clone()),
+                        true => Failure::NoResponse(reason.clone()),
                         false => Failure::NotSent(reason.clone()),
                     };
                     (key, ticket, Err(failure))
                 }));
         }
     }
-    answer
+    result
 }
 
-fn to_message(request: &OutRequest, terms: Terms) -> (ProduceRequest, Vec<(Key, Ticket)>) {
+fn to_message(
+    request: &OutRequest,
+    options: ProduceOptions,
+) -> (ProduceRequest, Vec<(Key, Ticket)>) {
     let mut topics: Vec<TopicProduceData> = Vec::new();
-    let mut places = Vec::with_capacity(request.batches.len());
+    let mut tickets = Vec::with_capacity(request.batches.len());
     for batch in &request.batches {
         let partition = PartitionProduceData {
             index: batch.key.partition,
@@ -497,26 +509,26 @@ fn to_message(request: &OutRequest, terms: Terms) -> (ProduceRequest, Vec<(Key, 
                 partition_data: vec![partition],
             }),
         }
-        places.push((batch.key.clone(), batch.ticket));
+        tickets.push((batch.key.clone(), batch.ticket));
     }
     let message = ProduceRequest {
-        transactional_id: terms.transactional_id,
-        acks: terms.acks.wire(),
-        timeout_ms: i32::try_from(terms.timeout.as_millis()).unwrap_or(i32::MAX),
+        transactional_id: options.transactional_id,
+        acks: options.acks.wire(),
+        timeout_ms: i32::try_from(options.timeout.as_millis()).unwrap_or(i32::MAX),
         topic_data: topics,
     };
-    (message, places)
+    (message, tickets)
 }
 
 /// Extracts each batch's result from the response. Topics are identified by name or id, depending
 /// on the version.
-fn take_apart(
+fn split_response(
     response: &ProduceResponse,
     request: &OutRequest,
-    places: Vec<(Key, Ticket)>,
-    answer: &mut Answer,
+    tickets: Vec<(Key, Ticket)>,
+    reply: &mut ProduceResult,
 ) {
-    for (batch, (key, ticket)) in request.batches.iter().zip(places) {
+    for (batch, (key, ticket)) in request.batches.iter().zip(tickets) {
         let part = response
             .responses
             .iter()
@@ -527,10 +539,10 @@ fn take_apart(
             .flat_map(|topic| &topic.partition_responses)
             .find(|partition| partition.index == key.partition);
         let Some(part) = part else {
-            let reason = "the answer says nothing of it".to_owned();
-            answer
+            let reason = "the response omits this partition".to_owned();
+            reply
                 .results
-                .push((key, ticket, Err(Failure::NoAnswer(reason))));
+                .push((key, ticket, Err(Failure::NoResponse(reason))));
             continue;
         };
         let code = ErrorCode::from(part.error_code);
@@ -544,9 +556,9 @@ fn take_apart(
             let leader = &part.current_leader;
             if leader.leader_id >= 0 {
                 let epoch = LeaderEpoch(leader.leader_epoch);
-                answer.leaders.push((key.clone(), leader.leader_id, epoch));
+                reply.leaders.push((key.clone(), leader.leader_id, epoch));
             }
-            answer.astray += usize::from(matches!(
+            reply.misrouted += usize::from(matches!(
                 code,
                 ErrorCode::NotLeaderOrFollower
                     | ErrorCode::LeaderNotAvailable
@@ -570,6 +582,6 @@ fn take_apart(
                     .collect(),
             })
         };
-        answer.results.push((key, ticket, result));
+        reply.results.push((key, ticket, result));
     }
 }

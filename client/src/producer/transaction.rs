@@ -14,8 +14,8 @@ use kuorum_protocol::Monotonic;
 use kuorum_transport::{Clock, Dialing, Instant, SystemNetwork};
 
 pub(super) use self::coordinators::Coordinators;
-pub(super) use self::state::{Answer, Step, Transactions};
-use self::state::{News, Offsets, Outlook, Settings, given_up};
+use self::state::{BatchState, Effect, Offsets, Settings, aborted_error};
+pub(super) use self::state::{CoordinatorResponse, Step, Transactions};
 use super::core::{Done, Drained};
 use super::{Delivery, Producer, ProducerRecord, Shared, State, Token};
 use crate::cluster::{Cluster, TransactionVersion};
@@ -107,7 +107,7 @@ impl TransactionalProducer {
     /// been retrieved.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
         let shared = &self.producer.shared;
-        let begun = shared.wait_until(shared.last_moment(), |state| {
+        let begun = shared.wait_until(shared.block_deadline(), |state| {
             let version = shared.cluster.transaction_version();
             let begun = state.begin(version).transpose();
             if begun.is_none() {
@@ -217,15 +217,15 @@ impl Transaction<'_> {
     ) -> Result<(), TransactionError> {
         let shared = &self.producer.shared;
         if group.is_missing() {
-            let why = "the consumer is no member of its group, and others may have its partitions";
-            return Err(shared.give_up(&given_up(why)));
+            let why = "the consumer is not a member of its group, so others may own its partitions";
+            return Err(shared.give_up(&aborted_error(why)));
         }
         if offsets.is_empty() {
             return Ok(());
         }
-        let deadline = shared.last_moment();
+        let deadline = shared.block_deadline();
         if let Err(why) = self.check_topic_ids(group, &offsets, deadline).await {
-            return Err(shared.give_up(&given_up(&why)));
+            return Err(shared.give_up(&aborted_error(&why)));
         }
         let mut offsets = Some(Offsets {
             group: group.clone(),
@@ -244,7 +244,7 @@ impl Transaction<'_> {
         });
         outcome.await.unwrap_or_else(|| {
             let why = shared.unavailable().to_string();
-            Err(shared.give_up(&given_up(&why)))
+            Err(shared.give_up(&aborted_error(&why)))
         })
     }
 
@@ -287,7 +287,7 @@ impl Transaction<'_> {
                 transactions.commit();
             }
         });
-        self.producer.hurry();
+        self.producer.start_flush();
         shared.outcome().await
     }
 
@@ -341,38 +341,38 @@ impl State {
         let Some(transactions) = &mut self.transactions else {
             return Step::default();
         };
-        let outlook = Outlook {
+        let batch_state = BatchState {
             to_add: std::mem::take(&mut drained.to_add),
             is_resolved: self.core.is_resolved(u64::MAX),
             is_quiet: self.core.is_quiet(),
         };
-        transactions.step(now, outlook)
+        transactions.step(now, batch_state)
     }
 }
 
 impl Shared {
     /// Handles a coordinator's response or a request failure.
-    pub(super) fn on_coordinator(&self, answer: Result<Answer, ClientError>) {
+    pub(super) fn on_coordinator(&self, response: Result<CoordinatorResponse, ClientError>) {
         let (now, random) = (self.clock.now().monotonic, self.clock.random());
         self.with(|state| {
             let Some(transactions) = &mut state.transactions else {
                 return;
             };
-            let answer = match answer {
+            let response = match response {
                 Err(ClientError::Authentication(why)) => return transactions.login_rejected(why),
-                answer => answer.map_err(|error| error.to_string()),
+                response => response.map_err(|error| error.to_string()),
             };
-            match transactions.answered(now, random, answer) {
-                News::None => {}
-                News::Producer(id, epoch) => {
+            match transactions.on_response(now, random, response) {
+                Effect::None => {}
+                Effect::Producer(id, epoch) => {
                     tracing::debug!(
                         producer_id = id.0,
                         producer_epoch = epoch.0,
-                        "the transactional producer has its epoch"
+                        "obtained a producer epoch"
                     );
                     state.core.set_producer(id, epoch);
                 }
-                News::Added(partitions) => state.core.added(&partitions),
+                Effect::Added(partitions) => state.core.added(&partitions),
             }
         });
     }
@@ -421,7 +421,9 @@ impl Shared {
 
     /// Waits until the next transaction could begin.
     async fn ready(&self) -> Result<(), TransactionError> {
-        let ready = self.wait_for(self.last_moment(), |transactions| transactions.is_ready());
+        let ready = self.wait_for(self.block_deadline(), |transactions| {
+            transactions.is_ready()
+        });
         ready.await.unwrap_or_else(|| Err(self.unavailable()))
     }
 
@@ -447,7 +449,7 @@ impl Shared {
     }
 
     async fn outcome(&self) -> Result<(), TransactionError> {
-        let outcome = self.wait_for(self.last_moment(), Transactions::outcome);
+        let outcome = self.wait_for(self.block_deadline(), Transactions::outcome);
         outcome.await.unwrap_or_else(|| {
             let late = |state: &mut State| Some(state.transactions.as_mut()?.late_outcome());
             Err(self.with(late).unwrap_or_else(|| self.unavailable()))
@@ -456,12 +458,12 @@ impl Shared {
 
     fn unavailable(&self) -> TransactionError {
         let state = self.state.lock();
-        let trouble = state.transactions.as_ref().map(Transactions::trouble);
-        TransactionError::Unavailable(trouble.unwrap_or_default().to_owned())
+        let last_failure = state.transactions.as_ref().map(Transactions::last_failure);
+        TransactionError::Unavailable(last_failure.unwrap_or_default().to_owned())
     }
 
     /// Returns the deadline for a call that starts now, `max.block.ms` ahead.
-    fn last_moment(&self) -> Instant {
+    fn block_deadline(&self) -> Instant {
         Instant::now() + self.config.own.max_block
     }
 }

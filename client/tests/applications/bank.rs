@@ -1,5 +1,5 @@
-//! The application that `kills` starts and kills. Each of its services reads the same transfers in
-//! a group of its own, and leaves what it did in files, databases or a topic.
+//! The application that `kills` starts and kills. Each service reads the same transfers in its own
+//! group, and records its work in files, databases or a topic.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -20,7 +20,7 @@ use kuorum_client::{
 };
 use parking_lot::Mutex;
 
-use crate::support::{Brokers, PATIENCE, Result};
+use crate::support::{Brokers, Result, TIMEOUT};
 
 /// The variable that names the instance to run, in the current directory.
 pub const INSTANCE: &str = "KUORUM_TEST_BANK";
@@ -163,11 +163,11 @@ impl Bank {
     async fn at_least_once(&self) -> Result {
         let mut consumer = self.consumer(AtLeastOnce, INPUT)?;
         loop {
-            for record in consumer.poll(PATIENCE).await? {
+            for record in consumer.poll(TIMEOUT).await? {
                 self.stop_if_asked(number(&record)?).await;
                 self.note(number(&record)?)?;
             }
-            if let Err(error) = consumer.commit(PATIENCE).await {
+            if let Err(error) = consumer.commit(TIMEOUT).await {
                 eprintln!("not committed: {error}");
             }
         }
@@ -182,7 +182,7 @@ impl Bank {
         let mut producer = TransactionalProducer::new(ExactlyOnce.producer(config)?).await?;
         let mut consumer = self.consumer(ExactlyOnce, INPUT)?;
         loop {
-            let records = consumer.poll(PATIENCE).await?;
+            let records = consumer.poll(TIMEOUT).await?;
             if records.is_empty() {
                 continue;
             }
@@ -294,7 +294,7 @@ async fn instance() {
     let Ok(instance) = std::env::var(INSTANCE) else {
         return;
     };
-    // The input ends when the test does, however that happens.
+    // Standard input closes when the test exits, for whatever reason.
     std::thread::spawn(|| {
         let _ = std::io::stdin().read_line(&mut String::new());
         std::process::exit(1);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::support::{Brokers, PATIENCE};
+use crate::support::{Brokers, TIMEOUT};
 
 /// Where cargo puts programs and examples.
 pub fn built() -> PathBuf {
@@ -15,7 +15,7 @@ pub fn built() -> PathBuf {
 }
 
 pub async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + 2 * PATIENCE;
+    let deadline = Instant::now() + 2 * TIMEOUT;
     while !condition().await {
         assert!(Instant::now() < deadline, "not in time: {what}");
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -10,7 +10,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::cluster::{Cluster, built, wait_until};
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 
 fn example(name: &str, cluster: Option<&Cluster>) -> Command {
     let program = built().join("examples").join(name);
@@ -22,7 +22,7 @@ fn example(name: &str, cluster: Option<&Cluster>) -> Command {
 }
 
 async fn prints(name: &str, cluster: Option<&Cluster>, expected: &str) {
-    let output = timeout(3 * PATIENCE, example(name, cluster).output()).await;
+    let output = timeout(3 * TIMEOUT, example(name, cluster).output()).await;
     let output = output.expect(name).unwrap();
     assert!(output.status.success(), "{name}: {output:?}");
     let lines = |text: &str| Vec::from_iter(text.lines().map(|line| line.trim().to_owned()));
@@ -142,7 +142,7 @@ async fn the_payment_page_outlasts_an_outage(cluster: &Cluster) {
         .unwrap();
     let mut lines = BufReader::new(server.stdout.take().unwrap()).lines();
     let address = loop {
-        let line = timeout(PATIENCE, lines.next_line()).await.unwrap();
+        let line = timeout(TIMEOUT, lines.next_line()).await.unwrap();
         if let Some((_, address)) = line.unwrap().unwrap().split_once("http://") {
             break address.to_owned();
         }
@@ -152,7 +152,7 @@ async fn the_payment_page_outlasts_an_outage(cluster: &Cluster) {
     let is_ready = async || front().await.contains("Ready to pay");
     let is_disturbed = |page: &str| page.contains(" 503 ") && page.contains("try again shortly");
     let mut payments = cluster.brokers().read("payments").await.unwrap().len();
-    // On a busy machine a visitor's wait may end first. That payment arrives too.
+    // On a busy machine the HTTP request may time out first. That payment still arrives.
     let mut is_paid = async || {
         payments += 1;
         pay().await.contains("Paid")
@@ -182,7 +182,7 @@ async fn http(address: &str, request: &str) -> String {
     let request = format!("{request} HTTP/1.0\r\nContent-Length: 0\r\n\r\n");
     socket.write_all(request.as_bytes()).await.unwrap();
     let mut page = String::new();
-    timeout(PATIENCE, socket.read_to_string(&mut page))
+    timeout(TIMEOUT, socket.read_to_string(&mut page))
         .await
         .unwrap()
         .unwrap();

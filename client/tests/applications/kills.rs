@@ -1,4 +1,4 @@
-//! Every promise holds while workers panic, and brokers and the application get SIGKILL.
+//! The delivery guarantees hold while workers panic, and brokers and the application get SIGKILL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,7 +1,7 @@
 //! Whole applications as real processes on real clusters. They need the broker, the controller and
 //! the examples to be built: `make test` and `make client-stories` do that.
 
-#![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 #[cfg(feature = "sqlite")]
 mod bank;

@@ -16,7 +16,7 @@ use kuorum_protocol::messages::metadata::MetadataRequest;
 use parking_lot::Mutex;
 
 use crate::cluster::{Cluster, wait_until};
-use crate::support::{Brokers, PATIENCE};
+use crate::support::{Brokers, TIMEOUT};
 
 const POLL: Duration = Duration::from_millis(50);
 /// The age of the records that are written here.
@@ -73,7 +73,7 @@ impl Topic {
     async fn wait_for(&self, partitions: usize) {
         let consumer = Consumer::new(self.config(&[]));
         let cluster = consumer.cluster();
-        let deadline = cluster.deadline(PATIENCE);
+        let deadline = cluster.deadline(TIMEOUT);
         let request = MetadataRequest {
             topics: None,
             ..MetadataRequest::default()
@@ -103,7 +103,7 @@ impl Topic {
         };
         let consumer = Consumer::new(self.config(&[]));
         let cluster = consumer.cluster();
-        let deleted = cluster.ask_any(&request, cluster.deadline(PATIENCE), |_| None);
+        let deleted = cluster.ask_any(&request, cluster.deadline(TIMEOUT), |_| None);
         deleted.await.unwrap();
         self.wait_for(0).await;
         self.brokers.create(&self.name, 1).await.unwrap();
@@ -124,7 +124,7 @@ impl Topic {
         };
         let consumer = Consumer::new(self.config(&[]));
         let cluster = consumer.cluster();
-        let grown = cluster.ask_any(&request, cluster.deadline(PATIENCE), |_| None);
+        let grown = cluster.ask_any(&request, cluster.deadline(TIMEOUT), |_| None);
         grown.await.unwrap();
         self.wait_for(2).await;
         self.write(1, "x").await;
@@ -158,7 +158,7 @@ async fn expect(
 
 async fn an_assigned_consumer_follows(topic: Topic) {
     let mut consumer = Consumer::new(topic.config(&[("metadata.max.age.ms", "500")]));
-    let assigned = consumer.assign_topic(&topic.name, StartAt::Beginning, PATIENCE);
+    let assigned = consumer.assign_topic(&topic.name, StartAt::Beginning, TIMEOUT);
     assigned.await.unwrap();
     expect("123", async || consumer.poll(POLL).await).await;
     topic.recreate().await;
@@ -175,7 +175,7 @@ async fn without_a_reset_policy_it_fails(topic: Topic) {
     expect("123", async || consumer.poll(POLL).await).await;
     topic.recreate().await;
     for _ in 0..2 {
-        let error = consumer.poll(PATIENCE).await.unwrap_err();
+        let error = consumer.poll(TIMEOUT).await.unwrap_err();
         let is_recreated = matches!(error, ConsumeError::TopicRecreated { offset: 3, .. });
         assert!(is_recreated, "{error}");
     }
@@ -199,7 +199,7 @@ async fn a_member_follows(topic: Topic, protocol: &str) {
     expect("4", async || member.poll(POLL).await).await;
     topic.recreate().await;
 
-    member.commit(PATIENCE).await.unwrap_err();
+    member.commit(TIMEOUT).await.unwrap_err();
     let config = [("transactional.id", &*topic.name)];
     let config = topic.brokers.producer_config(&config).unwrap();
     let mut producer = TransactionalProducer::new(config).await.unwrap();
@@ -210,12 +210,12 @@ async fn a_member_follows(topic: Topic, protocol: &str) {
         matches!(sent, Err(TransactionError::Abortable(_))),
         "{sent:?}"
     );
-    let committed = member.committed(&[topic.first()], PATIENCE).await.unwrap();
+    let committed = member.committed(&[topic.first()], TIMEOUT).await.unwrap();
     assert_eq!(committed[&topic.first()], None, "{protocol}");
 
     expect("abcde", async || member.poll(POLL).await).await;
     assert!(member.take_resets()[&topic.first()].recreated, "{protocol}");
-    member.commit(PATIENCE).await.unwrap();
+    member.commit(TIMEOUT).await.unwrap();
     topic.grow().await;
     expect("x", async || member.poll(POLL).await).await;
 }
@@ -259,7 +259,7 @@ async fn a_store_forgets_old_positions(topic: Topic) {
     let store = SledStore::open(folder.path(), Duration::MAX).await.unwrap();
     let restart = async |policy: &str, expected: &str| {
         let mut consumer = Consumer::new(topic.config(&[("auto.offset.reset", policy)]));
-        store.resume(&mut consumer, &topic.name, PATIENCE).await?;
+        store.resume(&mut consumer, &topic.name, TIMEOUT).await?;
         for record in expect(expected, async || consumer.poll(POLL).await).await {
             let effect = async |to: &mut SledTransaction| to.insert("last", text(&record));
             let (id, source) = (EventId::random(), Source::in_order(&record));

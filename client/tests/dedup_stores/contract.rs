@@ -1,4 +1,4 @@
-//! What a store of effects promises, whichever it is.
+//! The contract that every deduplication store must satisfy.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use kuorum_client::{DedupError, DedupStore, Done, EventId, Source, TopicId, TopicPartition};
 use kuorum_transport::Clock;
 
-/// Tells a process in which store, and where, to die.
+/// Tells a child process which store to use, and where to crash.
 pub const CRASH: &str = "KUORUM_TEST_CRASH";
 const RETENTION: Duration = Duration::from_secs(3600);
 const MINUTE: i64 = 60_000;
@@ -15,18 +15,18 @@ const MINUTE: i64 = 60_000;
 /// What an effect writes through.
 type Through<B> = <<B as Bed>::Store as DedupStore>::Transaction;
 
-/// A database for one story, with a table of words.
+/// A database for one test, with a table of words.
 pub trait Bed: Sized {
     const KIND: &'static str;
     type Store: DedupStore;
 
-    async fn new(place: &Path, story: &str) -> Self;
+    async fn new(place: &Path, test_name: &str) -> Self;
     async fn open(&self, clock: Clock, retention: Duration) -> Result<Self::Store, DedupError>;
     /// The effect: writes a word once more.
     async fn write(transaction: &mut Through<Self>, word: &str) -> Result<(), DedupError>;
     /// How often a word is written.
     async fn count(&self, store: &Self::Store, word: &str) -> i64;
-    /// Makes the store one of a version that is yet to come.
+    /// Marks the store with a future format version.
     async fn make_newer(&self);
 }
 

@@ -1,6 +1,6 @@
-//! Every store of effects keeps the same contract, each in a real database.
+//! Runs the contract of deduplication stores against each real database.
 
-#![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod contract;
 #[cfg(feature = "postgres")]
@@ -53,7 +53,7 @@ async fn events_a_second_in_batches_of_100() {
     println!("SQLite: {:.0}", speed::<SqliteBed>(place.path()).await);
 }
 
-/// What a story starts as a process of its own. Without a story there is nothing to do.
+/// The entry point of child processes. It does nothing when run as a normal test.
 #[tokio::test]
 async fn a_process_dies_in_an_effect() {
     let Ok(order) = std::env::var(CRASH) else {

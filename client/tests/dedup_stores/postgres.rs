@@ -28,7 +28,7 @@ impl Server {
     pub fn start() -> Option<Self> {
         let server = Self(tempfile::tempdir().unwrap());
         if server.command("initdb").arg("--version").output().is_err() {
-            // Past the test's own output, which is shown only when it fails.
+            // This bypasses the captured test output, which is shown only on failure.
             let mut stderr = std::io::stderr();
             writeln!(
                 stderr,
@@ -67,7 +67,7 @@ impl Server {
     }
 
     fn is_root(&self) -> bool {
-        // What this process has made is its user's.
+        // A file that this process created is owned by its user.
         fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
     }
 
@@ -108,17 +108,17 @@ impl Bed for PostgresBed {
     const KIND: &'static str = "postgres";
     type Store = PostgresStore;
 
-    /// A schema for each story.
-    async fn new(place: &Path, story: &str) -> Self {
+    /// Each test has its own schema.
+    async fn new(place: &Path, test_name: &str) -> Self {
         let options = PgConnectOptions::new_without_pgpass()
             .socket(place)
             .port(5432)
             .username("tests")
             .database("postgres")
-            .options([("search_path", story)]);
+            .options([("search_path", test_name)]);
         let pool = PgPoolOptions::new().max_connections(3);
         let pool = pool.connect_with(options).await.unwrap();
-        let schema = AssertSqlSafe(format!("CREATE SCHEMA IF NOT EXISTS {story}"));
+        let schema = AssertSqlSafe(format!("CREATE SCHEMA IF NOT EXISTS {test_name}"));
         sqlx::query(schema).execute(&pool).await.unwrap();
         let table = "CREATE TABLE IF NOT EXISTS words (word TEXT NOT NULL)";
         sqlx::query(table).execute(&pool).await.unwrap();

@@ -38,7 +38,7 @@ async fn acknowledged_writes_survive_a_power_cut() {
     let (image, copy) = (place.path().join("disk"), place.path().join("copy"));
     let is_formatted = succeeds(Command::new("mkfs.ext4").arg(&image).arg("96M"));
     let Some(disk) = is_formatted.then(|| Mount::new(&image)).flatten() else {
-        // Past the test's own output, which is shown only when it fails.
+        // This bypasses the captured test output, which is shown only on failure.
         writeln!(std::io::stderr(), "skipped: no loop device can be mounted").unwrap();
         return;
     };

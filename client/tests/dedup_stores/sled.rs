@@ -15,8 +15,8 @@ impl Bed for SledBed {
     const KIND: &'static str = "sled";
     type Store = SledStore;
 
-    async fn new(place: &Path, story: &str) -> Self {
-        Self(place.join(story))
+    async fn new(place: &Path, test_name: &str) -> Self {
+        Self(place.join(test_name))
     }
 
     async fn open(&self, clock: Clock, retention: Duration) -> Result<SledStore, DedupError> {

@@ -16,9 +16,9 @@ impl Bed for SqliteBed {
     const KIND: &'static str = "sqlite";
     type Store = SqliteStore;
 
-    async fn new(place: &Path, story: &str) -> Self {
+    async fn new(place: &Path, test_name: &str) -> Self {
         let options = SqliteConnectOptions::new()
-            .filename(place.join(story).with_extension("db"))
+            .filename(place.join(test_name).with_extension("db"))
             .create_if_missing(true)
             .journal_mode(SqliteJournalMode::Wal);
         let pool = SqlitePool::connect_with(options).await.unwrap();

@@ -13,7 +13,7 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 const DEAD_PORT: u16 = 2;
 
-/// What a broker sends in place of an answer, after it has carried out the request.
+/// The bytes that a broker sends instead of the response, after handling the request.
 #[derive(Clone, Copy, Debug)]
 enum Nonsense {
     Silence,
@@ -63,12 +63,12 @@ impl Memory {
         let mut frames = FrameReader::new(4, 1 << 20);
         while let Ok(Some(frame)) = frames.next(&mut client).await {
             let header = decode_request_header(&mut frame.clone()).unwrap();
-            let Outcome::Reply(answer) = broker.handle(&mut (), frame).await else {
+            let Outcome::Reply(response) = broker.handle(&mut (), frame).await else {
                 break;
             };
             let nonsense = self.nonsense.filter(|(api, _)| *api == header.api_key);
             match nonsense.map(|(_, nonsense)| nonsense) {
-                None => write_all(&mut client, answer.parts).await?,
+                None => write_all(&mut client, response.parts).await?,
                 Some(Nonsense::Silence) => {}
                 Some(Nonsense::Http) => client.write_all(b"HTTP/1.1 400 Bad Request\r\n").await?,
                 Some(Nonsense::NegativeLength) => client.write_i32(-7).await?,
@@ -110,7 +110,7 @@ async fn records_outlast_an_outage_or_fail_in_order() {
         let memory = Memory::new(None);
         let producer = memory.producer(settings, DefaultPartitioner);
         assert_eq!(send_three(&producer).await, [Ok(0), Ok(1), Ok(2)]);
-        memory.cluster.lock().unwrap().script = [Turn::Elsewhere { leader: -1 }].into();
+        memory.cluster.lock().unwrap().script = [Action::Elsewhere { leader: -1 }].into();
         let mut outcomes = tokio::task::JoinSet::new();
         for number in 0..15_i64 {
             sleep(5 * SECOND).await;
@@ -138,7 +138,7 @@ async fn records_outlast_an_outage_or_fail_in_order() {
     }
 }
 
-/// Tries to connect become rarer, and the search for a successor must not.
+/// Reconnects back off, but metadata refreshes must not.
 #[tokio::test(start_paused = true)]
 async fn a_dead_leaders_successor_is_found_within_one_retry_backoff() {
     for millis in [800, 1_700, 5_000, 5_300, 5_600] {

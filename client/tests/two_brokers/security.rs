@@ -207,7 +207,7 @@ fn acceptor(client_auth: &str) -> Acceptor {
     Acceptor::new(&options.unwrap()).unwrap()
 }
 
-async fn start(listener: Listener, script: &[Turn]) -> (Stage, watch::Sender<Rules>) {
+async fn start(listener: Listener, script: &[Action]) -> (MockCluster, watch::Sender<Rules>) {
     let rules = watch::Sender::new(Rules::default());
     let tls = match listener {
         Listener::Plaintext | Listener::Sasl => None,
@@ -219,37 +219,41 @@ async fn start(listener: Listener, script: &[Turn]) -> (Stage, watch::Sender<Rul
         uses_sasl: matches!(listener, Listener::Sasl | Listener::SaslTls),
         rules: rules.clone(),
     };
-    let stage = Stage::serve(script, tls, guard).await;
-    (stage, rules)
+    let servers = MockCluster::serve(script, tls, guard).await;
+    (servers, rules)
 }
 
 async fn send(producer: &Producer) -> Result<i64, ProduceError> {
     let sent = async { producer.send(ProducerRecord::new(TOPIC, "x")).await?.await };
-    let sent = tokio::time::timeout(PATIENCE, sent).await;
+    let sent = tokio::time::timeout(TIMEOUT, sent).await;
     Ok(sent
         .expect("the result comes long before the delivery timeout")?
         .offset)
 }
 
-async fn read(stage: &Stage, settings: Settings<'_>) -> Result<usize, ConsumeError> {
-    let mut consumer = stage.consumer(settings);
+async fn read(servers: &MockCluster, settings: Settings<'_>) -> Result<usize, ConsumeError> {
+    let mut consumer = servers.consumer(settings);
     consumer.assign([(TopicPartition::new(TOPIC, 0), StartAt::Beginning)]);
-    Ok(consumer.poll(PATIENCE).await?.len())
+    Ok(consumer.poll(TIMEOUT).await?.len())
 }
 
-async fn group_error(stage: &Stage, settings: Settings<'_>, protocol: &str) -> ConsumeError {
+async fn group_error(
+    servers: &MockCluster,
+    settings: Settings<'_>,
+    protocol: &str,
+) -> ConsumeError {
     let group = [("group.id", "billing"), ("group.protocol", protocol)];
-    let config = ConsumerConfig::new(&stage.bootstrap).unwrap();
+    let config = ConsumerConfig::new(&servers.bootstrap).unwrap();
     let config = config
         .with_all(settings.iter().copied().chain(group))
         .unwrap();
     let mut consumer = GroupConsumer::new(config).unwrap();
     consumer.subscribe([TOPIC]).unwrap();
-    consumer.poll(PATIENCE).await.unwrap_err()
+    consumer.poll(TIMEOUT).await.unwrap_err()
 }
 
-async fn transactional_error(stage: &Stage, settings: Settings<'_>) -> String {
-    let config = ProducerConfig::new(&stage.bootstrap).unwrap();
+async fn transactional_error(servers: &MockCluster, settings: Settings<'_>) -> String {
+    let config = ProducerConfig::new(&servers.bootstrap).unwrap();
     let config = config.with_all(settings.iter().copied().chain([("transactional.id", "t")]));
     match TransactionalProducer::new(config.unwrap()).await {
         Err(TransactionError::Fatal { reason, .. }) => reason,
@@ -292,9 +296,13 @@ async fn every_protocol_works_with_javas_and_librdkafkas_names() {
         ),
     ];
     for (listener, settings) in rows {
-        let (stage, _) = start(listener, &[]).await;
-        assert_eq!(send(&stage.producer(settings)).await, Ok(0), "{settings:?}");
-        assert_eq!(read(&stage, settings).await.unwrap(), 1, "{settings:?}");
+        let (servers, _) = start(listener, &[]).await;
+        assert_eq!(
+            send(&servers.producer(settings)).await,
+            Ok(0),
+            "{settings:?}"
+        );
+        assert_eq!(read(&servers, settings).await.unwrap(), 1, "{settings:?}");
     }
 }
 
@@ -344,9 +352,9 @@ async fn every_kind_of_client_reports_why_it_cannot_authenticate() {
         ),
     ];
     for (listener, settings, cause) in rows {
-        let (stage, _) = start(listener, &[]).await;
-        let mut reasons = vec![transactional_error(&stage, settings).await];
-        match send(&stage.producer(settings)).await {
+        let (servers, _) = start(listener, &[]).await;
+        let mut reasons = vec![transactional_error(&servers, settings).await];
+        match send(&servers.producer(settings)).await {
             Err(ProduceError::Authentication {
                 reason,
                 possibly_persisted: false,
@@ -356,9 +364,9 @@ async fn every_kind_of_client_reports_why_it_cannot_authenticate() {
             other => panic!("{cause}: {other:?}"),
         }
         for error in [
-            read(&stage, settings).await.unwrap_err(),
-            group_error(&stage, settings, "classic").await,
-            group_error(&stage, settings, "consumer").await,
+            read(&servers, settings).await.unwrap_err(),
+            group_error(&servers, settings, "classic").await,
+            group_error(&servers, settings, "consumer").await,
         ] {
             match error {
                 ConsumeError::Client(ClientError::Authentication(reason)) => reasons.push(reason),
@@ -376,11 +384,11 @@ async fn every_kind_of_client_reports_why_it_cannot_authenticate() {
 
 #[tokio::test]
 async fn a_record_in_doubt_says_so_when_the_next_login_is_rejected() {
-    let (stage, rules) = start(Listener::Sasl, &[]).await;
-    let producer = stage.producer(&[SASL, SCRAM, ALICE, RIGHT]);
+    let (servers, rules) = start(Listener::Sasl, &[]).await;
+    let producer = servers.producer(&[SASL, SCRAM, ALICE, RIGHT]);
     assert_eq!(send(&producer).await, Ok(0));
     rules.send_modify(|rules| rules.is_deleted = true);
-    stage.cluster().script.push_back(Turn::BreakAfter);
+    servers.cluster().script.push_back(Action::BreakAfter);
     let error = send(&producer).await.unwrap_err();
     assert!(
         matches!(
@@ -398,39 +406,39 @@ async fn a_record_in_doubt_says_so_when_the_next_login_is_rejected() {
 
 #[tokio::test]
 async fn authorization_errors_are_returned_by_name() {
-    let (stage, rules) = start(Listener::Plaintext, &[]).await;
+    let (servers, rules) = start(Listener::Plaintext, &[]).await;
     let deny = |api, code: ErrorCode| {
         rules.send_modify(|rules| rules.denied = Some((api, code)));
         move |error: String| assert!(error.contains(code.name()), "{error}")
     };
 
     let check = deny(ApiKey::Metadata, ErrorCode::TopicAuthorizationFailed);
-    check(send(&stage.producer(&[])).await.unwrap_err().to_string());
-    check(read(&stage, &[]).await.unwrap_err().to_string());
-    check(group_error(&stage, &[], "classic").await.to_string());
+    check(send(&servers.producer(&[])).await.unwrap_err().to_string());
+    check(read(&servers, &[]).await.unwrap_err().to_string());
+    check(group_error(&servers, &[], "classic").await.to_string());
 
     let check = deny(
         ApiKey::InitProducerId,
         ErrorCode::ClusterAuthorizationFailed,
     );
-    check(send(&stage.producer(&[])).await.unwrap_err().to_string());
+    check(send(&servers.producer(&[])).await.unwrap_err().to_string());
 
     let check = deny(ApiKey::FindCoordinator, ErrorCode::GroupAuthorizationFailed);
-    check(group_error(&stage, &[], "classic").await.to_string());
-    check(group_error(&stage, &[], "consumer").await.to_string());
+    check(group_error(&servers, &[], "classic").await.to_string());
+    check(group_error(&servers, &[], "consumer").await.to_string());
 
     let check = deny(
         ApiKey::FindCoordinator,
         ErrorCode::TransactionalIdAuthorizationFailed,
     );
-    check(transactional_error(&stage, &[]).await);
+    check(transactional_error(&servers, &[]).await);
 }
 
 #[tokio::test]
 async fn a_queued_record_fails_when_access_to_its_topic_is_revoked() {
-    let unavailable = [Turn::Refuse(ErrorCode::LeaderNotAvailable); 1000];
-    let (stage, rules) = start(Listener::Plaintext, &unavailable).await;
-    let producer = stage.producer(&[]);
+    let unavailable = [Action::Refuse(ErrorCode::LeaderNotAvailable); 1000];
+    let (servers, rules) = start(Listener::Plaintext, &unavailable).await;
+    let producer = servers.producer(&[]);
     let delivery = producer
         .send(ProducerRecord::new(TOPIC, "x"))
         .await
@@ -445,7 +453,7 @@ async fn a_queued_record_fails_when_access_to_its_topic_is_revoked() {
 
 #[tokio::test]
 async fn a_rejected_token_is_replaced_and_a_session_is_renewed_with_a_fresh_one() {
-    let (stage, rules) = start(Listener::Sasl, &[]).await;
+    let (servers, rules) = start(Listener::Sasl, &[]).await;
     rules.send_modify(|rules| rules.session_lifetime_ms = 50);
     let mut config = ClientConfig::default();
     for (name, value) in [SASL, OAUTH] {
@@ -459,10 +467,10 @@ async fn a_rejected_token_is_replaced_and_a_session_is_renewed_with_a_fresh_one(
         }))
     });
     let cluster = kuorum_client::Cluster::new(config, false, Clock::system());
-    let deadline = cluster.deadline(PATIENCE);
-    let rejected = cluster.connect(&stage.bootstrap, deadline).await;
+    let deadline = cluster.deadline(TIMEOUT);
+    let rejected = cluster.connect(&servers.bootstrap, deadline).await;
     assert!(matches!(rejected, Err(ClientError::Authentication(_))));
-    let link = cluster.connect(&stage.bootstrap, deadline).await.unwrap();
+    let link = cluster.connect(&servers.bootstrap, deadline).await.unwrap();
     let mut changes = rules.subscribe();
     let renewed = changes.wait_for(|rules| rules.tokens.len() >= 4);
     let tokens = tokio::time::timeout_at(deadline, renewed)
@@ -511,9 +519,9 @@ async fn a_token_comes_from_a_file_or_from_an_endpoint_that_is_retried() {
         CancellationToken::new(),
     ));
 
-    let (stage, rules) = start(Listener::Sasl, &[]).await;
+    let (servers, rules) = start(Listener::Sasl, &[]).await;
     let producer = |url: &str, secret, authority| {
-        stage.producer(&[
+        servers.producer(&[
             SASL,
             OAUTH,
             ("sasl.oauthbearer.token.endpoint.url", url),
@@ -551,18 +559,18 @@ async fn a_token_comes_from_a_file_or_from_an_endpoint_that_is_retried() {
 
 #[tokio::test]
 async fn a_throttled_client_waits_before_its_next_request() {
-    let stage = Stage::new(&[]).await;
-    stage.cluster().throttle_time_ms = 300;
+    let servers = MockCluster::new(&[]).await;
+    servers.cluster().throttle_time_ms = 300;
     let throttle = Duration::from_millis(300);
     let begin = std::time::Instant::now();
-    stage.fill(0..2).await;
+    servers.fill(0..2).await;
     assert!(begin.elapsed() >= throttle);
 
     let begin = std::time::Instant::now();
-    let mut consumer = stage.consumer(&[]);
+    let mut consumer = servers.consumer(&[]);
     consumer.assign([(TopicPartition::new(TOPIC, 0), StartAt::Offset(0))]);
     for offset in 0..2 {
-        assert_eq!(consumer.poll(PATIENCE).await.unwrap()[0].offset, offset);
+        assert_eq!(consumer.poll(TIMEOUT).await.unwrap()[0].offset, offset);
     }
     assert!(begin.elapsed() >= throttle);
 }

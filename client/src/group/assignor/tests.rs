@@ -64,39 +64,39 @@ fn range_gives_neighbours() {
             ("a1", &["m1 a", "m2 a"], "a0 | "),
             ("a2 b2", &["m1 a", "m2 a,b"], "a0 | a1,b0,b1"),
             ("a0", &["m1 a,z"], ""),
-            // Static members stand first, by name and not by id.
+            // Static members come first, sorted by name rather than id.
             ("a3", &["m1 a", "m9/x a", "m5/y a"], "a2 | a0 | a1"),
         ],
     );
 }
 
 #[test]
-fn sticky_keeps_what_it_can_and_waits_for_what_is_given_back() {
+fn sticky_keeps_partitions_and_waits_for_revoked_ones() {
     check(
         AssignmentStrategy::CooperativeSticky,
         &[
             ("a4", &["m1 a", "m2 a"], "a0,a2 | a1,a3"),
-            // A new member waits until the other has given back.
+            // A new member gets a partition only after its owner has released it.
             ("a4", &["m1 a a0,a1,a2,a3", "m2 a"], "a0,a1 | "),
             ("a4", &["m1 a a0,a1", "m2 a"], "a0,a1 | a2,a3"),
-            // Even is even enough.
+            // A balanced assignment is left unchanged.
             ("a3", &["m1 a a0,a2", "m2 a a1"], "a0,a2 | a1"),
-            // A dead member's partitions go to who has least.
+            // A dead member's partitions go to the least loaded members.
             ("a6", &["m1 a a0,a1", "m2 a a4,a5"], "a0,a1,a2 | a3,a4,a5"),
-            // Not all subscribe to the same.
+            // The subscriptions differ.
             ("a2 b2", &["m1 a a0,a1", "m2 a,b"], "a0,a1 | b0,b1"),
             ("a4 b1", &["m1 a", "m2 a,b", "m3 b"], "a0,a2 | a1,a3 | b0"),
-            // What is not there or not subscribed to any more is held by nobody.
+            // Partitions of deleted or unsubscribed topics have no owner.
             ("a2", &["m1 a a0,a1,a7,z0"], "a0,a1"),
             ("a2 b1", &["m1 b a0", "m2 a"], "b0 | a1"),
-            // The newer generation is believed, and of two in one generation neither.
+            // The claim from the newer generation wins. Two claims from one generation cancel out.
             ("a2", &["m1 a a0,a1@3", "m2 a a0@5"], "a1 | a0"),
             ("a2", &["m1 a a0@5", "m2 a a0@5"], " | a1"),
         ],
     );
 }
 
-/// Topics by number, what is held as (topic, partition), the generation.
+/// A member's topics, its owned partitions as (topic, partition), and its generation.
 type Drawn = (BTreeSet<u8>, BTreeSet<(u8, i32)>, i32);
 
 fn drawn() -> impl Strategy<Value = Drawn> {
@@ -106,11 +106,10 @@ fn drawn() -> impl Strategy<Value = Drawn> {
 }
 
 proptest! {
-    /// Rounds go on until nobody has to give anything back, as in a group. Then every partition
-    /// that somebody subscribes to is read once, and who could take one more has no less than
-    /// others.
+    /// Rebalances repeat until nothing is revoked. Then every subscribed partition has one owner,
+    /// and the assignment is balanced.
     #[test]
-    fn rounds_come_to_an_even_end(
+    fn rebalances_converge_to_a_balance(
         drawn in prop::collection::vec(drawn(), 1..6),
         counts in prop::collection::vec(0..8_i32, 4),
     ) {

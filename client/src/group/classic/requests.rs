@@ -13,11 +13,11 @@ pub(super) const CONSUMER: &str = "consumer";
 
 impl Classic {
     /// Returns the requests that are due and the next wake-up time.
-    pub(super) fn ask(&mut self, now: Monotonic) -> Step {
-        self.go_on(now);
-        let mut questions = Vec::new();
-        if let Some(farewell) = self.farewell.take() {
-            questions.push((self.ticket(now), Question::Leave(farewell)));
+    pub(super) fn send_requests(&mut self, now: Monotonic) -> Step {
+        self.advance_phase(now);
+        let mut due_requests = Vec::new();
+        if let Some(pending_leave) = self.pending_leave.take() {
+            due_requests.push((self.ticket(now), GroupRequest::Leave(pending_leave)));
         }
         if self.may_commit()
             && now >= self.retry_commit_at
@@ -31,17 +31,17 @@ impl Classic {
                 topics,
                 ..OffsetCommitRequest::default()
             };
-            questions.push((self.ticket(now), Question::Commit(request)));
+            due_requests.push((self.ticket(now), GroupRequest::Commit(request)));
         }
-        if !self.asked
+        if !self.requested
             && now >= self.retry_at
-            && let Some(question) = self.question(now)
+            && let Some(group_request) = self.group_request(now)
         {
-            self.asked = true;
-            questions.push((self.ticket(now), question));
+            self.requested = true;
+            due_requests.push((self.ticket(now), group_request));
         }
-        if self.is_heard_of() && !self.heartbeat.under_way && now >= self.heartbeat.next {
-            self.heartbeat.under_way = true;
+        if self.is_session_alive() && !self.heartbeat.in_flight && now >= self.heartbeat.next {
+            self.heartbeat.in_flight = true;
             self.heartbeat.next = now + self.settings.heartbeat_interval;
             let request = HeartbeatRequest {
                 group_id: self.settings.group.clone(),
@@ -49,25 +49,25 @@ impl Classic {
                 member_id: self.member_id.clone(),
                 group_instance_id: self.settings.instance.clone(),
             };
-            questions.push((self.ticket(now), Question::Heartbeat(request)));
+            due_requests.push((self.ticket(now), GroupRequest::Heartbeat(request)));
         }
         Step {
-            questions,
+            due_requests,
             wake_at: self.wake_at(now),
             is_over: matches!(self.phase, Phase::Left),
         }
     }
 
-    fn ticket(&self, asked_at: Monotonic) -> Ticket {
+    fn ticket(&self, sent_at: Monotonic) -> Ticket {
         Ticket {
             turn: self.turn,
-            asked_at,
+            sent_at,
             commit: self.holdings.commits.sent(),
         }
     }
 
     /// Applies the state transitions that need no response, such as timeouts.
-    fn go_on(&mut self, now: Monotonic) {
+    fn advance_phase(&mut self, now: Monotonic) {
         if let Some((commit_until, until)) = self.closing
             && (now >= commit_until || self.holdings.commits.is_idle())
         {
@@ -83,15 +83,17 @@ impl Classic {
                 tracing::warn!(
                     group = self.settings.group,
                     ?interval,
-                    "left: nobody polled"
+                    "left the group: max.poll.interval.ms passed without a poll"
                 );
-                self.farewell =
-                    self.goodbye("the application did not poll within max.poll.interval.ms");
+                self.pending_leave = self
+                    .leave_request_due("the application did not poll within max.poll.interval.ms");
                 self.lose(ErrorCode::UnknownMemberId);
                 self.member_id.clear();
                 self.enter(Phase::Out);
             }
-            Phase::Stable if self.rejoin || self.joined_with != self.topics => self.begin_anew(now),
+            Phase::Stable if self.rejoin || self.joined_with != self.topics => {
+                self.start_rebalance(now)
+            }
             _ => {}
         }
     }
@@ -99,10 +101,11 @@ impl Classic {
     /// Returns whether the coordinator would accept a commit now, for the intended generation.
     pub(super) fn may_commit(&self) -> bool {
         let is_settled = match self.phase {
-            Phase::Releasing | Phase::Locating { .. } | Phase::Stable | Phase::Leaving { .. } => {
-                true
-            }
-            Phase::Joining => !self.asked || self.closing.is_some(),
+            Phase::Releasing
+            | Phase::FetchingOffsets { .. }
+            | Phase::Stable
+            | Phase::Leaving { .. } => true,
+            Phase::Joining => !self.requested || self.closing.is_some(),
             _ => false,
         };
         is_settled && self.generation >= 0
@@ -110,7 +113,7 @@ impl Classic {
 
     /// Returns whether to send heartbeats, because the coordinator expects them or the member needs
     /// them to keep consuming.
-    fn is_heard_of(&self) -> bool {
+    fn is_session_alive(&self) -> bool {
         let needs = match self.phase {
             Phase::Out | Phase::Left | Phase::Refused(_) => false,
             Phase::Joining => !self.holdings.held.is_empty() || !self.holdings.commits.is_idle(),
@@ -127,14 +130,14 @@ impl Classic {
             Phase::Leaving { until } => *until,
             _ => self.last_poll + self.settings.max_poll_interval,
         };
-        let look = self.watched.as_ref().map(|watched| watched.next_look);
+        let look = self.watched.as_ref().map(|watched| watched.next_check);
         let moments = [
             self.closing.map(|(commit_until, _)| commit_until),
-            (!self.asked).then_some(self.retry_at),
-            look.filter(|_| matches!(self.phase, Phase::Stable) && !self.asked),
+            (!self.requested).then_some(self.retry_at),
+            look.filter(|_| matches!(self.phase, Phase::Stable) && !self.requested),
             (!self.holdings.commits.is_idle()).then_some(self.commit_until),
             self.may_commit().then_some(self.retry_commit_at),
-            (self.is_heard_of() && !self.heartbeat.under_way).then_some(self.heartbeat.next),
+            (self.is_session_alive() && !self.heartbeat.in_flight).then_some(self.heartbeat.next),
         ];
         // This step has already handled the deadlines that are in the past.
         let ahead = moments.into_iter().flatten().filter(|moment| *moment > now);
@@ -142,7 +145,7 @@ impl Classic {
     }
 
     /// Returns the current phase's request, if one is due.
-    fn question(&mut self, now: Monotonic) -> Option<Question> {
+    fn group_request(&mut self, now: Monotonic) -> Option<GroupRequest> {
         let commits_first = matches!(self.phase, Phase::Joining | Phase::Leaving { .. });
         if commits_first && self.generation >= 0 && !self.holdings.commits.is_idle() {
             if now < self.commit_until {
@@ -155,14 +158,14 @@ impl Classic {
             self.holdings.commits.give_up(ErrorCode::RequestTimedOut);
         }
         match &self.phase {
-            Phase::Joining => Some(Question::Join(self.join_request())),
+            Phase::Joining => Some(GroupRequest::Join(self.join_request())),
             Phase::Counting { members, .. } => {
                 let topics = members
                     .iter()
                     .flat_map(|member| &member.subscription.topics);
-                Some(Question::Count(topics.cloned().collect()))
+                Some(GroupRequest::Count(topics.cloned().collect()))
             }
-            Phase::Syncing { shares } => Some(Question::Sync(SyncGroupRequest {
+            Phase::Syncing { shares } => Some(GroupRequest::Sync(SyncGroupRequest {
                 group_id: self.settings.group.clone(),
                 generation_id: self.generation,
                 member_id: self.member_id.clone(),
@@ -171,17 +174,16 @@ impl Classic {
                 protocol_name: Some(self.strategy.name().to_owned()),
                 assignments: shares.clone(),
             })),
-            Phase::Locating { added } => Some(Question::Locate(offset_fetch::request(
-                &self.settings.group,
-                added,
-            ))),
+            Phase::FetchingOffsets { added } => Some(GroupRequest::OffsetFetch(
+                offset_fetch::request(&self.settings.group, added),
+            )),
             Phase::Stable
                 if self
                     .watched
                     .as_ref()
                     .is_some_and(|watched| watched.is_inherited) =>
             {
-                Some(Question::Describe(DescribeGroupsRequest {
+                Some(GroupRequest::Describe(DescribeGroupsRequest {
                     groups: vec![self.settings.group.clone()],
                     ..DescribeGroupsRequest::default()
                 }))
@@ -190,11 +192,11 @@ impl Classic {
                 let watched = self
                     .watched
                     .as_ref()
-                    .filter(|watched| now >= watched.next_look);
-                watched.map(|watched| Question::Count(watched.counts.keys().cloned().collect()))
+                    .filter(|watched| now >= watched.next_check);
+                watched.map(|watched| GroupRequest::Count(watched.counts.keys().cloned().collect()))
             }
-            Phase::Leaving { .. } => match self.goodbye("the consumer was closed") {
-                Some(request) => Some(Question::Leave(request)),
+            Phase::Leaving { .. } => match self.leave_request_due("the consumer was closed") {
+                Some(request) => Some(GroupRequest::Leave(request)),
                 None => {
                     self.enter(Phase::Left);
                     None
@@ -239,7 +241,7 @@ impl Classic {
 
     /// Builds the LeaveGroup request. Returns `None` without a member id, and for a static member,
     /// which is expected to return.
-    fn goodbye(&self, reason: &str) -> Option<LeaveGroupRequest> {
+    fn leave_request_due(&self, reason: &str) -> Option<LeaveGroupRequest> {
         let is_known = !self.member_id.is_empty() && self.settings.instance.is_none();
         is_known.then(|| LeaveGroupRequest {
             group_id: self.settings.group.clone(),

@@ -10,17 +10,17 @@ use kuorum_protocol::messages::offset_fetch::{
 };
 
 use super::super::commits::{Position, Positions};
-use super::super::holdings::News;
+use super::super::holdings::AssignmentEvent;
 use super::super::subscription::{Subscription, encode_assignment};
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A member and the questions that are under way. Time stands still unless it is moved.
-struct Story {
+/// A member and its in-flight requests. Time advances only when the test says so.
+struct Fixture {
     member: Classic,
     now: Monotonic,
-    open: Vec<(Ticket, Question)>,
+    open: Vec<(Ticket, GroupRequest)>,
 }
 
 fn partitions(numbers: &[i32]) -> BTreeSet<TopicPartition> {
@@ -46,7 +46,7 @@ fn read_up_to(offset: i64, numbers: &[i32]) -> Positions {
     .collect()
 }
 
-impl Story {
+impl Fixture {
     fn new(strategy: AssignmentStrategy, instance: Option<&str>) -> Self {
         let mut member = Classic::new(Settings {
             group: "g".to_owned(),
@@ -69,7 +69,7 @@ impl Story {
         }
     }
 
-    /// What is asked next, by name.
+    /// Returns the names of the next requests.
     fn asks(&mut self) -> String {
         let step = self.member.step(self.now);
         assert!(
@@ -77,54 +77,54 @@ impl Story {
             "it would never sleep"
         );
         let names: Vec<&str> = step
-            .questions
+            .due_requests
             .iter()
-            .map(|(_, question)| name(question))
+            .map(|(_, group_request)| name(group_request))
             .collect();
-        self.open.extend(step.questions);
+        self.open.extend(step.due_requests);
         names.join(" ")
     }
 
-    /// The question of that name that is under way, which then no longer is.
-    fn take(&mut self, what: &str) -> (Ticket, Question) {
+    /// Removes and returns the in-flight request with this name.
+    fn take(&mut self, what: &str) -> (Ticket, GroupRequest) {
         let place = self
             .open
             .iter()
-            .position(|(_, question)| name(question) == what);
+            .position(|(_, group_request)| name(group_request) == what);
         self.open
             .remove(place.unwrap_or_else(|| panic!("{what} is not asked: {:?}", self.open)))
     }
 
-    fn answer(&mut self, what: &str, answer: Answer) {
+    fn answer(&mut self, what: &str, answer: GroupResponse) {
         let (ticket, _) = self.take(what);
-        self.member.answered(self.now, 0, ticket, answer);
+        self.member.on_response(self.now, 0, ticket, answer);
     }
 
-    /// Answers with a code and nothing else.
+    /// Responds with only an error code.
     fn refuse(&mut self, what: &str, code: ErrorCode) {
         let error_code = code.code();
         let answer = match what {
-            "join" => Answer::Join(Ok(JoinGroupResponse {
+            "join" => GroupResponse::Join(Ok(JoinGroupResponse {
                 error_code,
                 ..Default::default()
             })),
-            "sync" => Answer::Sync(Ok(SyncGroupResponse {
+            "sync" => GroupResponse::Sync(Ok(SyncGroupResponse {
                 error_code,
                 ..Default::default()
             })),
-            "locate" => Answer::Locate(Ok(OffsetFetchResponse {
+            "locate" => GroupResponse::OffsetFetch(Ok(OffsetFetchResponse {
                 error_code,
                 ..Default::default()
             })),
-            "heartbeat" => Answer::Heartbeat(Ok(HeartbeatResponse {
+            "heartbeat" => GroupResponse::Heartbeat(Ok(HeartbeatResponse {
                 error_code,
                 ..Default::default()
             })),
-            "leave" => Answer::Leave(Ok(LeaveGroupResponse {
+            "leave" => GroupResponse::Leave(Ok(LeaveGroupResponse {
                 error_code,
                 ..Default::default()
             })),
-            "commit" => Answer::Commit(Ok(OffsetCommitResponse {
+            "commit" => GroupResponse::Commit(Ok(OffsetCommitResponse {
                 topics: vec![OffsetCommitResponseTopic {
                     partitions: vec![OffsetCommitResponsePartition {
                         error_code,
@@ -139,8 +139,8 @@ impl Story {
         self.answer(what, answer);
     }
 
-    /// The group takes the member, which does not lead.
-    fn let_in(&mut self, generation_id: i32) {
+    /// Completes the join, with the member as a follower.
+    fn admit(&mut self, generation_id: i32) {
         let response = JoinGroupResponse {
             generation_id,
             protocol_name: Some(self.member.settings.strategies[0].name().to_owned()),
@@ -148,7 +148,7 @@ impl Story {
             member_id: "me".to_owned(),
             ..Default::default()
         };
-        self.answer("join", Answer::Join(Ok(response)));
+        self.answer("join", GroupResponse::Join(Ok(response)));
     }
 
     fn give(&mut self, numbers: &[i32]) {
@@ -157,11 +157,11 @@ impl Story {
             assignment,
             ..Default::default()
         };
-        self.answer("sync", Answer::Sync(Ok(response)));
+        self.answer("sync", GroupResponse::Sync(Ok(response)));
     }
 
-    /// The group has read partition 0 up to 5, and no other.
-    fn locate(&mut self) {
+    /// The group has committed offset 5 of partition 0, and nothing else.
+    fn fetch_offsets(&mut self) {
         let at = |partition_index, committed_offset| OffsetFetchResponsePartitions {
             partition_index,
             committed_offset,
@@ -181,19 +181,19 @@ impl Story {
             groups: vec![group],
             ..Default::default()
         };
-        self.answer("locate", Answer::Locate(Ok(response)));
+        self.answer("locate", GroupResponse::OffsetFetch(Ok(response)));
     }
 
     /// A member that reads partitions 0 and 1 in generation 7.
     fn reading(strategy: AssignmentStrategy, instance: Option<&str>) -> Self {
-        let mut story = Self::new(strategy, instance);
-        assert_eq!(story.asks(), "join");
-        story.let_in(7);
-        assert_eq!(story.asks(), "sync heartbeat");
-        story.refuse("heartbeat", ErrorCode::None);
-        story.give(&[0, 1]);
-        assert_eq!(story.asks(), "locate");
-        story.locate();
+        let mut fixture = Self::new(strategy, instance);
+        assert_eq!(fixture.asks(), "join");
+        fixture.admit(7);
+        assert_eq!(fixture.asks(), "sync heartbeat");
+        fixture.refuse("heartbeat", ErrorCode::None);
+        fixture.give(&[0, 1]);
+        assert_eq!(fixture.asks(), "locate");
+        fixture.fetch_offsets();
         let committed = [(0, Some(5)), (1, None)].map(|(partition, offset)| {
             let position = offset.map(|offset| Position {
                 offset,
@@ -202,12 +202,18 @@ impl Story {
             });
             (TopicPartition::new("t", partition), position)
         });
-        assert_eq!(story.member.news(), Some(News::Assign(committed.into())));
-        assert_eq!((story.member.news(), story.asks()), (None, String::new()));
-        story
+        assert_eq!(
+            fixture.member.news(),
+            Some(AssignmentEvent::Assign(committed.into()))
+        );
+        assert_eq!(
+            (fixture.member.news(), fixture.asks()),
+            (None, String::new())
+        );
+        fixture
     }
 
-    /// The coordinator answers the next heartbeat with this.
+    /// Sets the response to the next heartbeat.
     fn beat(&mut self, code: ErrorCode) {
         self.now = self.now + 3 * SECOND;
         assert_eq!(self.asks(), "heartbeat");
@@ -215,27 +221,27 @@ impl Story {
     }
 }
 
-fn name(question: &Question) -> &'static str {
-    match question {
-        Question::Join(_) => "join",
-        Question::Count(_) => "count",
-        Question::Sync(_) => "sync",
-        Question::Locate(_) => "locate",
-        Question::Heartbeat(_) => "heartbeat",
-        Question::Commit(_) => "commit",
-        Question::Describe(_) => "describe",
-        Question::Leave(_) => "leave",
+fn name(group_request: &GroupRequest) -> &'static str {
+    match group_request {
+        GroupRequest::Join(_) => "join",
+        GroupRequest::Count(_) => "count",
+        GroupRequest::Sync(_) => "sync",
+        GroupRequest::OffsetFetch(_) => "locate",
+        GroupRequest::Heartbeat(_) => "heartbeat",
+        GroupRequest::Commit(_) => "commit",
+        GroupRequest::Describe(_) => "describe",
+        GroupRequest::Leave(_) => "leave",
         other => panic!("not of the classic protocol: {other:?}"),
     }
 }
 
-/// What the last join says that the member holds, by the partitions' numbers, and as whom it comes.
-fn joins_with(story: &mut Story) -> (Vec<i32>, String) {
-    let place = story
+/// Returns the owned partitions and the member id in the last JoinGroup request.
+fn joins_with(fixture: &mut Fixture) -> (Vec<i32>, String) {
+    let place = fixture
         .open
         .iter()
-        .rposition(|(_, question)| name(question) == "join");
-    let Question::Join(request) = &story.open[place.expect("it joins")].1 else {
+        .rposition(|(_, group_request)| name(group_request) == "join");
+    let GroupRequest::Join(request) = &fixture.open[place.expect("it joins")].1 else {
         unreachable!("it was looked for");
     };
     let subscription = Subscription::decode(&request.protocols[0].metadata).expect("our own");
@@ -244,71 +250,83 @@ fn joins_with(story: &mut Story) -> (Vec<i32>, String) {
 }
 
 #[test]
-fn who_reads_by_range_gives_all_back_and_commits_before_it_joins_again() {
-    let mut story = Story::reading(AssignmentStrategy::Range, None);
-    story.beat(ErrorCode::RebalanceInProgress);
+fn an_eager_member_revokes_and_commits_before_rejoining() {
+    let mut fixture = Fixture::reading(AssignmentStrategy::Range, None);
+    fixture.beat(ErrorCode::RebalanceInProgress);
     assert_eq!(
-        story.asks(),
+        fixture.asks(),
         "",
         "the application may still work on what it has"
     );
-    assert_eq!(story.member.news(), Some(News::Revoke(partitions(&[0, 1]))));
-    assert_eq!((story.member.news(), story.asks()), (None, String::new()));
-    story.member.commit_held(read_up_to(9, &[0, 1]));
-    story.member.released(story.now);
-    assert_eq!(story.asks(), "commit", "the next owner begins there");
-    assert_eq!(story.asks(), "");
-    story.refuse("commit", ErrorCode::None);
-    assert_eq!(story.asks(), "join");
-    assert_eq!(joins_with(&mut story), (vec![], "me".to_owned()));
+    assert_eq!(
+        fixture.member.news(),
+        Some(AssignmentEvent::Revoke(partitions(&[0, 1])))
+    );
+    assert_eq!(
+        (fixture.member.news(), fixture.asks()),
+        (None, String::new())
+    );
+    fixture.member.commit_held(read_up_to(9, &[0, 1]));
+    fixture.member.released(fixture.now);
+    assert_eq!(fixture.asks(), "commit", "the next owner begins there");
+    assert_eq!(fixture.asks(), "");
+    fixture.refuse("commit", ErrorCode::None);
+    assert_eq!(fixture.asks(), "join");
+    assert_eq!(joins_with(&mut fixture), (vec![], "me".to_owned()));
 }
 
 #[test]
-fn who_cannot_commit_joins_before_the_others_go_on_without_it() {
-    let mut story = Story::reading(AssignmentStrategy::Range, None);
-    story.beat(ErrorCode::RebalanceInProgress);
-    story.asks();
-    story.member.news();
-    story.member.commit_held(read_up_to(9, &[0]));
-    story.member.released(story.now);
+fn a_member_that_cannot_commit_rejoins_in_time() {
+    let mut fixture = Fixture::reading(AssignmentStrategy::Range, None);
+    fixture.beat(ErrorCode::RebalanceInProgress);
+    fixture.asks();
+    fixture.member.news();
+    fixture.member.commit_held(read_up_to(9, &[0]));
+    fixture.member.released(fixture.now);
     for _ in 0..20 {
-        if !story.asks().contains("commit") {
+        if !fixture.asks().contains("commit") {
             break;
         }
-        story.refuse("commit", ErrorCode::CoordinatorNotAvailable);
-        story.now = story.now + 2 * SECOND;
+        fixture.refuse("commit", ErrorCode::CoordinatorNotAvailable);
+        fixture.now = fixture.now + 2 * SECOND;
     }
-    assert_eq!(joins_with(&mut story).0, Vec::<i32>::new());
+    assert_eq!(joins_with(&mut fixture).0, Vec::<i32>::new());
 }
 
 #[test]
-fn a_cooperative_member_reads_on_and_gives_back_only_what_goes() {
-    let mut story = Story::reading(AssignmentStrategy::CooperativeSticky, None);
-    story.beat(ErrorCode::RebalanceInProgress);
-    assert_eq!(story.asks(), "join");
-    assert_eq!(joins_with(&mut story), (vec![0, 1], "me".to_owned()));
-    // While the others are waited for, it shows that it is there: so it may read on.
+fn a_cooperative_member_revokes_only_partitions_that_move() {
+    let mut fixture = Fixture::reading(AssignmentStrategy::CooperativeSticky, None);
+    fixture.beat(ErrorCode::RebalanceInProgress);
+    assert_eq!(fixture.asks(), "join");
+    assert_eq!(joins_with(&mut fixture), (vec![0, 1], "me".to_owned()));
+    // Heartbeats continue during the rebalance, so the member may keep consuming.
     for _ in 0..20 {
-        story.beat(ErrorCode::RebalanceInProgress);
-        assert!(story.member.may_read(story.now));
+        fixture.beat(ErrorCode::RebalanceInProgress);
+        assert!(fixture.member.may_read(fixture.now));
     }
-    story.now = story.now + 3 * SECOND;
-    assert_eq!(story.asks(), "heartbeat");
-    // The next generation has begun, and the answer that says so is on its way.
-    story.refuse("heartbeat", ErrorCode::IllegalGeneration);
-    assert_eq!(story.member.news(), None);
-    story.let_in(8);
-    assert_eq!(story.asks(), "sync heartbeat");
-    story.give(&[0]);
-    assert_eq!(story.member.news(), Some(News::Revoke(partitions(&[1]))));
-    assert_eq!(story.asks(), "");
-    story.member.released(story.now);
-    assert_eq!(story.asks(), "join", "so that somebody else gets it");
-    assert_eq!(joins_with(&mut story).0, [0]);
-    story.let_in(9);
-    story.asks();
-    story.give(&[0]);
-    assert_eq!((story.asks(), story.member.news()), (String::new(), None));
+    fixture.now = fixture.now + 3 * SECOND;
+    assert_eq!(fixture.asks(), "heartbeat");
+    // The next generation has begun, and its response is still in flight.
+    fixture.refuse("heartbeat", ErrorCode::IllegalGeneration);
+    assert_eq!(fixture.member.news(), None);
+    fixture.admit(8);
+    assert_eq!(fixture.asks(), "sync heartbeat");
+    fixture.give(&[0]);
+    assert_eq!(
+        fixture.member.news(),
+        Some(AssignmentEvent::Revoke(partitions(&[1])))
+    );
+    assert_eq!(fixture.asks(), "");
+    fixture.member.released(fixture.now);
+    assert_eq!(fixture.asks(), "join", "so that somebody else gets it");
+    assert_eq!(joins_with(&mut fixture).0, [0]);
+    fixture.admit(9);
+    fixture.asks();
+    fixture.give(&[0]);
+    assert_eq!(
+        (fixture.asks(), fixture.member.news()),
+        (String::new(), None)
+    );
 }
 
 #[test]
@@ -318,7 +336,7 @@ fn each_code_leads_somewhere() {
         CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId, GroupMaxSizeReached,
         IllegalGeneration, NotCoordinator, RebalanceInProgress, UnknownMemberId,
     };
-    // The question, its answer, what is asked a second later, and as whom.
+    // (request, response, the requests a second later, their member id)
     let rows = [
         ("join", CoordinatorLoadInProgress, "join", ""),
         ("join", NotCoordinator, "join", ""),
@@ -336,23 +354,23 @@ fn each_code_leads_somewhere() {
         ("locate", ErrorCode::GroupAuthorizationFailed, "", "me"),
     ];
     for (what, code, next, id) in rows {
-        let mut story = Story::new(Range, None);
-        story.asks();
+        let mut fixture = Fixture::new(Range, None);
+        fixture.asks();
         if what != "join" {
-            story.let_in(7);
-            story.asks();
-            story.refuse("heartbeat", ErrorCode::None);
+            fixture.admit(7);
+            fixture.asks();
+            fixture.refuse("heartbeat", ErrorCode::None);
         }
         if what == "locate" {
-            story.give(&[0]);
-            story.asks();
+            fixture.give(&[0]);
+            fixture.asks();
         }
-        story.refuse(what, code);
-        story.now = story.now + SECOND;
-        assert_eq!(story.asks(), next, "{what}: {code}");
-        assert_eq!(story.member.member_id(), id, "{what}: {code}");
+        fixture.refuse(what, code);
+        fixture.now = fixture.now + SECOND;
+        assert_eq!(fixture.asks(), next, "{what}: {code}");
+        assert_eq!(fixture.member.member_id(), id, "{what}: {code}");
         assert_eq!(
-            story.member.refusal(),
+            fixture.member.refusal(),
             next.is_empty().then_some(code),
             "{what}: {code}"
         );
@@ -360,10 +378,10 @@ fn each_code_leads_somewhere() {
 }
 
 #[test]
-fn who_reads_and_is_left_behind_has_lost_its_partitions() {
+fn a_member_that_misses_a_generation_loses_its_partitions() {
     use ErrorCode::{FencedInstanceId, IllegalGeneration, NotCoordinator, UnknownMemberId};
-    let lost = Some(News::Lost(partitions(&[0, 1])));
-    // The question, its answer, what the application hears, what is asked next, and as whom.
+    let lost = Some(AssignmentEvent::Lost(partitions(&[0, 1])));
+    // (request, response, the change reported, the next requests, their member id)
     let rows = [
         ("heartbeat", IllegalGeneration, &lost, "join", "me"),
         ("heartbeat", UnknownMemberId, &lost, "join", ""),
@@ -389,31 +407,31 @@ fn who_reads_and_is_left_behind_has_lost_its_partitions() {
         ),
     ];
     for (what, code, news, next, id) in rows {
-        let mut story = Story::reading(AssignmentStrategy::Range, None);
-        let number = story
+        let mut fixture = Fixture::reading(AssignmentStrategy::Range, None);
+        let number = fixture
             .member
             .commit(read_up_to(9, &[0]))
             .expect("it is held");
         if what == "heartbeat" {
-            story.now = story.now + 3 * SECOND;
+            fixture.now = fixture.now + 3 * SECOND;
         }
-        story.asks();
+        fixture.asks();
         if what == "heartbeat" {
-            story.refuse("commit", ErrorCode::None);
+            fixture.refuse("commit", ErrorCode::None);
         }
-        story.refuse(what, code);
-        story.now = story.now + SECOND;
-        assert_eq!(story.asks(), next, "{what}: {code}");
-        assert_eq!(&story.member.news(), news, "{what}: {code}");
-        assert_eq!(story.member.member_id(), id, "{what}: {code}");
+        fixture.refuse(what, code);
+        fixture.now = fixture.now + SECOND;
+        assert_eq!(fixture.asks(), next, "{what}: {code}");
+        assert_eq!(&fixture.member.news(), news, "{what}: {code}");
+        assert_eq!(fixture.member.member_id(), id, "{what}: {code}");
         let outcome = match (what, next) {
             ("heartbeat", _) => Some(Ok(())),
             (_, "commit") => None,
             _ => Some(Err(code)),
         };
-        assert_eq!(story.member.outcome(number), outcome, "{what}: {code}");
+        assert_eq!(fixture.member.outcome(number), outcome, "{what}: {code}");
         if news.is_some() {
-            let late = story.member.commit(read_up_to(10, &[0]));
+            let late = fixture.member.commit(read_up_to(10, &[0]));
             assert_eq!(late, Err(UnknownMemberId), "somebody else may have read on");
         }
     }
@@ -421,8 +439,8 @@ fn who_reads_and_is_left_behind_has_lost_its_partitions() {
 
 #[test]
 fn the_leader_leaves_no_partition_unassigned() {
-    // Whether the leader is back without assigning, what the other member has of two partitions,
-    // and what follows.
+    // (whether the leader rejoined without assigning, the other member's share of two partitions,
+    // the expected result)
     let rows: [(bool, &[i32], &str); 4] = [
         (false, &[0], ""),
         (false, &[0, 1], "join"),
@@ -430,8 +448,8 @@ fn the_leader_leaves_no_partition_unassigned() {
         (true, &[0], "join"),
     ];
     for (skip_assignment, others, next) in rows {
-        let mut story = Story::new(AssignmentStrategy::CooperativeSticky, Some("one"));
-        story.asks();
+        let mut fixture = Fixture::new(AssignmentStrategy::CooperativeSticky, Some("one"));
+        fixture.asks();
         let member = |id: &str, held| {
             let subscription = Subscription {
                 topics: ["t".to_owned()].into(),
@@ -453,15 +471,15 @@ fn the_leader_leaves_no_partition_unassigned() {
             skip_assignment,
             ..Default::default()
         };
-        let counted = || Answer::Count(Ok([("t".to_owned(), 2)].into()));
-        story.answer("join", Answer::Join(Ok(response)));
-        story.asks();
-        story.answer("count", counted());
-        story.asks();
-        story.give(&[]);
-        story.now = story.now + 45 * SECOND;
-        if story.asks() == "count" {
-            story.answer("count", counted());
+        let counted = || GroupResponse::Count(Ok([("t".to_owned(), 2)].into()));
+        fixture.answer("join", GroupResponse::Join(Ok(response)));
+        fixture.asks();
+        fixture.answer("count", counted());
+        fixture.asks();
+        fixture.give(&[]);
+        fixture.now = fixture.now + 45 * SECOND;
+        if fixture.asks() == "count" {
+            fixture.answer("count", counted());
         } else if skip_assignment {
             let members = vec![DescribedGroupMember {
                 member_assignment: encode_assignment(&partitions(others)).unwrap(),
@@ -474,16 +492,16 @@ fn the_leader_leaves_no_partition_unassigned() {
                 }],
                 ..Default::default()
             };
-            story.answer("describe", Answer::Describe(Ok(response)));
+            fixture.answer("describe", GroupResponse::Describe(Ok(response)));
         }
-        assert_eq!(story.asks(), next, "{skip_assignment}, {others:?}");
+        assert_eq!(fixture.asks(), next, "{skip_assignment}, {others:?}");
     }
 }
 
 #[test]
-fn the_leader_shares_out_and_looks_for_new_partitions() {
-    let mut story = Story::new(AssignmentStrategy::Range, None);
-    story.asks();
+fn the_leader_assigns_and_watches_for_new_partitions() {
+    let mut fixture = Fixture::new(AssignmentStrategy::Range, None);
+    fixture.asks();
     let metadata = |topic: &str| {
         let topics = [topic.to_owned()].into();
         let subscription = Subscription {
@@ -510,20 +528,20 @@ fn the_leader_shares_out_and_looks_for_new_partitions() {
         ],
         ..Default::default()
     };
-    story.answer("join", Answer::Join(Ok(response)));
-    assert_eq!(story.asks(), "count heartbeat");
-    story.refuse("heartbeat", ErrorCode::None);
-    let (ticket, question) = story.take("count");
+    fixture.answer("join", GroupResponse::Join(Ok(response)));
+    assert_eq!(fixture.asks(), "count heartbeat");
+    fixture.refuse("heartbeat", ErrorCode::None);
+    let (ticket, group_request) = fixture.take("count");
     assert!(
-        matches!(question, Question::Count(topics) if topics.len() == 2),
+        matches!(group_request, GroupRequest::Count(topics) if topics.len() == 2),
         "all that anybody reads"
     );
     let counts = |u| Counts::from([("t".to_owned(), 2), ("u".to_owned(), u)]);
-    story
+    fixture
         .member
-        .answered(story.now, 0, ticket, Answer::Count(Ok(counts(0))));
-    assert_eq!(story.asks(), "sync");
-    let Question::Sync(request) = &story.open[0].1 else {
+        .on_response(fixture.now, 0, ticket, GroupResponse::Count(Ok(counts(0))));
+    assert_eq!(fixture.asks(), "sync");
+    let GroupRequest::Sync(request) = &fixture.open[0].1 else {
         unreachable!("it was asked");
     };
     let shares: Vec<_> = request
@@ -532,115 +550,118 @@ fn the_leader_shares_out_and_looks_for_new_partitions() {
         .map(|share| &*share.member_id)
         .collect();
     assert_eq!(shares, ["me", "other"]);
-    story.give(&[0, 1]);
-    story.asks();
-    story.locate();
-    story.member.news();
-    // u is not there yet, and is looked for.
+    fixture.give(&[0, 1]);
+    fixture.asks();
+    fixture.fetch_offsets();
+    fixture.member.news();
+    // Topic u does not exist yet, so the leader keeps checking for it.
     for (found, next) in [(0, ""), (1, "")] {
-        story.now = story.now + LOOK_FOR_TOPIC;
-        assert_eq!(story.asks(), "count heartbeat");
-        story.refuse("heartbeat", ErrorCode::None);
-        story.answer("count", Answer::Count(Ok(counts(found))));
-        assert_eq!(story.asks(), next);
+        fixture.now = fixture.now + MISSING_TOPIC_INTERVAL;
+        assert_eq!(fixture.asks(), "count heartbeat");
+        fixture.refuse("heartbeat", ErrorCode::None);
+        fixture.answer("count", GroupResponse::Count(Ok(counts(found))));
+        assert_eq!(fixture.asks(), next);
     }
     assert_eq!(
-        story.member.news(),
-        Some(News::Revoke(partitions(&[0, 1]))),
+        fixture.member.news(),
+        Some(AssignmentEvent::Revoke(partitions(&[0, 1]))),
         "u is there"
     );
 }
 
 #[test]
-fn who_is_not_heard_hands_nothing_out() {
-    let mut story = Story::reading(AssignmentStrategy::Range, None);
-    story.now = story.now + 44 * SECOND;
-    assert!(story.member.may_read(story.now));
-    assert_eq!(story.asks(), "heartbeat");
-    story.now = story.now + SECOND;
+fn no_records_are_returned_without_heartbeats() {
+    let mut fixture = Fixture::reading(AssignmentStrategy::Range, None);
+    fixture.now = fixture.now + 44 * SECOND;
+    assert!(fixture.member.may_read(fixture.now));
+    assert_eq!(fixture.asks(), "heartbeat");
+    fixture.now = fixture.now + SECOND;
     assert!(
-        !story.member.may_read(story.now),
+        !fixture.member.may_read(fixture.now),
         "its session may have ended"
     );
-    story.refuse("heartbeat", ErrorCode::None);
-    assert!(story.member.may_read(story.now), "it had not");
+    fixture.refuse("heartbeat", ErrorCode::None);
+    assert!(fixture.member.may_read(fixture.now), "it had not");
 }
 
 #[test]
-fn who_does_not_poll_leaves_until_it_does() {
+fn a_member_leaves_until_the_next_poll() {
     for (instance, says) in [(None, "leave"), (Some("one"), "")] {
-        let mut story = Story::reading(AssignmentStrategy::Range, instance);
-        story.now = story.now + 300 * SECOND;
-        assert_eq!(story.asks(), says);
+        let mut fixture = Fixture::reading(AssignmentStrategy::Range, instance);
+        fixture.now = fixture.now + 300 * SECOND;
+        assert_eq!(fixture.asks(), says);
         if instance.is_none() {
-            story.refuse("leave", ErrorCode::None);
+            fixture.refuse("leave", ErrorCode::None);
         }
-        assert_eq!(story.asks(), "");
-        assert_eq!(story.member.news(), Some(News::Lost(partitions(&[0, 1]))));
-        assert!(story.member.polled(story.now));
-        assert_eq!(story.asks(), "join");
+        assert_eq!(fixture.asks(), "");
+        assert_eq!(
+            fixture.member.news(),
+            Some(AssignmentEvent::Lost(partitions(&[0, 1])))
+        );
+        assert!(fixture.member.polled(fixture.now));
+        assert_eq!(fixture.asks(), "join");
     }
 }
 
 #[test]
-fn whoever_closes_commits_and_leaves() {
+fn closing_commits_and_leaves() {
     for (instance, says) in [(None, "leave"), (Some("one"), "")] {
-        let mut story = Story::reading(AssignmentStrategy::Range, instance);
-        story.member.commit_held(read_up_to(9, &[0]));
-        story.member.leave(story.now, 10 * SECOND);
-        assert_eq!(story.asks(), "commit");
-        story.refuse("commit", ErrorCode::None);
-        assert_eq!(story.asks(), says);
+        let mut fixture = Fixture::reading(AssignmentStrategy::Range, instance);
+        fixture.member.commit_held(read_up_to(9, &[0]));
+        fixture.member.leave(fixture.now, 10 * SECOND);
+        assert_eq!(fixture.asks(), "commit");
+        fixture.refuse("commit", ErrorCode::None);
+        assert_eq!(fixture.asks(), says);
         if instance.is_none() {
-            story.refuse("leave", ErrorCode::NotCoordinator);
-            story.now = story.now + SECOND;
-            assert_eq!(story.asks(), "leave");
-            story.refuse("leave", ErrorCode::None);
+            fixture.refuse("leave", ErrorCode::NotCoordinator);
+            fixture.now = fixture.now + SECOND;
+            assert_eq!(fixture.asks(), "leave");
+            fixture.refuse("leave", ErrorCode::None);
         }
-        assert!(story.member.step(story.now).is_over);
+        assert!(fixture.member.step(fixture.now).is_over);
     }
-    let mut story = Story::reading(AssignmentStrategy::Range, None);
-    story.member.leave(story.now, 10 * SECOND);
-    story.asks();
-    assert!(!story.member.step(story.now).is_over);
+    let mut fixture = Fixture::reading(AssignmentStrategy::Range, None);
+    fixture.member.leave(fixture.now, 10 * SECOND);
+    fixture.asks();
+    assert!(!fixture.member.step(fixture.now).is_over);
     assert!(
-        story.member.step(story.now + 10 * SECOND).is_over,
+        fixture.member.step(fixture.now + 10 * SECOND).is_over,
         "it has a deadline"
     );
 }
 
 #[test]
-fn who_cannot_commit_says_goodbye_all_the_same() {
-    let mut story = Story::reading(AssignmentStrategy::Range, None);
-    let last = story.member.commit_held(read_up_to(9, &[0]));
-    story.member.leave(story.now, 8 * SECOND);
+fn a_member_that_cannot_commit_still_leaves() {
+    let mut fixture = Fixture::reading(AssignmentStrategy::Range, None);
+    let last = fixture.member.commit_held(read_up_to(9, &[0]));
+    fixture.member.leave(fixture.now, 8 * SECOND);
     for _ in 0..3 {
-        assert!(story.asks().contains("commit"));
-        story.refuse("commit", ErrorCode::CoordinatorNotAvailable);
-        story.now = story.now + 2 * SECOND;
+        assert!(fixture.asks().contains("commit"));
+        fixture.refuse("commit", ErrorCode::CoordinatorNotAvailable);
+        fixture.now = fixture.now + 2 * SECOND;
     }
-    assert!(story.asks().contains("leave"));
+    assert!(fixture.asks().contains("leave"));
     assert_eq!(
-        story.member.outcome(last),
+        fixture.member.outcome(last),
         Some(Err(ErrorCode::RequestTimedOut))
     );
 }
 
 #[test]
-fn new_topics_are_joined_with() {
+fn a_new_subscription_causes_a_rejoin() {
     for strategy in [
         AssignmentStrategy::Range,
         AssignmentStrategy::CooperativeSticky,
     ] {
-        let mut story = Story::reading(strategy, None);
-        story.member.subscribe(["u".to_owned()].into());
-        assert_eq!(story.asks(), "");
+        let mut fixture = Fixture::reading(strategy, None);
+        fixture.member.subscribe(["u".to_owned()].into());
+        assert_eq!(fixture.asks(), "");
         assert_eq!(
-            story.member.news(),
-            Some(News::Revoke(partitions(&[0, 1]))),
+            fixture.member.news(),
+            Some(AssignmentEvent::Revoke(partitions(&[0, 1]))),
             "{strategy:?}"
         );
-        story.member.released(story.now);
-        assert_eq!(story.asks(), "join");
+        fixture.member.released(fixture.now);
+        assert_eq!(fixture.asks(), "join");
     }
 }

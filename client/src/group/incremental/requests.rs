@@ -9,14 +9,14 @@ use kuorum_protocol::messages::consumer_group_heartbeat::{
 };
 use kuorum_protocol::messages::offset_commit::OffsetCommitRequest;
 
-use super::super::membership::{Question, millis};
+use super::super::membership::{GroupRequest, millis};
 use super::super::offset_fetch;
 use super::*;
 
 impl Incremental {
-    pub(super) fn ask(&mut self, now: Monotonic) -> Step {
-        self.go_on(now);
-        let questions = match self.phase {
+    pub(super) fn send_requests(&mut self, now: Monotonic) -> Step {
+        self.advance_phase(now);
+        let due_requests = match self.phase {
             Phase::Left => [None, None, None],
             _ => [
                 self.next_commit(now),
@@ -26,24 +26,30 @@ impl Incremental {
         };
         let ticket = Ticket {
             turn: self.turn,
-            asked_at: now,
+            sent_at: now,
             commit: self.holdings.commits.sent(),
         };
-        let questions = questions.into_iter().flatten();
+        let due_requests = due_requests.into_iter().flatten();
         Step {
-            questions: questions.map(|question| (ticket, question)).collect(),
+            due_requests: due_requests
+                .map(|group_request| (ticket, group_request))
+                .collect(),
             wake_at: self.wake_at(now),
             is_over: self.phase == Phase::Left,
         }
     }
 
     /// Applies the state transitions that need no response, such as timeouts.
-    fn go_on(&mut self, now: Monotonic) {
+    fn advance_phase(&mut self, now: Monotonic) {
         let (group, interval) = (&self.settings.group, self.settings.max_poll_interval);
         match self.phase {
             Phase::Active if now >= self.last_poll + interval => {
-                tracing::warn!(group, ?interval, "left: nobody polled");
-                self.owes_goodbye = true;
+                tracing::warn!(
+                    group,
+                    ?interval,
+                    "left the group: max.poll.interval.ms passed without a poll"
+                );
+                self.must_leave = true;
                 self.lose(ErrorCode::UnknownMemberId, Phase::Out);
             }
             Phase::Active => self.reconcile(now),
@@ -74,11 +80,11 @@ impl Incremental {
         ahead.fold(until, Monotonic::min)
     }
 
-    fn next_commit(&mut self, now: Monotonic) -> Option<Question> {
+    fn next_commit(&mut self, now: Monotonic) -> Option<GroupRequest> {
         if now < self.commit_retry.at {
             return None;
         }
-        Some(Question::Commit(OffsetCommitRequest {
+        Some(GroupRequest::Commit(OffsetCommitRequest {
             generation_id_or_member_epoch: self.generation()?,
             topics: self.holdings.commits.send()?,
             group_id: self.settings.group.clone(),
@@ -88,19 +94,18 @@ impl Incremental {
         }))
     }
 
-    fn next_heartbeat(&mut self, now: Monotonic) -> Option<Question> {
+    fn next_heartbeat(&mut self, now: Monotonic) -> Option<GroupRequest> {
         if self.beat.is_some() || now < self.beat_retry.at {
             return None;
         }
         let is_leaving = matches!(self.phase, Phase::Leaving { .. });
-        if std::mem::take(&mut self.owes_goodbye) || (is_leaving && self.holdings.commits.is_idle())
-        {
+        if std::mem::take(&mut self.must_leave) || (is_leaving && self.holdings.commits.is_idle()) {
             self.beat = Some(Beat::Leave);
             let epoch = match self.settings.instance {
                 Some(_) => LEAVE_STATIC,
                 None => LEAVE,
             };
-            return Some(Question::ConsumerHeartbeat(self.heartbeat(epoch)));
+            return Some(GroupRequest::ConsumerHeartbeat(self.heartbeat(epoch)));
         }
         // A leaving member keeps heartbeating, because its final commit needs the latest epoch.
         let takes_part = self.phase == Phase::Active || is_leaving;
@@ -114,13 +119,15 @@ impl Incremental {
         // The member must learn of a revocation well within the rebalance timeout. The response
         // moves this time forward if the coordinator's interval is shorter.
         self.next_beat = now + self.settings.max_poll_interval / BEATS_PER_SESSION;
-        Some(Question::ConsumerHeartbeat(ConsumerGroupHeartbeatRequest {
-            rebalance_timeout_ms: millis(self.settings.max_poll_interval),
-            subscribed_topic_names: Some(self.topics.iter().cloned().collect()),
-            server_assignor: self.assignor.clone(),
-            topic_partitions: Some(by_topic(&self.claimed)),
-            ..self.heartbeat(self.epoch)
-        }))
+        Some(GroupRequest::ConsumerHeartbeat(
+            ConsumerGroupHeartbeatRequest {
+                rebalance_timeout_ms: millis(self.settings.max_poll_interval),
+                subscribed_topic_names: Some(self.topics.iter().cloned().collect()),
+                server_assignor: self.assignor.clone(),
+                topic_partitions: Some(by_topic(&self.claimed)),
+                ..self.heartbeat(self.epoch)
+            },
+        ))
     }
 
     fn heartbeat(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
@@ -135,7 +142,7 @@ impl Incremental {
 
     /// Returns the next offset or topic name lookup. Offsets come first, so that a topic whose name
     /// cannot be resolved does not block the others.
-    fn next_lookup(&mut self, now: Monotonic) -> Option<Question> {
+    fn next_lookup(&mut self, now: Monotonic) -> Option<GroupRequest> {
         if self.phase != Phase::Active || self.lookup.is_some() || now < self.lookup_retry.at {
             return None;
         }
@@ -146,18 +153,18 @@ impl Incremental {
         let added: BTreeMap<_, _> = named
             .filter(|(at, _)| self.topics.contains(&*at.topic) && !self.taken.contains_key(at))
             .collect();
-        let (question, lookup) = if !added.is_empty() {
-            let asked = added.keys().cloned().collect();
-            let request = offset_fetch::request(&self.settings.group, &asked);
-            (Question::Locate(request), Lookup::Offsets(added))
+        let (group_request, lookup) = if !added.is_empty() {
+            let requested = added.keys().cloned().collect();
+            let request = offset_fetch::request(&self.settings.group, &requested);
+            (GroupRequest::OffsetFetch(request), Lookup::Offsets(added))
         } else if self.lacks_names() {
-            (Question::Names(self.topics.clone()), Lookup::Names)
+            (GroupRequest::Names(self.topics.clone()), Lookup::Names)
         } else {
             return None;
         };
         self.turn += 1;
         self.lookup = Some(lookup);
-        Some(question)
+        Some(group_request)
     }
 }
 

@@ -5,26 +5,26 @@ use std::collections::{BTreeMap, BTreeSet};
 use kuorum_protocol::{LeaderEpoch, Monotonic};
 use kuorum_transport::Clock;
 
-use super::properties::{Checked, Ledger, Tenure};
+use super::properties::{Checked, Ledger, Ownership};
 use super::{GROUP, HEARTBEAT, MAX_POLL, Mutation, Protocol, SESSION, TOPICS};
 use crate::config::{AssignmentStrategy, ConsumerConfig, GroupProtocol};
 use crate::consumer::TopicPartition;
 use crate::group::commits::{Number, Position, Positions};
-use crate::group::holdings::News;
+use crate::group::holdings::AssignmentEvent;
 use crate::group::membership::Membership;
 use crate::group::{membership, settings};
 
 pub(super) struct Application {
     pub(super) member: Box<dyn Membership>,
     pub(super) instance: Option<String>,
-    pub(super) reading: BTreeMap<TopicPartition, Tenure>,
-    /// The membership is stepped only then, so that a timer it forgets shows.
+    pub(super) reading: BTreeMap<TopicPartition, Ownership>,
+    /// The membership is stepped only at this time, so that a missing timer is detected.
     pub(super) wake_at: Monotonic,
     pub(super) next_poll: Monotonic,
     pub(super) cut_off_until: Monotonic,
     pub(super) is_closing: bool,
     mutation: Option<Mutation>,
-    going: BTreeSet<TopicPartition>,
+    revoking: BTreeSet<TopicPartition>,
     commit: Option<(Number, Positions)>,
     next_commit: Monotonic,
 }
@@ -58,7 +58,7 @@ impl Application {
             cut_off_until: Monotonic::default(),
             is_closing: false,
             mutation,
-            going: BTreeSet::new(),
+            revoking: BTreeSet::new(),
             commit: None,
             next_commit: Monotonic::default(),
         };
@@ -78,7 +78,7 @@ impl Application {
 
     pub(super) fn poll(&mut self, now: Monotonic, ledger: &mut Ledger) -> Checked {
         self.commit(now, ledger);
-        if !self.going.is_empty() {
+        if !self.revoking.is_empty() {
             if self.mutation == Some(Mutation::CommitsAfterRelease) {
                 self.member.released(now);
             }
@@ -90,12 +90,12 @@ impl Application {
         }
         let may_read = self.member.may_read(now) || self.mutation == Some(Mutation::ReadsUnheard);
         match self.member.news() {
-            Some(News::Lost(lost)) => self.reading.retain(|at, _| !lost.contains(at)),
-            Some(News::Revoke(going)) => self.going = going,
-            Some(News::Assign(starts)) => {
+            Some(AssignmentEvent::Lost(lost)) => self.reading.retain(|at, _| !lost.contains(at)),
+            Some(AssignmentEvent::Revoke(revoking)) => self.revoking = revoking,
+            Some(AssignmentEvent::Assign(starts)) => {
                 for (at, start) in starts {
                     let next = start.map_or(0, |start| start.offset);
-                    self.reading.insert(at, Tenure { next, number: None });
+                    self.reading.insert(at, Ownership { next, number: None });
                 }
             }
             None if may_read => {
@@ -109,7 +109,7 @@ impl Application {
     }
 
     pub(super) fn close(&mut self, now: Monotonic, ledger: &mut Ledger) {
-        self.going = self.reading.keys().cloned().collect();
+        self.revoking = self.reading.keys().cloned().collect();
         self.hand_over(now, ledger);
         self.member.leave(now, SESSION);
         self.is_closing = true;
@@ -158,10 +158,10 @@ impl Application {
     }
 
     fn hand_over(&mut self, now: Monotonic, ledger: &mut Ledger) {
-        let going = std::mem::take(&mut self.going);
+        let revoking = std::mem::take(&mut self.revoking);
         let mut positions = self.positions();
-        positions.retain(|at, _| going.contains(at));
-        self.reading.retain(|at, _| !going.contains(at));
+        positions.retain(|at, _| revoking.contains(at));
+        self.reading.retain(|at, _| !revoking.contains(at));
         if self.member.may_read(now) {
             for (at, position) in &positions {
                 ledger.of(at).handed_over = position.offset;

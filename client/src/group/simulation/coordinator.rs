@@ -1,4 +1,4 @@
-//! The real coordinator, with a log in memory and what a broker's handlers do to its messages.
+//! The real coordinator, with an in-memory log and the broker's message conversions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use kuorum_protocol::{ErrorCode, LeaderEpoch, Now, Offset, ProducerEpoch, Produc
 use uuid::Uuid;
 
 use super::{GROUP, HEARTBEAT, MAX_POLL, SESSION, TOPICS};
-use crate::group::membership::{Answer, Question, millis};
+use crate::group::membership::{GroupRequest, GroupResponse, millis};
 
 pub(super) fn topic_id(name: &str) -> TopicId {
     TopicId(Uuid::from_u128(name.as_bytes()[0].into()))
@@ -58,14 +58,14 @@ impl Topics for Catalogue {
 
 pub(super) struct Coordinator {
     pub(super) topics: Catalogue,
-    /// Its tokens are the numbers of calls.
+    /// Its tokens are call ids.
     shard: Shard<u64>,
     fx: Effects<u64>,
     log: Vec<Write>,
 }
 
 impl Coordinator {
-    /// The second topic is not there until it grows.
+    /// The second topic starts without partitions.
     pub(super) fn new(now: Now) -> Self {
         let topics = Catalogue([(TOPICS[0], 4)].into());
         Self {
@@ -115,16 +115,16 @@ impl Coordinator {
         !fx.writes.is_empty()
     }
 
-    pub(super) fn ask(&mut self, call: u64, question: &Question, now: Now) {
+    pub(super) fn receive(&mut self, call: u64, group_request: &GroupRequest, now: Now) {
         let Self { shard, fx, .. } = self;
-        match question {
-            Question::Count(_) | Question::Describe(_) | Question::Names(_) => {
+        match group_request {
+            GroupRequest::Count(_) | GroupRequest::Describe(_) | GroupRequest::Names(_) => {
                 fx.responses.push((call, Ok(Decided::Done)))
             }
-            Question::Join(request) => {
+            GroupRequest::Join(request) => {
                 shard.join(GROUP, join(request.clone(), call), call, now, fx)
             }
-            Question::Sync(request) => {
+            GroupRequest::Sync(request) => {
                 let request = request.clone();
                 let shares = request.assignments.into_iter();
                 let sync = Sync {
@@ -139,13 +139,13 @@ impl Coordinator {
                 };
                 shard.sync(GROUP, sync, call, now, fx);
             }
-            Question::Heartbeat(request) => {
+            GroupRequest::Heartbeat(request) => {
                 let instance = request.group_instance_id.clone();
                 let who = committer(&request.member_id, instance, request.generation_id);
                 let outcome = shard.heartbeat(GROUP, &who, now);
                 fx.responses.push((call, outcome.map(|()| Decided::Done)));
             }
-            Question::Leave(request) => {
+            GroupRequest::Leave(request) => {
                 let leaving = Leaving {
                     member_id: request.member_id.clone(),
                     instance_id: None,
@@ -153,14 +153,14 @@ impl Coordinator {
                 let outcome = shard.leave(GROUP, &[leaving], now, fx)[0];
                 fx.responses.push((call, outcome.map(|()| Decided::Done)));
             }
-            Question::ConsumerHeartbeat(request) => {
+            GroupRequest::ConsumerHeartbeat(request) => {
                 let beat = heartbeat(request.clone());
                 match beat.check() {
                     Ok(()) => shard.consumer_heartbeat(GROUP, beat, call, now, fx),
                     Err(_) => fx.responses.push((call, Err(ErrorCode::InvalidRequest))),
                 }
             }
-            Question::Commit(request) => {
+            GroupRequest::Commit(request) => {
                 let instance = request.group_instance_id.clone();
                 let generation = request.generation_id_or_member_epoch;
                 let who = committer(&request.member_id, instance, generation);
@@ -170,7 +170,7 @@ impl Coordinator {
                 });
                 shard.commit(GROUP, &who, commits.collect(), call, now, fx);
             }
-            Question::Locate(request) => {
+            GroupRequest::OffsetFetch(request) => {
                 let topics = request.topics.iter().flatten().cloned();
                 let topics = topics.map(|topic| (topic.name, topic.partition_indexes));
                 let wanted = OffsetsQuery {
@@ -203,28 +203,34 @@ impl Coordinator {
         }
     }
 
-    /// What the member hears. Without an outcome the call has timed out.
-    pub(super) fn answer(&self, question: &Question, outcome: Option<Outcome>) -> Answer {
+    /// Builds the member's response. A call without an outcome has timed out.
+    pub(super) fn answer(
+        &self,
+        group_request: &GroupRequest,
+        outcome: Option<Outcome>,
+    ) -> GroupResponse {
         let (error_code, decided) = match outcome {
             Some(Ok(decided)) => (0, Ok(decided)),
             Some(Err(code)) => (code.code(), Ok(Decided::Done)),
             None => (0, Err("no answer in time".to_owned())),
         };
-        match question {
-            Question::Count(topics) => {
+        match group_request {
+            GroupRequest::Count(topics) => {
                 let count = |name: &str| self.topics.0.get(name).copied().unwrap_or(0);
                 let counts = topics.iter().map(|name| (name.clone(), count(name)));
-                Answer::Count(decided.map(|_| counts.collect()))
+                GroupResponse::Count(decided.map(|_| counts.collect()))
             }
-            Question::Names(topics) => {
+            GroupRequest::Names(topics) => {
                 let names = topics
                     .iter()
                     .map(|name| (topic_id(name), name.as_str().into()));
-                Answer::Names(decided.map(|_| names.collect()))
+                GroupResponse::Names(decided.map(|_| names.collect()))
             }
-            Question::Describe(_) => Answer::Describe(decided.map(|_| self.describe())),
-            Question::Join(_) => Answer::Join(decided.map(|decided| joined(decided, error_code))),
-            Question::Sync(_) => Answer::Sync(decided.map(|decided| match decided {
+            GroupRequest::Describe(_) => GroupResponse::Describe(decided.map(|_| self.describe())),
+            GroupRequest::Join(_) => {
+                GroupResponse::Join(decided.map(|decided| joined(decided, error_code)))
+            }
+            GroupRequest::Sync(_) => GroupResponse::Sync(decided.map(|decided| match decided {
                 Decided::Synced(synced) => SyncGroupResponse {
                     assignment: synced.assignment,
                     ..Default::default()
@@ -234,34 +240,40 @@ impl Coordinator {
                     ..Default::default()
                 },
             })),
-            Question::Heartbeat(_) => Answer::Heartbeat(decided.map(|_| HeartbeatResponse {
-                error_code,
-                ..Default::default()
-            })),
-            Question::Leave(_) => Answer::Leave(decided.map(|_| LeaveGroupResponse {
-                error_code,
-                ..Default::default()
-            })),
-            Question::ConsumerHeartbeat(_) => {
-                Answer::ConsumerHeartbeat(decided.map(|decided| standing(decided, error_code)))
+            GroupRequest::Heartbeat(_) => {
+                GroupResponse::Heartbeat(decided.map(|_| HeartbeatResponse {
+                    error_code,
+                    ..Default::default()
+                }))
             }
-            Question::Commit(_) => Answer::Commit(decided.map(|_| OffsetCommitResponse {
-                topics: vec![OffsetCommitResponseTopic {
-                    partitions: vec![OffsetCommitResponsePartition {
-                        error_code,
+            GroupRequest::Leave(_) => GroupResponse::Leave(decided.map(|_| LeaveGroupResponse {
+                error_code,
+                ..Default::default()
+            })),
+            GroupRequest::ConsumerHeartbeat(_) => GroupResponse::ConsumerHeartbeat(
+                decided.map(|decided| member_state(decided, error_code)),
+            ),
+            GroupRequest::Commit(_) => {
+                GroupResponse::Commit(decided.map(|_| OffsetCommitResponse {
+                    topics: vec![OffsetCommitResponseTopic {
+                        partitions: vec![OffsetCommitResponsePartition {
+                            error_code,
+                            ..Default::default()
+                        }],
                         ..Default::default()
                     }],
                     ..Default::default()
-                }],
-                ..Default::default()
-            })),
-            Question::Locate(_) => Answer::Locate(decided.map(|decided| match decided {
-                Decided::Offsets(found) => offsets(found),
-                _ => OffsetFetchResponse {
-                    error_code,
-                    ..Default::default()
-                },
-            })),
+                }))
+            }
+            GroupRequest::OffsetFetch(_) => {
+                GroupResponse::OffsetFetch(decided.map(|decided| match decided {
+                    Decided::Offsets(found) => offsets(found),
+                    _ => OffsetFetchResponse {
+                        error_code,
+                        ..Default::default()
+                    },
+                }))
+            }
         }
     }
 }
@@ -368,15 +380,15 @@ fn heartbeat(request: ConsumerGroupHeartbeatRequest) -> Heartbeat {
     }
 }
 
-fn standing(decided: Decided, error_code: i16) -> ConsumerGroupHeartbeatResponse {
+fn member_state(decided: Decided, error_code: i16) -> ConsumerGroupHeartbeatResponse {
     let mut response = ConsumerGroupHeartbeatResponse {
         error_code,
         heartbeat_interval_ms: millis(HEARTBEAT),
         ..Default::default()
     };
-    if let Decided::Heartbeat(standing) = decided {
-        response.member_epoch = standing.epoch;
-        response.assignment = standing.assignment.map(|topics| {
+    if let Decided::Heartbeat(member_state) = decided {
+        response.member_epoch = member_state.epoch;
+        response.assignment = member_state.assignment.map(|topics| {
             let topics = topics.into_iter().map(|(id, partitions)| TopicPartitions {
                 topic_id: id.0,
                 partitions: partitions.into_iter().collect(),

@@ -1,17 +1,16 @@
-//! Mistakes that a client could make. They are made in its messages or in the calls to it, so the
-//! product needs no switches.
+//! Client bugs to inject. They alter messages and calls, so the product needs no test switches.
 
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::consumer_group_heartbeat::TopicPartitions;
 use kuorum_protocol::messages::offset_commit::OffsetCommitResponse;
 
 use super::coordinator::topic_id;
-use crate::group::membership::{Answer, Membership, Question};
+use crate::group::membership::{GroupRequest, GroupResponse, Membership};
 use crate::group::subscription::Subscription;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mutation {
-    /// Says that partitions are given up while the application still reads them.
+    /// Reports partitions as released while the application still reads them.
     AcknowledgesEarly,
     /// Leaves out partitions that are assigned and have not reached the application yet.
     ClaimsOnlyWhatIsHeld,
@@ -26,51 +25,51 @@ pub(super) enum Mutation {
 }
 
 impl Mutation {
-    pub(super) fn change_question(self, question: &mut Question, member: &dyn Membership) {
-        match (self, question) {
-            (Self::AcknowledgesEarly, Question::Join(request)) => {
+    pub(super) fn mutate_request(self, group_request: &mut GroupRequest, member: &dyn Membership) {
+        match (self, group_request) {
+            (Self::AcknowledgesEarly, GroupRequest::Join(request)) => {
                 let metadata = &mut request.protocols[0].metadata;
                 let mut subscription = Subscription::decode(metadata).unwrap();
                 subscription.held.clear();
                 *metadata = subscription.encode(&[]).unwrap();
             }
-            (Self::AcknowledgesEarly, Question::ConsumerHeartbeat(request)) => {
+            (Self::AcknowledgesEarly, GroupRequest::ConsumerHeartbeat(request)) => {
                 request.topic_partitions = Some(Vec::new());
             }
-            (Self::ClaimsOnlyWhatIsHeld, Question::ConsumerHeartbeat(request)) => {
+            (Self::ClaimsOnlyWhatIsHeld, GroupRequest::ConsumerHeartbeat(request)) => {
                 let held = member.holdings().held.iter().map(|at| TopicPartitions {
                     topic_id: topic_id(&at.topic).0,
                     partitions: vec![at.partition],
                 });
                 request.topic_partitions = Some(held.collect());
             }
-            (Self::NeverAcknowledges, Question::ConsumerHeartbeat(request))
+            (Self::NeverAcknowledges, GroupRequest::ConsumerHeartbeat(request))
                 if request.member_epoch > 0 =>
             {
                 request.topic_partitions = None;
             }
-            (Self::CommitsAhead, Question::Commit(request)) => {
+            (Self::CommitsAhead, GroupRequest::Commit(request)) => {
                 request.topics[0].partitions[0].committed_offset += 1;
             }
             _ => {}
         }
     }
 
-    pub(super) fn change_answer(self, answer: &mut Answer, member: &dyn Membership) {
+    pub(super) fn mutate_response(self, reply: &mut GroupResponse, member: &dyn Membership) {
         let unknown = ErrorCode::UnknownMemberId.code();
-        match (self, answer) {
-            (Self::IgnoresFencing, Answer::Heartbeat(Ok(response)))
+        match (self, reply) {
+            (Self::IgnoresFencing, GroupResponse::Heartbeat(Ok(response)))
                 if response.error_code == unknown =>
             {
                 response.error_code = 0;
             }
-            (Self::IgnoresFencing, Answer::ConsumerHeartbeat(Ok(response)))
+            (Self::IgnoresFencing, GroupResponse::ConsumerHeartbeat(Ok(response)))
                 if response.error_code == unknown =>
             {
                 response.error_code = 0;
                 response.member_epoch = member.generation().unwrap_or(0);
             }
-            (Self::IgnoresCommitErrors, Answer::Commit(result)) => {
+            (Self::IgnoresCommitErrors, GroupResponse::Commit(result)) => {
                 *result = Ok(OffsetCommitResponse::default());
             }
             _ => {}

@@ -1,4 +1,4 @@
-//! What must hold, judged by what applications do and hear.
+//! The properties that must hold, as observed by the applications.
 
 use std::collections::BTreeMap;
 
@@ -6,25 +6,25 @@ use crate::consumer::TopicPartition;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Property {
-    /// Nobody reads on in a partition that another member has begun to read.
+    /// No member keeps reading a partition that another has begun to read.
     OneReader,
     /// No record is skipped.
     NoGap,
     /// Nothing below an acknowledged commit is read again.
     CommitsLast,
-    /// On a sound network, nothing is read again after a revocation or a close.
+    /// Without network faults, nothing is read again after a revocation or a close.
     CleanHandover,
     /// The coordinator refuses the transaction of a member whose partitions another has read.
     ZombiesFenced,
-    /// Without faults every partition comes to be read, and stays with its reader.
+    /// Without faults, every partition eventually gets an owner and keeps it.
     Settles,
 }
 
 pub(super) type Checked = Result<(), (Property, String)>;
 
-/// One member's time with one partition.
+/// One member's period of owning one partition.
 #[derive(Debug)]
-pub(super) struct Tenure {
+pub(super) struct Ownership {
     pub(super) next: i64,
     /// Which of the partition's readers this is, from its first record on.
     pub(super) number: Option<u64>,
@@ -49,14 +49,14 @@ impl Ledger {
         self.partitions.entry(at.clone()).or_default()
     }
 
-    pub(super) fn is_superseded(&self, at: &TopicPartition, tenure: &Tenure) -> bool {
+    pub(super) fn is_superseded(&self, at: &TopicPartition, tenure: &Ownership) -> bool {
         tenure
             .number
             .is_some_and(|number| number < self.partitions[at].readers)
     }
 
     /// The next record is handed to the application.
-    pub(super) fn read(&mut self, at: &TopicPartition, tenure: &mut Tenure) -> Checked {
+    pub(super) fn read(&mut self, at: &TopicPartition, tenure: &mut Ownership) -> Checked {
         let is_network_sound = self.is_network_sound;
         let history = self.of(at);
         history.readers += u64::from(tenure.number.is_none());

@@ -13,17 +13,17 @@ use super::coordinator::Coordinator;
 use super::properties::{Checked, Ledger, Property};
 use super::{HEARTBEAT, MAX_POLL, Mutation, Protocol, SESSION, TICK, TOPICS};
 use crate::consumer::TopicPartition;
-use crate::group::membership::{Question, Ticket};
+use crate::group::membership::{GroupRequest, Ticket};
 
 const MEMBERS: u64 = 4;
-const UNREST: Duration = Duration::from_secs(90);
-const TO_SETTLE: Duration = Duration::from_secs(50);
+const FAULT_PERIOD: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(50);
 
 struct Call {
     member: u64,
     ticket: Ticket,
-    question: Question,
-    /// When the coordinator gets it, unless it has or never will.
+    group_request: GroupRequest,
+    /// When the request reaches the coordinator, or `None` if it has arrived or is lost.
     arrives: Option<Monotonic>,
     /// When the member gets the outcome, or gives up.
     ends: Monotonic,
@@ -75,19 +75,19 @@ impl World {
     }
 
     pub(super) fn run(mut self) -> Checked {
-        while self.now.monotonic.0 < UNREST {
+        while self.now.monotonic.0 < FAULT_PERIOD {
             self.disturb();
             self.pass(self.up_to(HEARTBEAT * 2))?;
         }
         self.has_faults = false;
-        // Only if nobody is left: its rebalance would mend a group that is stuck.
+        // Start one only if the group is empty, because its rebalance could hide a stuck group.
         if self.members.values().all(|member| member.is_closing) {
             self.start(MEMBERS);
         }
         self.members
             .values_mut()
             .for_each(|member| member.subscribe(&TOPICS));
-        self.pass(TO_SETTLE)?;
+        self.pass(SETTLE_TIMEOUT)?;
         let before = self.progress();
         self.pass(SESSION)?;
         for ((at, before), (_, after)) in before.into_iter().zip(self.progress()) {
@@ -102,7 +102,7 @@ impl World {
         Ok(())
     }
 
-    /// For every partition, the number of its reader and how far that is.
+    /// Each partition's reader and that reader's position.
     fn progress(&self) -> BTreeMap<TopicPartition, Option<(u64, i64)>> {
         let topics = self.coordinator.topics.0.iter();
         let all =
@@ -215,7 +215,8 @@ impl World {
             if now >= call.ends {
                 over.push(*number);
             } else if call.arrives.take_if(|at| now >= *at).is_some() {
-                self.coordinator.ask(*number, &call.question, self.now);
+                self.coordinator
+                    .receive(*number, &call.group_request, self.now);
             }
         }
         for number in over {
@@ -226,14 +227,14 @@ impl World {
                 "fails"
             };
             self.note(format_args!("m{} #{number} {how}", call.member));
-            let mut answer = self.coordinator.answer(&call.question, call.outcome);
+            let mut answer = self.coordinator.answer(&call.group_request, call.outcome);
             let application = self.members.get_mut(&call.member).unwrap();
             if let Some(mutation) = self.mutation {
-                mutation.change_answer(&mut answer, &*application.member);
+                mutation.mutate_response(&mut answer, &*application.member);
             }
             application
                 .member
-                .answered(now, self.chance.random(), call.ticket, answer);
+                .on_response(now, self.chance.random(), call.ticket, answer);
             application.wake();
         }
     }
@@ -252,14 +253,14 @@ impl World {
                 .coordinator
                 .would_accept(application.member.member_id(), generation, self.now)
         {
-            // Reading it would be the graver fault.
+            // Reading it would be the more serious violation.
             let how = format!("could commit {at} in generation {generation}");
             application.poll(now, &mut self.ledger)?;
             return Err((Property::ZombiesFenced, how));
         }
         match application.member.refusal() {
             None => {}
-            // The session of the process before this one has not ended yet.
+            // The previous process's session has not expired yet.
             Some(ErrorCode::UnreleasedInstanceId) => application.subscribe(&TOPICS),
             Some(code) => return Err((Property::Settles, format!("refused: {}", code.name()))),
         }
@@ -280,23 +281,28 @@ impl World {
         if step.is_over {
             return self.end(id);
         }
-        for (ticket, mut question) in step.questions {
+        for (ticket, mut group_request) in step.due_requests {
             if let Some(mutation) = self.mutation {
-                mutation.change_question(&mut question, &*self.members[&id].member);
+                mutation.mutate_request(&mut group_request, &*self.members[&id].member);
             }
             let arrives = self.travel(id);
-            let patience = match question {
-                Question::Join(_) | Question::Sync(_) if arrives.is_some() => MAX_POLL + SESSION,
+            let max_wait = match group_request {
+                GroupRequest::Join(_) | GroupRequest::Sync(_) if arrives.is_some() => {
+                    MAX_POLL + SESSION
+                }
                 _ => HEARTBEAT,
             };
             self.last_call += 1;
-            self.note(format_args!("m{id} #{} asks {question:?}", self.last_call));
+            self.note(format_args!(
+                "m{id} #{} asks {group_request:?}",
+                self.last_call
+            ));
             let call = Call {
                 member: id,
                 ticket,
-                question,
+                group_request,
                 arrives,
-                ends: now + patience,
+                ends: now + max_wait,
                 outcome: None,
             };
             self.calls.insert(self.last_call, call);

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Enough that the keys of a story have a worker each.
+/// Enough for each key in a test to have its own worker.
 const WORKERS: u16 = 101;
 
 pub(super) fn rules() -> Rules {
@@ -16,7 +16,7 @@ pub(super) fn rules() -> Rules {
         first_wait: Duration::from_millis(100),
         longest_wait: Duration::from_secs(10),
         tries: None,
-        last_resort: LastResort::GiveUp,
+        exhausted_action: ExhaustedAction::GiveUp,
     }
 }
 
@@ -25,18 +25,18 @@ pub(super) fn first(offset: i64) -> (LeaderEpoch, i64) {
 }
 
 /// One partition whose records have one letter each as their key.
-struct Story {
+struct Fixture {
     plan: Plan<()>,
     at: TopicPartition,
     now: Now,
     working: BTreeMap<usize, Job<()>>,
 }
 
-impl Story {
+impl Fixture {
     fn new(rules: Rules, keys: &str) -> Self {
         let at = TopicPartition::new("payments", 0);
         let mut plan = Plan::new(rules);
-        plan.assign(at.clone(), Known::default());
+        plan.assign(at.clone(), SavedState::default());
         for (offset, key) in (0..).zip(keys.chars()) {
             assert!(plan.arrive(&at, first(offset), Some(key.to_string().into()), ()));
         }
@@ -48,7 +48,7 @@ impl Story {
         }
     }
 
-    /// Every idle worker asks what to do. Answers what begins, with `!` if it is set aside.
+    /// Gives work to every idle worker. Returns the records started, with `!` if set aside.
     fn begin(&mut self) -> String {
         let mut begun = BTreeMap::new();
         for worker in 0..self.plan.turns.len() {
@@ -71,7 +71,7 @@ impl Story {
         self.plan.finished(self.now, 0, &ticket, outcome).0
     }
 
-    /// What happens, in words.
+    /// Applies the events that the text describes.
     fn happens(&mut self, event: &str) {
         let (what, which) = event.split_once(' ').unwrap_or((event, "0"));
         let number = which.parse().unwrap();
@@ -87,21 +87,21 @@ impl Story {
 }
 
 #[test]
-fn what_waits_for_a_record_that_fails() {
+fn each_policy_blocks_the_right_records() {
     let stop = Rules {
         stops_partition: true,
         ..rules()
     };
     let letters = Rules {
         tries: Some(1),
-        last_resort: LastResort::SetAside,
+        exhausted_action: ExhaustedAction::SetAside,
         ..rules()
     };
     let with_key = Rules {
-        last_resort: LastResort::SetAsideWithKey,
+        exhausted_action: ExhaustedAction::SetAsideWithKey,
         ..letters
     };
-    // What happens, and what begins then. The first record of key a fails each time.
+    // (events, records started afterwards). The first record of key a always fails.
     type Steps<'a> = &'a [(&'a str, &'a str)];
     let rows: [(&str, Rules, Steps<'_>); 4] = [
         (
@@ -152,11 +152,11 @@ fn what_waits_for_a_record_that_fails() {
         ),
     ];
     for (name, rules, steps) in rows {
-        let mut story = Story::new(rules, "ababa");
-        assert_eq!(story.begin(), "0 1", "{name}");
+        let mut fixture = Fixture::new(rules, "ababa");
+        assert_eq!(fixture.begin(), "0 1", "{name}");
         for (event, begins) in steps {
-            story.happens(event);
-            assert_eq!(story.begin(), *begins, "{name}: {event}");
+            fixture.happens(event);
+            assert_eq!(fixture.begin(), *begins, "{name}: {event}");
         }
     }
 }
@@ -165,21 +165,21 @@ fn what_waits_for_a_record_that_fails() {
 fn a_key_comes_back_when_its_last_letter_was_replayed() {
     let with_key = Rules {
         tries: Some(1),
-        last_resort: LastResort::SetAsideWithKey,
+        exhausted_action: ExhaustedAction::SetAsideWithKey,
         ..rules()
     };
-    let mut story = Story::new(with_key, "aa");
+    let mut fixture = Fixture::new(with_key, "aa");
     for event in ["fails 0", "later", "aside 0", "aside 1", "replayed 0"] {
-        story.begin();
-        story.happens(event);
+        fixture.begin();
+        fixture.happens(event);
     }
     let key = || Some("a".into());
-    assert!(story.plan.arrive(&story.at, first(2), key(), ()));
-    assert_eq!(story.begin(), "!2", "1 was not replayed");
-    story.happens("aside 2");
-    story.happens("replayed 2");
-    assert!(story.plan.arrive(&story.at, first(3), key(), ()));
-    assert_eq!(story.begin(), "3");
+    assert!(fixture.plan.arrive(&fixture.at, first(2), key(), ()));
+    assert_eq!(fixture.begin(), "!2", "1 was not replayed");
+    fixture.happens("aside 2");
+    fixture.happens("replayed 2");
+    assert!(fixture.plan.arrive(&fixture.at, first(3), key(), ()));
+    assert_eq!(fixture.begin(), "3");
 }
 
 #[test]
@@ -192,25 +192,26 @@ fn an_offset_counts_when_all_before_it_are_done() {
         (&[3, 0, 1], 2),
         (&[3, 2, 1, 0], 4),
     ] {
-        let mut story = Story::new(rules(), "abcd");
-        story.begin();
+        let mut fixture = Fixture::new(rules(), "abcd");
+        fixture.begin();
         for offset in done {
-            story.end(*offset, Outcome::Done);
+            fixture.end(*offset, Outcome::Done);
         }
-        let to_commit = story.plan.to_commit();
-        assert_eq!(to_commit, [(story.at, frontier)].into(), "{done:?}");
+        let to_commit = fixture.plan.to_commit();
+        assert_eq!(to_commit, [(fixture.at, frontier)].into(), "{done:?}");
     }
 }
 
-/// What the log hides, such as the end of a transaction, is passed when all before it is done.
+/// Offsets without a visible record, such as transaction markers, are committed once all earlier
+/// records are done.
 #[test]
 fn hidden_offsets_count_too() {
-    let mut story = Story::new(rules(), "a");
-    story.plan.read_to(&story.at, 2);
-    story.begin();
-    assert_eq!(story.plan.to_commit().into_values().next(), Some(0));
-    story.end(0, Outcome::Done);
-    assert_eq!(story.plan.to_commit().into_values().next(), Some(2));
+    let mut fixture = Fixture::new(rules(), "a");
+    fixture.plan.read_to(&fixture.at, 2);
+    fixture.begin();
+    assert_eq!(fixture.plan.to_commit().into_values().next(), Some(0));
+    fixture.end(0, Outcome::Done);
+    assert_eq!(fixture.plan.to_commit().into_values().next(), Some(2));
 }
 
 #[test]
@@ -220,7 +221,7 @@ fn only_the_partition_that_is_full_gets_no_more() {
         ahead: 5,
         ..rules()
     };
-    // (keys, what is done of them, whether more may come)
+    // (keys, finished records, whether more may be fetched)
     for (keys, done, takes) in [
         ("ab", &[][..], true),
         ("abc", &[], false),
@@ -228,22 +229,22 @@ fn only_the_partition_that_is_full_gets_no_more() {
         ("abcde", &[1, 2, 3, 4], false),
         ("abcde", &[0, 1, 2], true),
     ] {
-        let mut story = Story::new(few, keys);
+        let mut fixture = Fixture::new(few, keys);
         let other = TopicPartition::new("payments", 1);
-        story.plan.assign(other.clone(), Known::default());
-        story.begin();
+        fixture.plan.assign(other.clone(), SavedState::default());
+        fixture.begin();
         for offset in done {
-            story.end(*offset, Outcome::Done);
+            fixture.end(*offset, Outcome::Done);
         }
-        let found = (story.plan.takes(&story.at), story.plan.takes(&other));
+        let found = (fixture.plan.takes(&fixture.at), fixture.plan.takes(&other));
         assert_eq!(found, (takes, true), "{keys} {done:?}");
     }
 }
 
-/// Of a partition that goes, what lies before the last record that has begun is done, and the rest
-/// is left to its next owner.
+/// When a partition is revoked, records up to the last one started are finished. The rest are left
+/// to the next owner.
 #[test]
-fn whoever_goes_leaves_no_holes() {
+fn a_revoked_partition_is_finished_without_gaps() {
     let two = Rules {
         workers: 2,
         ..rules()
@@ -255,19 +256,19 @@ fn whoever_goes_leaves_no_holes() {
         [keys.next().unwrap(), keys.next().unwrap()].concat()
     };
     let log = [keys_of(0), keys_of(1), keys_of(1)].concat();
-    let mut story = Story::new(two, &log);
-    assert_eq!(story.begin(), "0 2");
-    story.happens("done 2");
-    assert_eq!(story.begin(), "3");
-    story.plan.close(&at);
-    story.happens("done 3");
-    assert_eq!(story.begin(), "");
-    assert!(!story.plan.is_quiet(&at));
-    story.happens("done 0");
-    assert_eq!(story.begin(), "1");
-    story.happens("done 1");
-    assert!(story.plan.is_quiet(&at));
-    assert_eq!(story.plan.to_commit(), [(at, 4)].into());
+    let mut fixture = Fixture::new(two, &log);
+    assert_eq!(fixture.begin(), "0 2");
+    fixture.happens("done 2");
+    assert_eq!(fixture.begin(), "3");
+    fixture.plan.close(&at);
+    fixture.happens("done 3");
+    assert_eq!(fixture.begin(), "");
+    assert!(!fixture.plan.is_quiet(&at));
+    fixture.happens("done 0");
+    assert_eq!(fixture.begin(), "1");
+    fixture.happens("done 1");
+    assert!(fixture.plan.is_quiet(&at));
+    assert_eq!(fixture.plan.to_commit(), [(at, 4)].into());
 }
 
 #[test]
@@ -276,20 +277,20 @@ fn a_record_is_given_up_when_it_has_failed_as_often_as_it_may() {
         tries: Some(2),
         ..rules()
     };
-    let mut story = Story::new(twice, "a");
+    let mut fixture = Fixture::new(twice, "a");
     let failed = || Outcome::Failed("no account".to_owned());
-    story.begin();
-    assert!(matches!(story.end(0, failed()), Verdict::TryAgain(_)));
-    story.happens("later");
-    story.begin();
-    let Verdict::GiveUp(failure) = story.end(0, failed()) else {
+    fixture.begin();
+    assert!(matches!(fixture.end(0, failed()), Verdict::TryAgain(_)));
+    fixture.happens("later");
+    fixture.begin();
+    let Verdict::GiveUp(failure) = fixture.end(0, failed()) else {
         panic!("it is tried again");
     };
     assert_eq!((failure.tries, failure.since.0), (2, 0));
 }
 
-/// Records that were set aside by the one who had the partition before are not sent again. What the
-/// log has in place of them is.
+/// Records that the previous owner set aside are not dead-lettered again, but new records at their
+/// offsets are.
 #[test]
 fn letters_are_written_once() {
     let letter = Letter {
@@ -298,30 +299,34 @@ fn letters_are_written_once() {
         place: 0,
     };
     for (epoch, begins) in [(1, "!2"), (2, "!0")] {
-        let mut story = Story::new(rules(), "");
+        let mut fixture = Fixture::new(rules(), "");
         let aside = [(Some("a".into()), letter)].into();
-        let known = Known {
+        let known = SavedState {
             aside,
-            ..Known::default()
+            ..SavedState::default()
         };
-        story.plan.assign(story.at.clone(), known);
+        fixture.plan.assign(fixture.at.clone(), known);
         for offset in 0..3 {
             let place = (LeaderEpoch(epoch), offset);
-            story.plan.arrive(&story.at, place, Some("a".into()), ());
+            fixture
+                .plan
+                .arrive(&fixture.at, place, Some("a".into()), ());
         }
-        assert_eq!(story.begin(), begins, "epoch {epoch}");
+        assert_eq!(fixture.begin(), begins, "epoch {epoch}");
     }
 }
 
-/// What an earlier assignment has begun may end at any time, and counts no more.
+/// The results of work from an earlier assignment are ignored.
 #[test]
-fn what_is_late_does_not_count() {
-    let mut story = Story::new(rules(), "ab");
-    story.begin();
-    assert_eq!(story.plan.back_to(&story.at, 1), 0);
-    story.plan.assign(story.at.clone(), Known::default());
-    assert_eq!(story.end(0, Outcome::Done), Verdict::Gone);
-    assert_eq!(story.plan.to_commit(), BTreeMap::new());
+fn results_of_an_earlier_assignment_are_ignored() {
+    let mut fixture = Fixture::new(rules(), "ab");
+    fixture.begin();
+    assert_eq!(fixture.plan.back_to(&fixture.at, 1), 0);
+    fixture
+        .plan
+        .assign(fixture.at.clone(), SavedState::default());
+    assert_eq!(fixture.end(0, Outcome::Done), Verdict::Gone);
+    assert_eq!(fixture.plan.to_commit(), BTreeMap::new());
 }
 
 proptest! {
@@ -332,7 +337,7 @@ proptest! {
         let key = key.map(|key| key.to_vec().into());
         let worker = |partition| worker_of(&TopicPartition::new("t", partition), &key, workers);
         prop_assert!(worker(partition) < usize::from(workers));
-        // A key has the same one wherever it comes from.
+        // A key has the same worker in every partition.
         prop_assert!(key.is_none() || worker(partition) == worker(0));
     }
 }

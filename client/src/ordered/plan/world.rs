@@ -1,6 +1,6 @@
-//! A log, workers and a group at random: records fail, partitions move, processes die, logs go
-//! back. Whatever happens, each key keeps its order, nothing is committed before it is done, and in
-//! the end everything is.
+//! A seeded simulation in which records fail, partitions move, processes crash and logs are
+//! truncated. Each key must keep its order, nothing may be committed before it is done, and
+//! everything must finish eventually.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -13,9 +13,9 @@ const PARTITIONS: usize = 3;
 const WORKERS: usize = 3;
 const RECORDS: i64 = 40;
 
-/// Something that a careless processor would do.
+/// A bug to inject into the processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mistake {
+enum Mutation {
     /// Commits what it has read.
     CommitsUndone,
     /// Commits up to the last record that is done.
@@ -26,7 +26,7 @@ enum Mistake {
     ForgetsLetters,
 }
 
-/// One partition, and what is true of it whatever the plan believes.
+/// The true state of one partition, independent of the plan.
 #[derive(Debug, Default)]
 struct Log {
     keys: Vec<Key>,
@@ -65,13 +65,13 @@ impl Log {
 
 struct World {
     rules: Rules,
-    mistake: Option<Mistake>,
+    mutation: Option<Mutation>,
     clock: Clock,
     now: Now,
     plan: Plan<()>,
     logs: Vec<Log>,
     working: Vec<Option<Job<()>>>,
-    /// Of ten records so many fail.
+    /// How many of ten records fail.
     failures: u64,
 }
 
@@ -82,7 +82,7 @@ fn at(partition: usize) -> TopicPartition {
 }
 
 impl World {
-    fn new(rules: Rules, mistake: Option<Mistake>, seed: u64) -> Self {
+    fn new(rules: Rules, mutation: Option<Mutation>, seed: u64) -> Self {
         let clock = Clock::seeded(seed);
         let key = || match clock.random_below(5) {
             0 => None,
@@ -95,7 +95,7 @@ impl World {
         let logs = (0..PARTITIONS).map(|_| log()).collect();
         let mut world = Self {
             rules,
-            mistake,
+            mutation,
             now: Now::default(),
             plan: Plan::new(rules),
             logs,
@@ -116,15 +116,14 @@ impl World {
         log.fresh.clear();
         log.start = start;
         log.position = start;
-        let mut known = Known::default();
-        if self.mistake != Some(Mistake::ForgetsLetters) {
+        let mut known = SavedState::default();
+        if self.mutation != Some(Mutation::ForgetsLetters) {
             known.aside = log.outstanding();
         }
         self.plan.assign(at(partition), known);
     }
 
-    /// Whoever handles records of a partition that is gone is stopped, perhaps after a letter was
-    /// written.
+    /// Cancels the handlers of a lost partition, possibly after a dead letter was written.
     fn cancel(&mut self, partition: usize) {
         for worker in 0..WORKERS {
             let is_of_it = |job: &mut Job<()>| job.ticket.at == at(partition);
@@ -181,7 +180,7 @@ impl World {
         if !before.all(|offset| log.fresh.contains(&offset)) {
             return Err("order");
         }
-        let keeps_order = self.rules.last_resort == LastResort::SetAsideWithKey;
+        let keeps_order = self.rules.exhausted_action == ExhaustedAction::SetAsideWithKey;
         if keeps_order && job.task == Task::Handle && log.outstanding().contains_key(key) {
             return Err("a letter is overtaken");
         }
@@ -194,7 +193,7 @@ impl World {
         let partition = job.ticket.at.partition as usize;
         let fails = self.clock.random_below(10) < self.failures;
         let outcome = match (&job.task, fails) {
-            (_, true) if self.mistake == Some(Mistake::RetriesLast) => Outcome::Done,
+            (_, true) if self.mutation == Some(Mutation::RetriesLast) => Outcome::Done,
             (_, true) => Outcome::Failed("by chance".to_owned()),
             (Task::Handle, false) => {
                 self.logs[partition].finish(offset);
@@ -223,9 +222,9 @@ impl World {
         let mut offsets = self.plan.to_commit();
         for (at, offset) in &mut offsets {
             let log = &mut self.logs[at.partition as usize];
-            match self.mistake {
-                Some(Mistake::CommitsUndone) => *offset = log.position,
-                Some(Mistake::SkipsHoles) => *offset = log.done.last().map_or(0, |last| last + 1),
+            match self.mutation {
+                Some(Mutation::CommitsUndone) => *offset = log.position,
+                Some(Mutation::SkipsHoles) => *offset = log.done.last().map_or(0, |last| last + 1),
                 _ => {}
             }
             if !(0..*offset).all(|offset| log.done.contains(&offset)) {
@@ -237,7 +236,7 @@ impl World {
         Ok(())
     }
 
-    /// The partition goes, and comes back.
+    /// Revokes the partition and assigns it again.
     fn rebalance(&mut self, partition: usize) -> Checked {
         self.plan.close(&at(partition));
         for _ in 0..self.clock.random_below(20) {
@@ -258,7 +257,7 @@ impl World {
         }
     }
 
-    /// An offset that was read comes again.
+    /// Rewinds the log, so that an offset is read again.
     fn go_back(&mut self, partition: usize) -> Checked {
         let log = &mut self.logs[partition];
         let offset = log.position - 1;
@@ -296,7 +295,7 @@ impl World {
         Ok(())
     }
 
-    /// Nothing fails any more: everything is done soon.
+    /// Stops all failures and checks that everything finishes.
     fn heal(&mut self) -> Checked {
         self.failures = 0;
         let is_done = |log: &Log| log.done.len() as i64 == RECORDS;
@@ -326,7 +325,7 @@ fn policies() -> [Rules; 4] {
     };
     let letters = Rules {
         tries: Some(2),
-        last_resort: LastResort::SetAside,
+        exhausted_action: ExhaustedAction::SetAside,
         ..few
     };
     [
@@ -337,14 +336,14 @@ fn policies() -> [Rules; 4] {
         },
         letters,
         Rules {
-            last_resort: LastResort::SetAsideWithKey,
+            exhausted_action: ExhaustedAction::SetAsideWithKey,
             ..letters
         },
     ]
 }
 
-fn run(rules: Rules, mistake: Option<Mistake>, seed: u64) -> Checked {
-    let mut world = World::new(rules, mistake, seed);
+fn run(rules: Rules, mutation: Option<Mutation>, seed: u64) -> Checked {
+    let mut world = World::new(rules, mutation, seed);
     (0..600).try_for_each(|_| world.step())?;
     world.heal()
 }
@@ -360,15 +359,15 @@ fn each_key_keeps_its_order_and_nothing_is_skipped() {
 }
 
 #[test]
-fn mistakes_are_noticed() {
-    for (mistake, expected) in [
-        (Mistake::CommitsUndone, "committed before it is done"),
-        (Mistake::SkipsHoles, "committed before it is done"),
-        (Mistake::RetriesLast, "order"),
-        (Mistake::ForgetsLetters, "a letter is overtaken"),
+fn mutations_are_caught() {
+    for (mutation, expected) in [
+        (Mutation::CommitsUndone, "committed before it is done"),
+        (Mutation::SkipsHoles, "committed before it is done"),
+        (Mutation::RetriesLast, "order"),
+        (Mutation::ForgetsLetters, "a letter is overtaken"),
     ] {
         let [.., with_key] = policies();
-        let mut found = (0..50).filter_map(|seed| run(with_key, Some(mistake), seed).err());
-        assert!(found.any(|property| property == expected), "{mistake:?}");
+        let mut found = (0..50).filter_map(|seed| run(with_key, Some(mutation), seed).err());
+        assert!(found.any(|property| property == expected), "{mutation:?}");
     }
 }

@@ -75,15 +75,15 @@ fn refused(code: ErrorCode) -> Result<Ack, Failure> {
 /// A batch's epoch, first sequence and records.
 type Numbered = (i16, i32, Vec<u32>);
 
-/// One partition's core with a helper for each thing a test wants to say.
-struct Desk {
+/// A core with one partition, and helpers for the tests.
+struct Fixture {
     core: Core<u32>,
     now: Monotonic,
     leader: Leader,
     done: Done<u32>,
 }
 
-impl Desk {
+impl Fixture {
     fn new(settings: Settings) -> Self {
         let mut core = Core::new(settings);
         core.set_producer(ProducerId(9999), ProducerEpoch(0));
@@ -103,7 +103,7 @@ impl Desk {
             let time = Timestamp(i64::from(*record));
             append(&mut self.core, *record, time, value, self.now).unwrap();
         }
-        // What is appended next begins a new batch.
+        // The next record starts a new batch.
         let queue = self.core.queues.get_mut(&key()).unwrap();
         queue.seal(queue.waiting.len() - 1, false);
     }
@@ -159,101 +159,108 @@ fn content(bytes: &Bytes) -> Numbered {
 }
 
 #[test]
-fn a_batch_waits_for_company_until_it_is_full_or_lingered() {
-    let mut desk = Desk::new(Settings {
+fn a_batch_waits_until_it_is_full_or_linger_ends() {
+    let mut fixture = Fixture::new(Settings {
         batch_size: 200,
         ..settings()
     });
     let leader = |_: &Key| Some(LEADER);
     let append =
         |core: &mut Core<u32>, now| append(core, 1, Timestamp(0), Some(&[1; 20]), now).unwrap();
-    assert!(append(&mut desk.core, at(0)), "a new batch");
-    assert!(!append(&mut desk.core, at(1)), "joins it");
-    let drained = desk.core.drain(at(4), 0, leader, |_| true);
+    assert!(append(&mut fixture.core, at(0)), "a new batch");
+    assert!(!append(&mut fixture.core, at(1)), "joins it");
+    let drained = fixture.core.drain(at(4), 0, leader, |_| true);
     assert!(drained.requests.is_empty());
     assert_eq!(drained.wake_at, Some(at(5)));
     assert_eq!(
-        desk.core.drain(at(5), 0, leader, |_| true).requests.len(),
+        fixture
+            .core
+            .drain(at(5), 0, leader, |_| true)
+            .requests
+            .len(),
         1
     );
 
     for _ in 0..5 {
-        append(&mut desk.core, at(6));
+        append(&mut fixture.core, at(6));
     }
-    let full = desk.core.drain(at(6), 0, leader, |_| true);
+    let full = fixture.core.drain(at(6), 0, leader, |_| true);
     assert!(
         full.requests.is_empty(),
         "the partition is not warm and one is under way"
     );
-    let flush = desk.core.last_place();
-    assert!(!desk.core.is_resolved(flush));
+    let flush = fixture.core.last_batch_id();
+    assert!(!fixture.core.is_resolved(flush));
 }
 
 #[test]
 fn nothing_is_sent_without_identity_leader_or_connection() {
-    let mut desk = Desk::new(settings());
-    desk.core.producer = None;
-    desk.batch(&[1]);
+    let mut fixture = Fixture::new(settings());
+    fixture.core.producer = None;
+    fixture.batch(&[1]);
     let known = |_: &Key| Some(LEADER);
-    let drained = desk.core.drain(at(9), 0, |_| None, |_| true);
+    let drained = fixture.core.drain(at(9), 0, |_| None, |_| true);
     assert!(drained.needs_metadata && drained.requests.is_empty());
-    let drained = desk.core.drain(at(9), 0, known, |_| true);
-    assert!(drained.needs_identity && drained.requests.is_empty());
-    desk.core.set_producer(ProducerId(1), ProducerEpoch(0));
-    let drained = desk.core.drain(at(9), 0, known, |_| false);
+    let drained = fixture.core.drain(at(9), 0, known, |_| true);
+    assert!(drained.needs_producer_id && drained.requests.is_empty());
+    fixture.core.set_producer(ProducerId(1), ProducerEpoch(0));
+    let drained = fixture.core.drain(at(9), 0, known, |_| false);
     assert_eq!(drained.connect, BTreeSet::from([1]));
     assert!(drained.requests.is_empty());
-    assert_eq!(desk.core.drain(at(9), 0, known, |_| true).requests.len(), 1);
+    assert_eq!(
+        fixture.core.drain(at(9), 0, known, |_| true).requests.len(),
+        1
+    );
 }
 
 /// A(0), B(1), C(2) of producer 9999: A's first try is refused, B and C are refused with it, and
 /// all come in order.
 #[test]
 fn a_refused_batch_is_not_overtaken() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[0]);
-    desk.expect_acked(0, 0, &[0]);
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[0]);
+    fixture.expect_acked(0, 0, &[0]);
     for records in [[1, 2], [3, 4], [5, 6]] {
-        desk.batch(&records);
+        fixture.batch(&records);
     }
-    let sent = desk.drain();
+    let sent = fixture.drain();
     assert_eq!(sent.len(), 3, "all under way at once");
-    desk.answer(&sent[1].0, refused(ErrorCode::OutOfOrderSequenceNumber));
-    assert!(desk.drain().is_empty(), "A is still under way");
-    desk.answer(&sent[0].0, refused(ErrorCode::NotEnoughReplicas));
-    desk.answer(&sent[2].0, refused(ErrorCode::OutOfOrderSequenceNumber));
-    assert!(desk.drain().is_empty(), "A waits for its time");
-    desk.wait(150);
-    desk.expect_acked(0, 1, &[1, 2]);
-    desk.expect_acked(0, 3, &[3, 4]);
-    desk.expect_acked(0, 5, &[5, 6]);
-    assert_eq!(desk.done.len(), 7);
-    assert!(desk.done.iter().all(|(_, result)| result.is_ok()));
+    fixture.answer(&sent[1].0, refused(ErrorCode::OutOfOrderSequenceNumber));
+    assert!(fixture.drain().is_empty(), "A is still under way");
+    fixture.answer(&sent[0].0, refused(ErrorCode::NotEnoughReplicas));
+    fixture.answer(&sent[2].0, refused(ErrorCode::OutOfOrderSequenceNumber));
+    assert!(fixture.drain().is_empty(), "A waits for its time");
+    fixture.wait(150);
+    fixture.expect_acked(0, 1, &[1, 2]);
+    fixture.expect_acked(0, 3, &[3, 4]);
+    fixture.expect_acked(0, 5, &[5, 6]);
+    assert_eq!(fixture.done.len(), 7);
+    assert!(fixture.done.iter().all(|(_, result)| result.is_ok()));
 }
 
-/// Without idempotence two batches under way change places, and one at a time they do not.
+/// Without idempotence, two in-flight batches can be reordered, but not with one request at a time.
 #[test]
 fn order_without_idempotence_takes_one_request_at_a_time() {
     for (max_in_flight, expected) in [(5, vec![3, 4, 1, 2]), (1, vec![1, 2, 3, 4])] {
-        let mut desk = Desk::new(Settings {
+        let mut fixture = Fixture::new(Settings {
             idempotent: false,
             max_in_flight,
             ..settings()
         });
-        desk.batch(&[1, 2]);
-        desk.batch(&[3, 4]);
+        fixture.batch(&[1, 2]);
+        fixture.batch(&[3, 4]);
         let mut log = Vec::new();
-        let sent = desk.drain();
-        desk.answer(&sent[0].0, refused(ErrorCode::NotEnoughReplicas));
+        let sent = fixture.drain();
+        fixture.answer(&sent[0].0, refused(ErrorCode::NotEnoughReplicas));
         for (request, (_, _, records)) in &sent[1..] {
             log.extend(records);
-            desk.answer(request, OK);
+            fixture.answer(request, OK);
         }
-        desk.wait(150);
+        fixture.wait(150);
         while log.len() < 4 {
-            for (request, (_, _, records)) in desk.drain() {
+            for (request, (_, _, records)) in fixture.drain() {
                 log.extend(records);
-                desk.answer(&request, OK);
+                fixture.answer(&request, OK);
             }
         }
         assert_eq!(log, expected);
@@ -261,108 +268,108 @@ fn order_without_idempotence_takes_one_request_at_a_time() {
 }
 
 #[test]
-fn the_first_batch_of_an_incarnation_goes_alone() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
-    desk.batch(&[2]);
-    desk.expect_acked(0, 0, &[1]);
-    desk.batch(&[3]);
-    assert_eq!(desk.drain().len(), 2);
+fn the_first_batch_of_an_epoch_is_sent_alone() {
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
+    fixture.batch(&[2]);
+    fixture.expect_acked(0, 0, &[1]);
+    fixture.batch(&[3]);
+    assert_eq!(fixture.drain().len(), 2);
 }
 
 #[test]
 fn an_unanswered_batch_keeps_its_number() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
-    let sent = desk.drain();
-    desk.answer(&sent[0].0, Err(Failure::NoAnswer("closed".into())));
-    desk.batch(&[2]);
-    desk.wait(150);
-    desk.expect_acked(0, 0, &[1]);
-    desk.expect_acked(0, 1, &[2]);
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
+    let sent = fixture.drain();
+    fixture.answer(&sent[0].0, Err(Failure::NoResponse("closed".into())));
+    fixture.batch(&[2]);
+    fixture.wait(150);
+    fixture.expect_acked(0, 0, &[1]);
+    fixture.expect_acked(0, 1, &[2]);
 }
 
 #[test]
 fn a_lost_log_begins_a_new_epoch() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
-    desk.expect_acked(0, 0, &[1]);
-    desk.batch(&[2]);
-    desk.batch(&[3]);
-    let sent = desk.drain();
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
+    fixture.expect_acked(0, 0, &[1]);
+    fixture.batch(&[2]);
+    fixture.batch(&[3]);
+    let sent = fixture.drain();
     assert_eq!(sent.len(), 2);
     for (request, _) in &sent {
-        desk.answer(request, refused(ErrorCode::OutOfOrderSequenceNumber));
+        fixture.answer(request, refused(ErrorCode::OutOfOrderSequenceNumber));
     }
-    desk.expect_acked(1, 0, &[2]);
-    desk.expect_acked(1, 1, &[3]);
+    fixture.expect_acked(1, 0, &[2]);
+    fixture.expect_acked(1, 1, &[3]);
 }
 
 #[test]
 fn what_may_still_lie_in_a_socket_is_not_renumbered() {
     // (who leads when the batch is sent again, whether it is sent under a new epoch)
     for (second, renumbered) in [(1, false), (2, true)] {
-        let mut desk = Desk::new(settings());
-        desk.batch(&[1]);
-        desk.expect_acked(0, 0, &[1]);
-        desk.batch(&[2]);
-        let sent = desk.drain();
-        desk.answer(
+        let mut fixture = Fixture::new(settings());
+        fixture.batch(&[1]);
+        fixture.expect_acked(0, 0, &[1]);
+        fixture.batch(&[2]);
+        let sent = fixture.drain();
+        fixture.answer(
             &sent[0].0,
-            Err(Failure::NoAnswer("no answer in time".into())),
+            Err(Failure::NoResponse("no answer in time".into())),
         );
-        desk.wait(150);
-        desk.leader.broker = second;
-        let sent = desk.drain();
+        fixture.wait(150);
+        fixture.leader.broker = second;
+        let sent = fixture.drain();
         assert_eq!(sent[0].1, (0, 1, vec![2]));
-        desk.answer(&sent[0].0, refused(ErrorCode::OutOfOrderSequenceNumber));
+        fixture.answer(&sent[0].0, refused(ErrorCode::OutOfOrderSequenceNumber));
         if renumbered {
-            desk.expect_acked(1, 0, &[2]);
+            fixture.expect_acked(1, 0, &[2]);
         } else {
-            let (record, result) = desk.done.pop().unwrap();
+            let (record, result) = fixture.done.pop().unwrap();
             assert_eq!(record, 2);
             assert!(result.unwrap_err().possibly_persisted());
-            desk.batch(&[3]);
-            desk.expect_acked(1, 0, &[3]);
+            fixture.batch(&[3]);
+            fixture.expect_acked(1, 0, &[3]);
         }
     }
 }
 
 #[test]
 fn a_batch_refused_for_good_leaves_no_gap() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
-    desk.expect_acked(0, 0, &[1]);
-    // Alone: the next batch takes its number.
-    desk.batch(&[2]);
-    let sent = desk.drain();
-    desk.answer(&sent[0].0, refused(ErrorCode::InvalidRecord));
-    let (_, error) = desk.done.pop().unwrap();
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
+    fixture.expect_acked(0, 0, &[1]);
+    // With no later batch in flight, the next batch reuses the sequence.
+    fixture.batch(&[2]);
+    let sent = fixture.drain();
+    fixture.answer(&sent[0].0, refused(ErrorCode::InvalidRecord));
+    let (_, error) = fixture.done.pop().unwrap();
     assert!(!error.unwrap_err().possibly_persisted());
-    desk.batch(&[3]);
-    desk.expect_acked(0, 1, &[3]);
-    // With another behind it: that one is refused, and numbered anew.
-    desk.batch(&[4]);
-    desk.batch(&[5]);
-    let sent = desk.drain();
-    desk.answer(&sent[0].0, refused(ErrorCode::InvalidRecord));
-    desk.answer(&sent[1].0, refused(ErrorCode::OutOfOrderSequenceNumber));
-    desk.expect_acked(1, 0, &[5]);
+    fixture.batch(&[3]);
+    fixture.expect_acked(0, 1, &[3]);
+    // A later in-flight batch is rejected and gets a new sequence.
+    fixture.batch(&[4]);
+    fixture.batch(&[5]);
+    let sent = fixture.drain();
+    fixture.answer(&sent[0].0, refused(ErrorCode::InvalidRecord));
+    fixture.answer(&sent[1].0, refused(ErrorCode::OutOfOrderSequenceNumber));
+    fixture.expect_acked(1, 0, &[5]);
 }
 
 #[test]
-fn single_records_to_blame_are_told_from_their_neighbours() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1, 2, 3]);
-    let sent = desk.drain();
+fn invalid_records_are_distinguished_from_their_batch() {
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1, 2, 3]);
+    let sent = fixture.drain();
     let code = ErrorCode::InvalidRecord;
     let failure = Failure::Refused {
         code,
         message: "no key".into(),
         records: vec![1],
     };
-    desk.answer(&sent[0].0, Err(failure));
-    let errors: Vec<_> = desk
+    fixture.answer(&sent[0].0, Err(failure));
+    let errors: Vec<_> = fixture
         .done
         .into_iter()
         .map(|(_, result)| result.unwrap_err())
@@ -380,61 +387,65 @@ fn single_records_to_blame_are_told_from_their_neighbours() {
 
 #[test]
 fn a_batch_that_is_too_large_is_split_and_stays_in_order() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[0]);
-    desk.expect_acked(0, 0, &[0]);
-    desk.batch(&[1, 2, 3]);
-    desk.batch(&[4]);
-    let sent = desk.drain();
-    desk.answer(&sent[0].0, refused(ErrorCode::MessageTooLarge));
-    assert!(desk.drain().is_empty(), "what follows is still under way");
-    desk.answer(&sent[1].0, refused(ErrorCode::OutOfOrderSequenceNumber));
-    desk.expect_acked(1, 0, &[1]);
-    let sent = desk.drain();
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[0]);
+    fixture.expect_acked(0, 0, &[0]);
+    fixture.batch(&[1, 2, 3]);
+    fixture.batch(&[4]);
+    let sent = fixture.drain();
+    fixture.answer(&sent[0].0, refused(ErrorCode::MessageTooLarge));
+    assert!(
+        fixture.drain().is_empty(),
+        "what follows is still under way"
+    );
+    fixture.answer(&sent[1].0, refused(ErrorCode::OutOfOrderSequenceNumber));
+    fixture.expect_acked(1, 0, &[1]);
+    let sent = fixture.drain();
     assert_eq!(sent[0].1, (1, 1, vec![2, 3]));
-    desk.answer(&sent[0].0, refused(ErrorCode::MessageTooLarge));
+    fixture.answer(&sent[0].0, refused(ErrorCode::MessageTooLarge));
     for (request, _) in &sent[1..] {
-        desk.answer(request, refused(ErrorCode::OutOfOrderSequenceNumber));
+        fixture.answer(request, refused(ErrorCode::OutOfOrderSequenceNumber));
     }
-    desk.expect_acked(2, 0, &[2]);
-    desk.expect_acked(2, 1, &[3]);
-    desk.expect_acked(2, 2, &[4]);
+    fixture.expect_acked(2, 0, &[2]);
+    fixture.expect_acked(2, 1, &[3]);
+    fixture.expect_acked(2, 2, &[4]);
 }
 
 #[test]
-fn a_topic_made_again_is_numbered_anew() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
-    desk.expect_acked(0, 0, &[1]);
-    desk.leader.topic_id = TopicId(Uuid::from_u128(8));
-    desk.batch(&[2]);
-    desk.expect_acked(1, 0, &[2]);
+fn a_recreated_topic_restarts_the_sequences() {
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
+    fixture.expect_acked(0, 0, &[1]);
+    fixture.leader.topic_id = TopicId(Uuid::from_u128(8));
+    fixture.batch(&[2]);
+    fixture.expect_acked(1, 0, &[2]);
 }
 
 #[test]
 fn a_deposed_leader_is_not_waited_for() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
-    let late = desk.drain();
-    desk.leader.broker = 2;
-    desk.expect_acked(0, 0, &[1]);
-    desk.answer(&late[0].0, refused(ErrorCode::NotLeaderOrFollower));
-    assert_eq!(desk.done.len(), 1);
-    assert!(desk.done[0].1.is_ok());
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
+    let late = fixture.drain();
+    fixture.leader.broker = 2;
+    fixture.expect_acked(0, 0, &[1]);
+    fixture.answer(&late[0].0, refused(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(fixture.done.len(), 1);
+    assert!(fixture.done[0].1.is_ok());
 }
 
 #[test]
-fn a_try_without_an_answer_is_not_called_unsent() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
-    let sent = desk.drain();
-    desk.answer(&sent[0].0, refused(ErrorCode::NotEnoughReplicas));
-    desk.wait(150);
-    assert_eq!(desk.drain().len(), 1);
-    desk.batch(&[2]);
-    desk.core
-        .expire(Now::default() + ms(200_000), &mut desk.done);
-    let said: Vec<String> = desk
+fn an_attempt_without_a_response_may_be_persisted() {
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
+    let sent = fixture.drain();
+    fixture.answer(&sent[0].0, refused(ErrorCode::NotEnoughReplicas));
+    fixture.wait(150);
+    assert_eq!(fixture.drain().len(), 1);
+    fixture.batch(&[2]);
+    fixture
+        .core
+        .expire(Now::default() + ms(200_000), &mut fixture.done);
+    let said: Vec<String> = fixture
         .done
         .drain(..)
         .map(|(_, result)| result.unwrap_err().to_string())
@@ -452,7 +463,7 @@ fn a_try_without_an_answer_is_not_called_unsent() {
 
 #[test]
 fn time_runs_out() {
-    /// What happened before, whether the record may be in the log, what is said of the last try.
+    /// (earlier attempts, whether the record may be in the log, the last error)
     type Row = (Option<Result<Ack, Failure>>, bool, &'static str);
     let rows: [Row; 4] = [
         (None, true, "broker 1 has not answered"),
@@ -467,103 +478,111 @@ fn time_runs_out() {
             "NOT_ENOUGH_REPLICAS_AFTER_APPEND",
         ),
         (
-            Some(Err(Failure::NoAnswer("closed".into()))),
+            Some(Err(Failure::NoResponse("closed".into()))),
             true,
             "NETWORK_EXCEPTION: closed",
         ),
     ];
     for (answer, expected, said) in rows {
-        let mut desk = Desk::new(settings());
-        desk.batch(&[1]);
-        let sent = desk.drain();
+        let mut fixture = Fixture::new(settings());
+        fixture.batch(&[1]);
+        let sent = fixture.drain();
         if let Some(answer) = answer {
-            desk.answer(&sent[0].0, answer);
+            fixture.answer(&sent[0].0, answer);
         }
-        desk.core
-            .expire(Now::default() + ms(119_999), &mut desk.done);
-        assert!(desk.done.is_empty());
-        desk.core
-            .expire(Now::default() + ms(120_000), &mut desk.done);
-        let (_, result) = desk.done.pop().unwrap();
+        fixture
+            .core
+            .expire(Now::default() + ms(119_999), &mut fixture.done);
+        assert!(fixture.done.is_empty());
+        fixture
+            .core
+            .expire(Now::default() + ms(120_000), &mut fixture.done);
+        let (_, result) = fixture.done.pop().unwrap();
         let error = result.unwrap_err();
         let ProduceError::Timeout { last, .. } = &error else {
             panic!("{error}");
         };
         assert_eq!(last, said);
         assert_eq!(error.possibly_persisted(), expected);
-        desk.answer(&sent[0].0, OK);
+        fixture.answer(&sent[0].0, OK);
         assert!(
-            desk.done.is_empty(),
+            fixture.done.is_empty(),
             "an answer that comes later is nobody's"
         );
-        assert!(desk.core.is_resolved(u64::MAX));
+        assert!(fixture.core.is_resolved(u64::MAX));
     }
 }
 
 #[test]
 fn a_record_that_expires_without_a_leader_names_the_latest_outage() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
     for (now, leader) in [
         (0, None),
         (9_000, Some(LEADER)),
         (61_000, None),
         (90_000, None),
     ] {
-        desk.core.drain(at(now), 0, |_| leader, |_| false);
+        fixture.core.drain(at(now), 0, |_| leader, |_| false);
     }
-    desk.core
-        .expire(Now::default() + ms(120_000), &mut desk.done);
+    fixture
+        .core
+        .expire(Now::default() + ms(120_000), &mut fixture.done);
     let expected = ProduceError::Timeout {
         possibly_persisted: false,
         last: "no leader for payments-0 since 00:01:01 UTC, 59.0s ago".to_owned(),
     };
-    assert_eq!(desk.done, [(1, Err(expected))]);
+    assert_eq!(fixture.done, [(1, Err(expected))]);
 }
 
 #[test]
 fn retries_run_out() {
-    let mut desk = Desk::new(Settings {
+    let mut fixture = Fixture::new(Settings {
         idempotent: false,
         retries: 1,
         ..settings()
     });
-    desk.batch(&[1]);
+    fixture.batch(&[1]);
     for _ in 0..2 {
-        let sent = desk.drain();
-        desk.answer(&sent[0].0, refused(ErrorCode::NotEnoughReplicas));
-        desk.wait(2000);
+        let sent = fixture.drain();
+        fixture.answer(&sent[0].0, refused(ErrorCode::NotEnoughReplicas));
+        fixture.wait(2000);
     }
-    let (_, result) = desk.done.pop().unwrap();
+    let (_, result) = fixture.done.pop().unwrap();
     let code = ErrorCode::NotEnoughReplicas;
     assert!(matches!(result, Err(ProduceError::Refused { code: found, .. }) if found == code));
 }
 
 #[test]
 fn the_last_epoch_is_followed_by_a_new_identity() {
-    let mut desk = Desk::new(settings());
-    desk.core
+    let mut fixture = Fixture::new(settings());
+    fixture
+        .core
         .set_producer(ProducerId(9999), ProducerEpoch(i16::MAX));
-    desk.batch(&[1]);
-    desk.expect_acked(i16::MAX, 0, &[1]);
-    desk.batch(&[2]);
-    let sent = desk.drain();
-    desk.answer(&sent[0].0, refused(ErrorCode::OutOfOrderSequenceNumber));
-    let drained = desk.core.drain(desk.now, 0, |_| Some(LEADER), |_| true);
-    assert!(drained.needs_identity && drained.requests.is_empty());
-    desk.core.set_producer(ProducerId(10_000), ProducerEpoch(0));
-    desk.expect_acked(0, 0, &[2]);
+    fixture.batch(&[1]);
+    fixture.expect_acked(i16::MAX, 0, &[1]);
+    fixture.batch(&[2]);
+    let sent = fixture.drain();
+    fixture.answer(&sent[0].0, refused(ErrorCode::OutOfOrderSequenceNumber));
+    let drained = fixture
+        .core
+        .drain(fixture.now, 0, |_| Some(LEADER), |_| true);
+    assert!(drained.needs_producer_id && drained.requests.is_empty());
+    fixture
+        .core
+        .set_producer(ProducerId(10_000), ProducerEpoch(0));
+    fixture.expect_acked(0, 0, &[2]);
 }
 
 #[test]
 fn a_fenced_producer_fails_everything() {
-    let mut desk = Desk::new(settings());
-    desk.batch(&[1]);
-    desk.batch(&[2]);
-    let sent = desk.drain();
-    desk.answer(&sent[0].0, refused(ErrorCode::InvalidProducerEpoch));
-    assert_eq!(desk.done.len(), 2);
-    let again = append(&mut desk.core, 3, Timestamp(0), None, desk.now);
+    let mut fixture = Fixture::new(settings());
+    fixture.batch(&[1]);
+    fixture.batch(&[2]);
+    let sent = fixture.drain();
+    fixture.answer(&sent[0].0, refused(ErrorCode::InvalidProducerEpoch));
+    assert_eq!(fixture.done.len(), 2);
+    let again = append(&mut fixture.core, 3, Timestamp(0), None, fixture.now);
     assert!(matches!(again, Err(ProduceError::Fenced(_))));
 }
 
@@ -576,65 +595,66 @@ fn transactional() -> Settings {
 
 #[test]
 fn in_a_transaction_the_epoch_stays() {
-    let mut desk = Desk::new(transactional());
-    desk.batch(&[0]);
-    desk.expect_acked(0, 0, &[0]);
-    desk.batch(&[1, 2, 3]);
-    desk.batch(&[4]);
-    let sent = desk.drain();
+    let mut fixture = Fixture::new(transactional());
+    fixture.batch(&[0]);
+    fixture.expect_acked(0, 0, &[0]);
+    fixture.batch(&[1, 2, 3]);
+    fixture.batch(&[4]);
+    let sent = fixture.drain();
     let bytes = &sent[0].0.batches[0].bytes;
     assert!(BatchView::parse(bytes).unwrap().is_transactional());
-    desk.answer(&sent[0].0, refused(ErrorCode::MessageTooLarge));
-    desk.answer(&sent[1].0, refused(ErrorCode::OutOfOrderSequenceNumber));
-    let sent = desk.drain();
+    fixture.answer(&sent[0].0, refused(ErrorCode::MessageTooLarge));
+    fixture.answer(&sent[1].0, refused(ErrorCode::OutOfOrderSequenceNumber));
+    let sent = fixture.drain();
     let numbers: Vec<_> = sent.iter().map(|(_, batch)| batch.clone()).collect();
     assert_eq!(numbers, [(0, 1, vec![1]), (0, 2, vec![2, 3])]);
-    sent.iter().for_each(|(part, _)| desk.answer(part, OK));
-    desk.expect_acked(0, 4, &[4]);
-    // The log lacks what it has acknowledged: no number can mend that.
-    desk.batch(&[5]);
-    let sent = desk.drain();
-    desk.answer(&sent[0].0, refused(ErrorCode::OutOfOrderSequenceNumber));
-    assert!(desk.done.pop().unwrap().1.is_err());
+    sent.iter().for_each(|(part, _)| fixture.answer(part, OK));
+    fixture.expect_acked(0, 4, &[4]);
+    // The log has lost acknowledged records, which no renumbering can repair.
+    fixture.batch(&[5]);
+    let sent = fixture.drain();
+    fixture.answer(&sent[0].0, refused(ErrorCode::OutOfOrderSequenceNumber));
+    assert!(fixture.done.pop().unwrap().1.is_err());
 }
 
 #[test]
 fn a_new_epoch_of_a_transactional_producer_begins_with_0() {
-    let mut desk = Desk::new(transactional());
+    let mut fixture = Fixture::new(transactional());
     for (epoch, sequence) in [(0, 0), (0, 1), (1, 0)] {
-        desk.core
+        fixture
+            .core
             .set_producer(ProducerId(9999), ProducerEpoch(epoch));
-        desk.batch(&[1]);
-        desk.expect_acked(epoch, sequence, &[1]);
+        fixture.batch(&[1]);
+        fixture.expect_acked(epoch, sequence, &[1]);
     }
 }
 
 #[test]
 fn a_partition_waits_until_it_is_part_of_the_transaction() {
-    let mut desk = Desk::new(transactional());
+    let mut fixture = Fixture::new(transactional());
     for _ in 0..2 {
-        desk.core.begin(true);
-        desk.batch(&[1]);
-        let drained = desk.core.drain(desk.now, 0, |_| None, |_| true);
+        fixture.core.begin(true);
+        fixture.batch(&[1]);
+        let drained = fixture.core.drain(fixture.now, 0, |_| None, |_| true);
         assert!(drained.requests.is_empty() && !drained.needs_metadata);
         assert_eq!(drained.to_add, BTreeSet::from([key()]));
-        desk.core.added(&drained.to_add);
-        let sent = desk.drain();
-        desk.answer(&sent[0].0, OK);
+        fixture.core.added(&drained.to_add);
+        let sent = fixture.drain();
+        fixture.answer(&sent[0].0, OK);
     }
-    desk.core.begin(false);
-    desk.batch(&[1]);
-    assert_eq!(desk.drain().len(), 1);
+    fixture.core.begin(false);
+    fixture.batch(&[1]);
+    assert_eq!(fixture.drain().len(), 1);
 }
 
 #[test]
-fn what_waits_for_the_end_of_the_transaction_before_is_soon_tried_again() {
-    let mut desk = Desk::new(transactional());
-    desk.batch(&[1]);
+fn concurrent_transactions_is_retried_soon() {
+    let mut fixture = Fixture::new(transactional());
+    fixture.batch(&[1]);
     for _ in 0..9 {
-        let sent = desk.drain();
-        desk.answer(&sent[0].0, refused(ErrorCode::ConcurrentTransactions));
-        desk.wait(20);
+        let sent = fixture.drain();
+        fixture.answer(&sent[0].0, refused(ErrorCode::ConcurrentTransactions));
+        fixture.wait(20);
     }
-    desk.expect_acked(0, 0, &[1]);
+    fixture.expect_acked(0, 0, &[1]);
 }

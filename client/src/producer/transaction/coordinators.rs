@@ -9,15 +9,15 @@ use kuorum_protocol::{ErrorCode, ProducerEpoch, ProducerId, RequestMessage};
 use kuorum_transport::Instant;
 use parking_lot::Mutex;
 
-use super::state::{Answer, Asking, Question};
+use super::state::{CoordinatorRequest, CoordinatorResponse, PendingCall};
 use crate::cluster::{Cluster, Link, TransactionVersion};
-use crate::coordinator::{Coordinated, worst};
+use crate::coordinator::{CoordinatorKey, worst};
 use crate::error::ClientError;
 
 #[derive(Debug)]
 pub(crate) struct Coordinators {
     cluster: Cluster,
-    known: Mutex<BTreeMap<Coordinated, i32>>,
+    known: Mutex<BTreeMap<CoordinatorKey, i32>>,
 }
 
 impl Coordinators {
@@ -29,61 +29,65 @@ impl Coordinators {
     }
 
     /// Sends a request once, without retries. An `Err` describes why there was no response.
-    pub(crate) async fn ask(&self, asking: Asking) -> Result<Answer, ClientError> {
-        let Asking {
-            question,
+    pub(crate) async fn dispatch(
+        &self,
+        pending: PendingCall,
+    ) -> Result<CoordinatorResponse, ClientError> {
+        let PendingCall {
+            coordinator_request,
             version,
-            patience,
-        } = asking;
+            attempt_timeout,
+        } = pending;
         let call = Call {
             coordinators: self,
             version,
-            deadline: Instant::now() + patience,
+            deadline: Instant::now() + attempt_timeout,
         };
-        let of_id = |id: &str| Coordinated::Transactions(id.to_owned());
-        match question {
-            Question::Identity(request) => {
+        let of_id = |id: &str| CoordinatorKey::Transactions(id.to_owned());
+        match coordinator_request {
+            CoordinatorRequest::InitProducerId(request) => {
                 let id = of_id(request.transactional_id.as_deref().unwrap_or_default());
-                let answer = call.ask(id, &request, |answer| Answer {
-                    code: answer.error_code.into(),
-                    producer: producer(answer.producer_id, answer.producer_epoch),
+                let response = call.dispatch(id, &request, |response| CoordinatorResponse {
+                    code: response.error_code.into(),
+                    producer: producer(response.producer_id, response.producer_epoch),
                 });
-                answer.await
+                response.await
             }
-            Question::Partitions(request) => {
+            CoordinatorRequest::Partitions(request) => {
                 let id = of_id(&request.v3_and_below_transactional_id);
-                let answer = call.ask(id, &request, |answer| {
-                    let topics = answer.results_by_topic_v3_and_below.iter();
+                let response = call.dispatch(id, &request, |response| {
+                    let topics = response.results_by_topic_v3_and_below.iter();
                     let parts = topics.flat_map(|topic| &topic.results_by_partition);
                     only(worst(parts.map(|part| part.partition_error_code)))
                 });
-                answer.await
+                response.await
             }
-            Question::Group(request) => {
+            CoordinatorRequest::Group(request) => {
                 let id = of_id(&request.transactional_id);
-                let answer = call.ask(id, &request, |answer| only(answer.error_code.into()));
-                answer.await
+                let response =
+                    call.dispatch(id, &request, |response| only(response.error_code.into()));
+                response.await
             }
-            Question::Offsets(request) => {
-                let group = Coordinated::Group(request.group_id.clone());
-                let answer = call.ask(group, &request, |answer| {
-                    let parts = answer.topics.iter().flat_map(|topic| &topic.partitions);
+            CoordinatorRequest::Offsets(request) => {
+                let group = CoordinatorKey::Group(request.group_id.clone());
+                let response = call.dispatch(group, &request, |response| {
+                    let parts = response.topics.iter().flat_map(|topic| &topic.partitions);
                     only(worst(parts.map(|part| part.error_code)))
                 });
-                answer.await
+                response.await
             }
-            Question::End(request) => {
+            CoordinatorRequest::End(request) => {
                 let id = of_id(&request.transactional_id);
-                let answer = call.ask(id, &request, |answer| Answer {
-                    code: answer.error_code.into(),
-                    producer: producer(answer.producer_id, answer.producer_epoch),
+                let response = call.dispatch(id, &request, |response| CoordinatorResponse {
+                    code: response.error_code.into(),
+                    producer: producer(response.producer_id, response.producer_epoch),
                 });
-                answer.await
+                response.await
             }
         }
     }
 
-    async fn link(&self, what: &Coordinated, deadline: Instant) -> Result<Link, ClientError> {
+    async fn link(&self, what: &CoordinatorKey, deadline: Instant) -> Result<Link, ClientError> {
         let known = self.known.lock().get(what).copied();
         let broker = match known {
             Some(broker) => broker,
@@ -105,43 +109,43 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    async fn ask<Q: RequestMessage>(
+    async fn dispatch<Q: RequestMessage>(
         &self,
-        what: Coordinated,
+        what: CoordinatorKey,
         request: &Q,
-        read: impl Fn(Q::Response) -> Answer,
-    ) -> Result<Answer, ClientError> {
-        let answer = async {
+        read: impl Fn(Q::Response) -> CoordinatorResponse,
+    ) -> Result<CoordinatorResponse, ClientError> {
+        let result = async {
             let link = self.coordinators.link(&what, self.deadline).await?;
             let newest = self.version.newest(Q::API);
-            let answer = link.call_up_to(newest, request, self.deadline).await;
-            if answer.is_err() {
+            let result = link.call_up_to(newest, request, self.deadline).await;
+            if result.is_err() {
                 // The broker may be hung, so make the next call reconnect.
                 link.close();
             }
-            answer
+            result
         };
-        let answer = match answer.await {
+        let result = match result.await {
             Ok(response) => Ok(read(response)),
             Err(ClientError::Refused { code, .. }) => Ok(only(code)),
             Err(ClientError::UnsupportedApi { .. }) => Ok(only(ErrorCode::UnsupportedVersion)),
             Err(error) => Err(error),
         };
-        let is_moved = answer.as_ref().map_or(true, |answer| {
+        let is_moved = result.as_ref().map_or(true, |result| {
             matches!(
-                answer.code,
+                result.code,
                 ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable
             )
         });
         if is_moved {
             self.coordinators.known.lock().remove(&what);
         }
-        answer
+        result
     }
 }
 
-fn only(code: ErrorCode) -> Answer {
-    Answer {
+fn only(code: ErrorCode) -> CoordinatorResponse {
+    CoordinatorResponse {
         code,
         producer: None,
     }

@@ -26,7 +26,7 @@ use kuorum_protocol::messages::txn_offset_commit::{
 use kuorum_protocol::{ApiKey, ErrorCode, LeaderEpoch, Monotonic, ProducerEpoch, ProducerId};
 use kuorum_transport::Backoff;
 
-use super::super::core::{Key, STILL_ENDING};
+use super::super::core::{CONCURRENT_TRANSACTIONS_BACKOFF, Key};
 use crate::cluster::TransactionVersion;
 use crate::consumer::TopicPartition;
 use crate::error::{ProduceError, TransactionError};
@@ -34,7 +34,7 @@ use crate::group::GroupMetadata;
 
 /// Timeout of a request's first attempt, kept short in case the broker is hung. It doubles with
 /// each retry.
-const FIRST_ANSWER: Duration = Duration::from_secs(2);
+const INITIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The producer settings that the state machine uses.
 #[derive(Clone, Debug)]
@@ -64,12 +64,12 @@ enum Phase {
     Committing,
     Aborting,
     /// The producer has failed fatally.
-    Over(TransactionError),
+    FatalError(TransactionError),
 }
 
 /// The outcome of the last transaction that the application tried to commit.
 #[derive(Clone, Debug, PartialEq)]
-enum Verdict {
+enum CommitResult {
     /// The outcome is not known yet.
     Pending,
     Committed,
@@ -78,8 +78,8 @@ enum Verdict {
 
 /// The kind of a coordinator request, from which the message is built.
 #[derive(Clone, Debug, PartialEq)]
-enum Asked {
-    Identity,
+enum RequestKind {
+    InitProducerId,
     Partitions(BTreeSet<Key>),
     /// AddOffsetsToTxn.
     Group,
@@ -91,8 +91,8 @@ enum Asked {
 
 /// A request for the transaction coordinator or, for `Offsets`, the group coordinator.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Question {
-    Identity(InitProducerIdRequest),
+pub(crate) enum CoordinatorRequest {
+    InitProducerId(InitProducerIdRequest),
     Partitions(AddPartitionsToTxnRequest),
     Group(AddOffsetsToTxnRequest),
     Offsets(TxnOffsetCommitRequest),
@@ -101,7 +101,7 @@ pub(crate) enum Question {
 
 /// The relevant fields of a coordinator's response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct CoordinatorResponse {
     pub(crate) code: ErrorCode,
     /// The new producer id and epoch, if the response has them.
     pub(crate) producer: Option<(ProducerId, ProducerEpoch)>,
@@ -109,7 +109,7 @@ pub(crate) struct Answer {
 
 /// The state of the producer's batches, as input to `step`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Outlook {
+pub(crate) struct BatchState {
     /// Partitions that must be added to the transaction before their batches can be sent.
     pub(crate) to_add: BTreeSet<Key>,
     /// Whether every record has been acknowledged or has failed.
@@ -120,24 +120,24 @@ pub(crate) struct Outlook {
 
 /// A coordinator request with its transaction version and timeout.
 #[derive(Debug)]
-pub(crate) struct Asking {
-    pub(crate) question: Question,
+pub(crate) struct PendingCall {
+    pub(crate) coordinator_request: CoordinatorRequest,
     pub(crate) version: TransactionVersion,
-    pub(crate) patience: Duration,
+    pub(crate) attempt_timeout: Duration,
 }
 
 /// The request to send now, or when to step again.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
     /// The request to send, if one is due.
-    pub(crate) question: Option<Asking>,
+    pub(crate) coordinator_request: Option<PendingCall>,
     /// When to step again if no event occurs earlier.
     pub(crate) wake_at: Option<Monotonic>,
 }
 
 /// The effect of a coordinator's response on the producer core.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum News {
+pub(crate) enum Effect {
     None,
     /// New batches use this producer id and epoch.
     Producer(ProducerId, ProducerEpoch),
@@ -147,7 +147,7 @@ pub(crate) enum News {
 
 /// How to react to a response's error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Meaning {
+enum Reaction {
     Done,
     Again,
     /// Retry after a short delay, because the previous transaction is still ending.
@@ -160,9 +160,9 @@ enum Meaning {
 pub(crate) struct Transactions {
     settings: Settings,
     phase: Phase,
-    verdict: Verdict,
-    /// Whether the application has retrieved `verdict`.
-    is_heard: bool,
+    commit_result: CommitResult,
+    /// Whether the application has retrieved `commit_result`.
+    is_outcome_reported: bool,
     producer: Option<(ProducerId, ProducerEpoch)>,
     /// The transaction version used with this epoch, or `None` while the epoch is unused.
     version: Option<TransactionVersion>,
@@ -173,31 +173,31 @@ pub(crate) struct Transactions {
     offsets: Option<Offsets>,
     /// The group that AddOffsetsToTxn has added to the transaction.
     group: Option<String>,
-    under_way: Option<Asked>,
+    outstanding: Option<RequestKind>,
     /// The last request, if it must be retried.
-    to_repeat: Option<Asked>,
+    to_repeat: Option<RequestKind>,
     retry_at: Monotonic,
     backoff: Backoff,
-    trouble: String,
+    last_failure: String,
 }
 
 impl Transactions {
     pub(crate) fn new(settings: Settings) -> Self {
         Self {
             phase: Phase::Uninitialised,
-            verdict: Verdict::Committed,
-            is_heard: true,
+            commit_result: CommitResult::Committed,
+            is_outcome_reported: true,
             producer: None,
             version: None,
             is_begun: false,
             is_in_doubt: false,
             offsets: None,
             group: None,
-            under_way: None,
+            outstanding: None,
             to_repeat: None,
             retry_at: Monotonic::default(),
             backoff: Backoff::new(settings.retry_backoff, settings.retry_backoff_max),
-            trouble: "nobody was asked yet".to_owned(),
+            last_failure: "the coordinator has not responded yet".to_owned(),
             settings,
         }
     }
@@ -205,8 +205,8 @@ impl Transactions {
     /// Begins a transaction with this version. Returns `false` if the producer is not ready yet.
     pub(crate) fn begin(&mut self, version: TransactionVersion) -> Result<bool, TransactionError> {
         match &self.phase {
-            Phase::Over(error) => return Err(error.clone()),
-            _ if !self.is_heard => return Err(self.unknown()),
+            Phase::FatalError(error) => return Err(error.clone()),
+            _ if !self.is_outcome_reported => return Err(self.unknown()),
             // The application leaked the previous transaction, so abort it here.
             Phase::InTransaction | Phase::Failed(_) => {
                 self.abort();
@@ -233,7 +233,9 @@ impl Transactions {
                 self.is_begun = true;
                 Ok(())
             }
-            _ => Err(self.refusal().unwrap_or_else(|| given_up("it has ended"))),
+            _ => Err(self
+                .refusal()
+                .unwrap_or_else(|| aborted_error("it has ended"))),
         }
     }
 
@@ -256,28 +258,28 @@ impl Transactions {
     pub(crate) fn error(&self) -> Option<TransactionError> {
         match &self.phase {
             Phase::Failed(why) => Some(TransactionError::Abortable(why.clone())),
-            Phase::Over(error) => Some(error.clone()),
+            Phase::FatalError(error) => Some(error.clone()),
             _ => None,
         }
     }
 
     /// Starts committing the transaction. [`outcome`](Self::outcome) returns the result.
     pub(crate) fn commit(&mut self) {
-        self.is_heard = false;
-        self.verdict = match self.phase.clone() {
+        self.is_outcome_reported = false;
+        self.commit_result = match self.phase.clone() {
             Phase::InTransaction if !self.is_begun => {
                 self.phase = Phase::Ready;
-                Verdict::Committed
+                CommitResult::Committed
             }
             Phase::InTransaction => {
                 self.phase = Phase::Committing;
-                Verdict::Pending
+                CommitResult::Pending
             }
             Phase::Failed(why) => {
                 self.abort();
-                Verdict::Aborted(why)
+                CommitResult::Aborted(why)
             }
-            _ => Verdict::Pending,
+            _ => CommitResult::Pending,
         };
     }
 
@@ -297,22 +299,24 @@ impl Transactions {
     /// Returns the result of the last commit, or `None` while it is pending or the transaction is
     /// still being aborted.
     pub(crate) fn outcome(&mut self) -> Option<Result<(), TransactionError>> {
-        let outcome = match (&self.verdict, &self.phase) {
-            (Verdict::Committed, _) => Ok(()),
-            (_, Phase::Over(error)) => Err(error.clone()),
-            (Verdict::Pending, _) => return None,
-            (Verdict::Aborted(_), Phase::Aborting) if !self.is_heard => return None,
-            (Verdict::Aborted(why), _) => Err(TransactionError::Abortable(why.clone())),
+        let outcome = match (&self.commit_result, &self.phase) {
+            (CommitResult::Committed, _) => Ok(()),
+            (_, Phase::FatalError(error)) => Err(error.clone()),
+            (CommitResult::Pending, _) => return None,
+            (CommitResult::Aborted(_), Phase::Aborting) if !self.is_outcome_reported => {
+                return None;
+            }
+            (CommitResult::Aborted(why), _) => Err(TransactionError::Abortable(why.clone())),
         };
-        self.is_heard = true;
+        self.is_outcome_reported = true;
         Some(outcome)
     }
 
     /// Returns the error to report when waiting for the commit's result times out.
     pub(crate) fn late_outcome(&mut self) -> TransactionError {
-        match &self.verdict {
-            Verdict::Aborted(why) => {
-                self.is_heard = true;
+        match &self.commit_result {
+            CommitResult::Aborted(why) => {
+                self.is_outcome_reported = true;
                 TransactionError::Abortable(why.clone())
             }
             _ => self.unknown(),
@@ -320,11 +324,11 @@ impl Transactions {
     }
 
     fn unknown(&self) -> TransactionError {
-        let asked = self.under_way.as_ref().or(self.to_repeat.as_ref());
-        TransactionError::Unknown(match (&self.verdict, asked) {
-            (Verdict::Pending, Some(Asked::End { .. })) => self.trouble.clone(),
-            (Verdict::Pending, _) => "not all of its records are acknowledged yet".to_owned(),
-            _ => "it is known by now, and nobody has asked for it".to_owned(),
+        let kind = self.outstanding.as_ref().or(self.to_repeat.as_ref());
+        TransactionError::Unknown(match (&self.commit_result, kind) {
+            (CommitResult::Pending, Some(RequestKind::End { .. })) => self.last_failure.clone(),
+            (CommitResult::Pending, _) => "not all of its records are acknowledged yet".to_owned(),
+            _ => "call outcome() to get the result of the last commit".to_owned(),
         })
     }
 
@@ -332,14 +336,14 @@ impl Transactions {
     pub(crate) fn is_ready(&self) -> Option<Result<(), TransactionError>> {
         match &self.phase {
             Phase::Ready => Some(Ok(())),
-            Phase::Over(error) => Some(Err(error.clone())),
+            Phase::FatalError(error) => Some(Err(error.clone())),
             _ => None,
         }
     }
 
     /// Returns a description of the latest failure.
-    pub(crate) fn trouble(&self) -> &str {
-        &self.trouble
+    pub(crate) fn last_failure(&self) -> &str {
+        &self.last_failure
     }
 
     /// Returns the highest Produce version that the transaction version allows.
@@ -354,13 +358,15 @@ impl Transactions {
 
     /// Returns the error for the transaction's records, if the transaction can no longer commit.
     pub(crate) fn refusal(&self) -> Option<ProduceError> {
-        match (&self.phase, &self.verdict) {
-            (Phase::Over(TransactionError::Fatal { reason, .. }), _) => {
+        match (&self.phase, &self.commit_result) {
+            (Phase::FatalError(TransactionError::Fatal { reason, .. }), _) => {
                 Some(ProduceError::Fenced(reason.clone()))
             }
-            (Phase::Failed(why), _) => Some(given_up(why)),
-            (Phase::Aborting, Verdict::Aborted(why)) if !self.is_heard => Some(given_up(why)),
-            (Phase::Aborting, _) => Some(given_up("the application gave it up")),
+            (Phase::Failed(why), _) => Some(aborted_error(why)),
+            (Phase::Aborting, CommitResult::Aborted(why)) if !self.is_outcome_reported => {
+                Some(aborted_error(why))
+            }
+            (Phase::Aborting, _) => Some(aborted_error("the application aborted it")),
             _ => None,
         }
     }
@@ -368,7 +374,7 @@ impl Transactions {
     /// Handles a failed record by failing the transaction or, for a fatal error, the producer.
     pub(crate) fn fail(&mut self, error: &ProduceError) {
         match error {
-            _ if matches!(self.phase, Phase::Over(_)) => {}
+            _ if matches!(self.phase, Phase::FatalError(_)) => {}
             ProduceError::Refused { code, .. } if is_fatal(*code) => {
                 self.end(explain(*code), false);
             }
@@ -379,8 +385,8 @@ impl Transactions {
 
     /// Fails the producer because authentication failed, so the in-flight request was not sent.
     pub(crate) fn login_rejected(&mut self, reason: String) {
-        let is_commit = self.under_way.take() == Some(Asked::End { is_commit: true });
-        if !matches!(self.phase, Phase::Over(_)) {
+        let is_commit = self.outstanding.take() == Some(RequestKind::End { is_commit: true });
+        if !matches!(self.phase, Phase::FatalError(_)) {
             self.end(reason, is_commit && self.to_repeat.is_some());
         }
     }
@@ -396,7 +402,7 @@ impl Transactions {
             Phase::InTransaction => self.phase = Phase::Failed(why.to_owned()),
             Phase::Committing => {
                 self.phase = Phase::Aborting;
-                self.verdict = Verdict::Aborted(why.to_owned());
+                self.commit_result = CommitResult::Aborted(why.to_owned());
             }
             _ => return,
         }
@@ -404,24 +410,24 @@ impl Transactions {
     }
 
     fn end(&mut self, reason: String, possibly_committed: bool) {
-        self.phase = Phase::Over(TransactionError::Fatal {
+        self.phase = Phase::FatalError(TransactionError::Fatal {
             reason,
             possibly_committed,
         });
     }
 
     /// Returns the next coordinator request, if one is due.
-    pub(crate) fn step(&mut self, now: Monotonic, outlook: Outlook) -> Step {
-        let next = match self.under_way {
+    pub(crate) fn step(&mut self, now: Monotonic, batch_state: BatchState) -> Step {
+        let next = match self.outstanding {
             Some(_) => None,
-            None => self.next(outlook),
+            None => self.next(batch_state),
         };
         let Some(next) = next else {
             return Step::default();
         };
         if now < self.retry_at {
             return Step {
-                question: None,
+                coordinator_request: None,
                 wake_at: Some(self.retry_at),
             };
         }
@@ -429,73 +435,79 @@ impl Transactions {
             self.to_repeat = None;
             self.backoff.reset();
         }
-        let patience = FIRST_ANSWER * 2_u32.pow(self.backoff.tries().min(8));
-        let patience = patience.min(self.settings.request_timeout);
-        let question = self.question(&next);
-        self.under_way = Some(next);
+        let attempt_timeout = INITIAL_TIMEOUT * 2_u32.pow(self.backoff.tries().min(8));
+        let attempt_timeout = attempt_timeout.min(self.settings.request_timeout);
+        let coordinator_request = self.coordinator_request(&next);
+        self.outstanding = Some(next);
         Step {
-            question: Some(Asking {
-                question,
+            coordinator_request: Some(PendingCall {
+                coordinator_request,
                 version: self.version(),
-                patience,
+                attempt_timeout,
             }),
             wake_at: None,
         }
     }
 
-    fn next(&self, outlook: Outlook) -> Option<Asked> {
+    fn next(&self, batch_state: BatchState) -> Option<RequestKind> {
         let is_first = self.version == Some(TransactionVersion::One);
         match &self.phase {
-            Phase::Uninitialised => Some(Asked::Identity),
-            Phase::Ready | Phase::Failed(_) | Phase::Over(_) => None,
+            Phase::Uninitialised => Some(RequestKind::InitProducerId),
+            Phase::Ready | Phase::Failed(_) | Phase::FatalError(_) => None,
             // Wait for in-flight batches: one that arrived after the abort would leave a hanging
             // transaction.
-            Phase::Aborting if is_first && !outlook.is_quiet => None,
-            Phase::Aborting => Some(Asked::End { is_commit: false }),
+            Phase::Aborting if is_first && !batch_state.is_quiet => None,
+            Phase::Aborting => Some(RequestKind::End { is_commit: false }),
             Phase::InTransaction | Phase::Committing => match &self.offsets {
-                _ if !outlook.to_add.is_empty() => Some(Asked::Partitions(outlook.to_add)),
+                _ if !batch_state.to_add.is_empty() => {
+                    Some(RequestKind::Partitions(batch_state.to_add))
+                }
                 Some(offsets)
                     if is_first && self.group.as_deref() != Some(offsets.group.group_id()) =>
                 {
-                    Some(Asked::Group)
+                    Some(RequestKind::Group)
                 }
-                Some(_) => Some(Asked::Offsets),
-                None => (self.phase == Phase::Committing && outlook.is_resolved)
-                    .then_some(Asked::End { is_commit: true }),
+                Some(_) => Some(RequestKind::Offsets),
+                None => (self.phase == Phase::Committing && batch_state.is_resolved)
+                    .then_some(RequestKind::End { is_commit: true }),
             },
         }
     }
 
-    fn question(&self, asked: &Asked) -> Question {
+    fn coordinator_request(&self, kind: &RequestKind) -> CoordinatorRequest {
         let transactional_id = self.settings.id.clone();
         let none = (ProducerId::NONE, ProducerEpoch(-1));
         let (ProducerId(producer_id), ProducerEpoch(producer_epoch)) =
             self.producer.unwrap_or(none);
-        match asked {
-            Asked::Identity => Question::Identity(InitProducerIdRequest {
-                transactional_id: Some(transactional_id),
-                transaction_timeout_ms: i32::try_from(self.settings.timeout.as_millis())
-                    .unwrap_or(i32::MAX),
-                producer_id,
-                producer_epoch,
-            }),
-            Asked::Partitions(keys) => Question::Partitions(AddPartitionsToTxnRequest {
-                v3_and_below_transactional_id: transactional_id,
-                v3_and_below_producer_id: producer_id,
-                v3_and_below_producer_epoch: producer_epoch,
-                v3_and_below_topics: by_topic(keys),
-                ..AddPartitionsToTxnRequest::default()
-            }),
-            Asked::Group => Question::Group(AddOffsetsToTxnRequest {
+        match kind {
+            RequestKind::InitProducerId => {
+                CoordinatorRequest::InitProducerId(InitProducerIdRequest {
+                    transactional_id: Some(transactional_id),
+                    transaction_timeout_ms: i32::try_from(self.settings.timeout.as_millis())
+                        .unwrap_or(i32::MAX),
+                    producer_id,
+                    producer_epoch,
+                })
+            }
+            RequestKind::Partitions(keys) => {
+                CoordinatorRequest::Partitions(AddPartitionsToTxnRequest {
+                    v3_and_below_transactional_id: transactional_id,
+                    v3_and_below_producer_id: producer_id,
+                    v3_and_below_producer_epoch: producer_epoch,
+                    v3_and_below_topics: by_topic(keys),
+                    ..AddPartitionsToTxnRequest::default()
+                })
+            }
+            RequestKind::Group => CoordinatorRequest::Group(AddOffsetsToTxnRequest {
                 transactional_id,
                 producer_id,
                 producer_epoch,
                 group_id: self.offsets_now().group.group_id().to_owned(),
             }),
-            Asked::Offsets => {
+            RequestKind::Offsets => {
                 let Offsets { group, next } = self.offsets_now();
                 let (generation_id, member_id) = group.member();
-                Question::Offsets(TxnOffsetCommitRequest {
+                CoordinatorRequest::Offsets(TxnOffsetCommitRequest {
                     transactional_id,
                     group_id: group.group_id().to_owned(),
                     producer_id,
@@ -506,7 +518,7 @@ impl Transactions {
                     topics: offsets_by_topic(next),
                 })
             }
-            Asked::End { is_commit } => Question::End(EndTxnRequest {
+            RequestKind::End { is_commit } => CoordinatorRequest::End(EndTxnRequest {
                 transactional_id,
                 producer_id,
                 producer_epoch,
@@ -518,67 +530,67 @@ impl Transactions {
     fn offsets_now(&self) -> &Offsets {
         self.offsets
             .as_ref()
-            .expect("only offsets that are there are asked for")
+            .expect("offsets are requested only while some are pending")
     }
 
     /// Handles the response to the in-flight request, or the reason why there was none.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
         now: Monotonic,
         random: u64,
-        answer: Result<Answer, String>,
-    ) -> News {
-        let Some(asked) = self.under_way.take() else {
-            return News::None;
+        response: Result<CoordinatorResponse, String>,
+    ) -> Effect {
+        let Some(kind) = self.outstanding.take() else {
+            return Effect::None;
         };
-        if matches!(self.phase, Phase::Over(_)) {
-            return News::None;
+        if matches!(self.phase, Phase::FatalError(_)) {
+            return Effect::None;
         }
         let is_repeated = self.to_repeat.is_some();
-        let (meaning, answer) = match answer {
-            Ok(answer) => (meaning(&asked, answer.code, self.version()), answer),
+        let (reaction, response) = match response {
+            Ok(response) => (reaction(&kind, response.code, self.version()), response),
             Err(why) => {
                 self.is_in_doubt = true;
-                self.trouble = why;
-                (Meaning::Again, Answer::default())
+                self.last_failure = why;
+                (Reaction::Again, CoordinatorResponse::default())
             }
         };
-        if answer.code != ErrorCode::None {
-            self.trouble = explain(answer.code);
+        if response.code != ErrorCode::None {
+            self.last_failure = explain(response.code);
         }
-        match meaning {
-            Meaning::Done => {
+        match reaction {
+            Reaction::Done => {
                 self.to_repeat = None;
                 self.backoff.reset();
-                return self.done(asked, answer);
+                return self.done(kind, response);
             }
-            Meaning::Soon | Meaning::Again => {
-                let wait = match meaning {
-                    Meaning::Soon => STILL_ENDING,
+            Reaction::Soon | Reaction::Again => {
+                let wait = match reaction {
+                    Reaction::Soon => CONCURRENT_TRANSACTIONS_BACKOFF,
                     _ => self.backoff.next_wait(random),
                 };
                 self.retry_at = now + wait;
-                self.to_repeat = Some(asked);
+                self.to_repeat = Some(kind);
             }
-            Meaning::Abortable => self.give_up(&explain(answer.code)),
-            Meaning::Fatal => {
-                let is_commit = asked == Asked::End { is_commit: true };
-                self.end(explain(answer.code), is_commit && is_repeated);
+            Reaction::Abortable => self.give_up(&explain(response.code)),
+            Reaction::Fatal => {
+                let is_commit = kind == RequestKind::End { is_commit: true };
+                self.end(explain(response.code), is_commit && is_repeated);
             }
         }
-        News::None
+        Effect::None
     }
 
-    fn done(&mut self, asked: Asked, answer: Answer) -> News {
-        match asked {
-            Asked::Partitions(keys) => return News::Added(keys),
-            Asked::Group => {
+    fn done(&mut self, kind: RequestKind, response: CoordinatorResponse) -> Effect {
+        match kind {
+            RequestKind::Partitions(keys) => return Effect::Added(keys),
+            RequestKind::Group => {
                 let offsets = self.offsets.as_ref();
                 self.group = offsets.map(|offsets| offsets.group.group_id().to_owned());
             }
-            Asked::Offsets => self.offsets = None,
-            Asked::Identity => self.phase = Phase::Ready,
-            Asked::End { is_commit } => {
+            RequestKind::Offsets => self.offsets = None,
+            RequestKind::InitProducerId => self.phase = Phase::Ready,
+            RequestKind::End { is_commit } => {
                 self.is_begun = false;
                 self.group = None;
                 self.phase = match is_commit && !self.is_in_doubt {
@@ -586,18 +598,18 @@ impl Transactions {
                     false => Phase::Uninitialised,
                 };
                 if is_commit {
-                    self.verdict = Verdict::Committed;
+                    self.commit_result = CommitResult::Committed;
                 }
             }
         }
-        let Some((id, epoch)) = answer.producer else {
-            return News::None;
+        let Some((id, epoch)) = response.producer else {
+            return Effect::None;
         };
-        self.producer = answer.producer;
+        self.producer = response.producer;
         self.version = None;
         self.is_in_doubt = false;
         self.phase = Phase::Ready;
-        News::Producer(id, epoch)
+        Effect::Producer(id, epoch)
     }
 }
 
@@ -628,7 +640,7 @@ fn offsets_by_topic(next: &BTreeMap<TopicPartition, i64>) -> Vec<TxnOffsetCommit
 }
 
 /// Builds the error for a record whose transaction will not commit.
-pub(crate) fn given_up(why: &str) -> ProduceError {
+pub(crate) fn aborted_error(why: &str) -> ProduceError {
     ProduceError::Refused {
         code: ErrorCode::TransactionAbortable,
         message: format!("the transaction is aborted: {why}"),
@@ -650,32 +662,36 @@ pub(crate) fn is_fatal(code: ErrorCode) -> bool {
 
 /// Classifies a response's error code. Errors that concern only the transaction's contents are
 /// abortable.
-fn meaning(asked: &Asked, code: ErrorCode, version: TransactionVersion) -> Meaning {
+fn reaction(kind: &RequestKind, code: ErrorCode, version: TransactionVersion) -> Reaction {
     let is_first = version == TransactionVersion::One;
-    match (asked, code) {
-        (_, ErrorCode::None) => Meaning::Done,
-        (_, ErrorCode::ConcurrentTransactions) => Meaning::Soon,
-        (_, code) if code.is_retriable() => Meaning::Again,
+    match (kind, code) {
+        (_, ErrorCode::None) => Reaction::Done,
+        (_, ErrorCode::ConcurrentTransactions) => Reaction::Soon,
+        (_, code) if code.is_retriable() => Reaction::Again,
         // The coordinator never saw the transaction, so there is nothing to abort.
-        (Asked::End { is_commit: false }, ErrorCode::InvalidTxnState) if is_first => Meaning::Done,
-        (Asked::End { is_commit: true }, ErrorCode::TransactionAbortable) => Meaning::Abortable,
+        (RequestKind::End { is_commit: false }, ErrorCode::InvalidTxnState) if is_first => {
+            Reaction::Done
+        }
+        (RequestKind::End { is_commit: true }, ErrorCode::TransactionAbortable) => {
+            Reaction::Abortable
+        }
         // The transaction may have timed out. The abort then returns the next epoch, or fails if a
         // newer producer has fenced this one.
-        (Asked::End { is_commit: true }, ErrorCode::InvalidTxnState)
-        | (Asked::Offsets, ErrorCode::InvalidProducerEpoch)
+        (RequestKind::End { is_commit: true }, ErrorCode::InvalidTxnState)
+        | (RequestKind::Offsets, ErrorCode::InvalidProducerEpoch)
             if !is_first =>
         {
-            Meaning::Abortable
+            Reaction::Abortable
         }
-        (Asked::Identity | Asked::End { .. }, _) => Meaning::Fatal,
+        (RequestKind::InitProducerId | RequestKind::End { .. }, _) => Reaction::Fatal,
         (
             _,
             ErrorCode::InvalidProducerEpoch
             | ErrorCode::UnknownProducerId
             | ErrorCode::InvalidTxnState,
-        ) => Meaning::Fatal,
-        (_, code) if is_fatal(code) => Meaning::Fatal,
-        _ => Meaning::Abortable,
+        ) => Reaction::Fatal,
+        (_, code) if is_fatal(code) => Reaction::Fatal,
+        _ => Reaction::Abortable,
     }
 }
 
@@ -685,7 +701,7 @@ fn explain(code: ErrorCode) -> String {
             "another instance has taken the transactional.id, or the transaction took longer than transaction.timeout.ms"
         }
         ErrorCode::InvalidProducerIdMapping | ErrorCode::UnknownProducerId => {
-            "the cluster has forgotten the transactional.id, or given it another producer"
+            "the transactional.id has expired, or now has another producer id"
         }
         ErrorCode::InvalidTxnState => {
             "the transaction is not open, perhaps because it took longer than transaction.timeout.ms"
@@ -694,7 +710,7 @@ fn explain(code: ErrorCode) -> String {
             "transaction.timeout.ms is above what the brokers allow (transaction.max.timeout.ms)"
         }
         ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::StaleMemberEpoch => {
-            "the consumer's partitions may be another's by now"
+            "another member may own the consumer's partitions now"
         }
         ErrorCode::FencedInstanceId => "another consumer has taken the group.instance.id",
         ErrorCode::TransactionalIdAuthorizationFailed => {

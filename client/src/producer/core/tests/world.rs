@@ -4,7 +4,7 @@
 use super::*;
 
 /// The brokers refuse a batch with more records as too large.
-const MOST_RECORDS: usize = 4;
+const MAX_BATCH_RECORDS: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
 enum Mutation {
@@ -14,7 +14,7 @@ enum Mutation {
     RetryIsRenumbered,
     /// A failed batch is dropped without an error.
     RetryIsDropped,
-    /// A request without an answer counts as not written.
+    /// A request without a response is treated as not written.
     SilenceMeansAbsent,
     /// Several batches are sent before the broker knows the producer.
     FirstBatchHasCompany,
@@ -35,8 +35,8 @@ impl Mutation {
         match self {
             Self::RetryGoesLast => {
                 if let Some(mut batch) = waiting.pop_front_if(|batch| batch.attempts == 1) {
-                    batch.place = core.next_place;
-                    core.next_place += SPAN;
+                    batch.batch_id = core.next_batch_id;
+                    core.next_batch_id += SPAN;
                     waiting.push_back(batch);
                 }
             }
@@ -68,7 +68,7 @@ impl Log {
     fn append(&mut self, bytes: &Bytes) -> Result<i64, ErrorCode> {
         let (epoch, first, records) = content(bytes);
         let last = BatchView::parse(bytes).unwrap().last_sequence().0;
-        if records.len() > MOST_RECORDS {
+        if records.len() > MAX_BATCH_RECORDS {
             return Err(ErrorCode::MessageTooLarge);
         }
         let known = !self.last.is_empty();
@@ -102,7 +102,7 @@ impl Log {
     }
 }
 
-/// Small, and the same everywhere.
+/// A small random generator that behaves the same on every platform.
 struct Random(u64);
 
 impl Random {
@@ -124,13 +124,13 @@ struct World {
     now: Monotonic,
     log: Log,
     leader: i32,
-    /// Whom the producer believes to lead.
+    /// The leader in the producer's metadata.
     believed: Option<i32>,
     /// Requests on the connection to each broker, in the order in which they were sent.
     wires: BTreeMap<i32, VecDeque<OutRequest>>,
     /// Requests on connections that the producer has given up; a broker may still read them.
-    ghosts: BTreeMap<i32, VecDeque<OutRequest>>,
-    answers: Vec<(OutRequest, Vec<Result<Ack, Failure>>)>,
+    abandoned: BTreeMap<i32, VecDeque<OutRequest>>,
+    responses: Vec<(OutRequest, Vec<Result<Ack, Failure>>)>,
     core: Core<u32>,
     done: Done<u32>,
     next_record: u32,
@@ -168,16 +168,16 @@ impl World {
             leader: 1,
             believed: Some(1),
             wires: BTreeMap::from([(1, VecDeque::new()), (2, VecDeque::new())]),
-            ghosts: BTreeMap::from([(1, VecDeque::new()), (2, VecDeque::new())]),
-            answers: Vec::new(),
+            abandoned: BTreeMap::from([(1, VecDeque::new()), (2, VecDeque::new())]),
+            responses: Vec::new(),
             core,
             done: Vec::new(),
             next_record: 0,
         }
     }
 
-    /// The transaction ends if it has failed, and now and then when it is delivered:
-    /// the next has a higher epoch.
+    /// Ends the transaction if it has failed, and sometimes once it is delivered. The next one has
+    /// a higher epoch.
     fn end_transaction(&mut self, before: usize) {
         let has_failed = self.done[before..]
             .iter()
@@ -202,8 +202,8 @@ impl World {
         }
         if !calm && self.random.chance(2) {
             self.leader = 3 - self.leader;
-            // A broker works off what lies in its sockets before it leads again.
-            self.ghosts.get_mut(&self.leader).unwrap().clear();
+            // A broker drains its sockets before it becomes leader again.
+            self.abandoned.get_mut(&self.leader).unwrap().clear();
         }
         if calm || self.random.chance(10) {
             self.believed = Some(self.leader);
@@ -227,7 +227,7 @@ impl World {
                 self.break_connection(broker);
             }
             if self.random.chance(20)
-                && let Some(ghost) = self.ghosts.get_mut(&broker).unwrap().pop_front()
+                && let Some(ghost) = self.abandoned.get_mut(&broker).unwrap().pop_front()
             {
                 for batch in ghost.batches {
                     if broker == self.leader {
@@ -236,9 +236,9 @@ impl World {
                 }
             }
         }
-        while !self.answers.is_empty() && (calm || self.random.chance(50)) {
-            let which = self.random.below(self.answers.len() as u64) as usize;
-            let (request, results) = self.answers.swap_remove(which);
+        while !self.responses.is_empty() && (calm || self.random.chance(50)) {
+            let which = self.random.below(self.responses.len() as u64) as usize;
+            let (request, results) = self.responses.swap_remove(which);
             self.core.request_done(request.id);
             for (batch, result) in request.batches.iter().zip(results) {
                 self.core
@@ -247,7 +247,7 @@ impl World {
         }
     }
 
-    /// The broker reads one request and answers it.
+    /// The broker reads one request and responds.
     fn serve(&mut self, broker: i32, calm: bool) {
         let Some(request) = self.wires.get_mut(&broker).unwrap().pop_front() else {
             return;
@@ -272,19 +272,18 @@ impl World {
                 }
             });
         }
-        self.answers.push((request, results));
+        self.responses.push((request, results));
     }
 
-    /// All that is under way on a connection gets no answer.
-    /// The broker may have done it, do it later, or never.
+    /// Fails all in-flight requests of a connection.
     fn break_connection(&mut self, broker: i32) {
         let unread: Vec<_> = self.wires.get_mut(&broker).unwrap().drain(..).collect();
-        let (lost, kept): (Vec<_>, Vec<_>) = std::mem::take(&mut self.answers)
+        let (lost, kept): (Vec<_>, Vec<_>) = std::mem::take(&mut self.responses)
             .into_iter()
             .partition(|(r, _)| r.broker == broker);
-        self.answers = kept;
+        self.responses = kept;
         let read_later = self.random.below(unread.len() as u64 + 1) as usize;
-        self.ghosts
+        self.abandoned
             .get_mut(&broker)
             .unwrap()
             .extend(unread[..read_later].iter().cloned());
@@ -292,9 +291,9 @@ impl World {
             let results = request
                 .batches
                 .iter()
-                .map(|_| Err(Failure::NoAnswer("closed".into())));
+                .map(|_| Err(Failure::NoResponse("closed".into())));
             let results = results.collect();
-            self.answers.push((request, results));
+            self.responses.push((request, results));
         }
     }
 }
@@ -326,7 +325,11 @@ fn run(seed: u64, mutation: Option<Mutation>) -> Result<(), &'static str> {
             mutation.apply(&mut world.core, world.now);
         }
     }
-    while world.ghosts.values().any(|ghosts| !ghosts.is_empty()) {
+    while world
+        .abandoned
+        .values()
+        .any(|abandoned| !abandoned.is_empty())
+    {
         world.step(true);
     }
     holds(world.largest_batch <= batch_size, "a batch is too large")?;

@@ -5,14 +5,14 @@ fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// One producer, with a helper for each thing that a test wants to say.
-struct Desk {
+/// A transactional producer's state, and helpers for the tests.
+struct Fixture {
     transactions: Transactions,
     now: Monotonic,
     version: TransactionVersion,
 }
 
-impl Desk {
+impl Fixture {
     fn new(version: TransactionVersion) -> Self {
         Self {
             transactions: Transactions::new(Settings {
@@ -27,20 +27,20 @@ impl Desk {
         }
     }
 
-    /// One that has its identity.
+    /// Returns a producer that has its id and epoch.
     fn ready(version: TransactionVersion) -> Self {
-        let mut desk = Self::new(version);
-        assert_eq!(desk.asks(), "identity");
-        desk.gives(7, 0);
-        desk
+        let mut fixture = Self::new(version);
+        assert_eq!(fixture.asks(), "identity");
+        fixture.gives(7, 0);
+        fixture
     }
 
-    /// One in a transaction with a record and, in version 1, its partition.
+    /// Returns a producer in a transaction with a record and, in version 1, its partition.
     fn writing(version: TransactionVersion) -> Self {
-        let mut desk = Self::ready(version);
-        assert_eq!(desk.transactions.begin(version), Ok(true));
-        desk.transactions.take_record().expect("it is open");
-        desk
+        let mut fixture = Self::ready(version);
+        assert_eq!(fixture.transactions.begin(version), Ok(true));
+        fixture.transactions.take_record().expect("it is open");
+        fixture
     }
 
     fn begin(&mut self) -> Result<bool, TransactionError> {
@@ -54,34 +54,37 @@ impl Desk {
         });
     }
 
-    /// What is asked next, when all records are where they go.
+    /// Returns the next request, assuming that all records are acknowledged.
     fn asks(&mut self) -> &'static str {
-        self.asks_while(&Outlook {
+        self.asks_while(&BatchState {
             is_resolved: true,
             is_quiet: true,
-            ..Outlook::default()
+            ..BatchState::default()
         })
     }
 
-    fn asks_while(&mut self, outlook: &Outlook) -> &'static str {
-        let mut step = self.transactions.step(self.now, outlook.clone());
+    fn asks_while(&mut self, batch_state: &BatchState) -> &'static str {
+        let mut step = self.transactions.step(self.now, batch_state.clone());
         if let Some(at) = step.wake_at {
             self.now = at;
-            step = self.transactions.step(self.now, outlook.clone());
+            step = self.transactions.step(self.now, batch_state.clone());
         }
-        match step.question.map(|asking| asking.question) {
+        match step
+            .coordinator_request
+            .map(|pending| pending.coordinator_request)
+        {
             None => "",
-            Some(Question::Identity(_)) => "identity",
-            Some(Question::Partitions(_)) => "partitions",
-            Some(Question::Group(_)) => "group",
-            Some(Question::Offsets(_)) => "offsets",
-            Some(Question::End(end)) if end.committed => "commit",
-            Some(Question::End(_)) => "abort",
+            Some(CoordinatorRequest::InitProducerId(_)) => "identity",
+            Some(CoordinatorRequest::Partitions(_)) => "partitions",
+            Some(CoordinatorRequest::Group(_)) => "group",
+            Some(CoordinatorRequest::Offsets(_)) => "offsets",
+            Some(CoordinatorRequest::End(end)) if end.committed => "commit",
+            Some(CoordinatorRequest::End(_)) => "abort",
         }
     }
 
-    fn gets(&mut self, code: ErrorCode) -> News {
-        let answer = Answer {
+    fn gets(&mut self, code: ErrorCode) -> Effect {
+        let answer = CoordinatorResponse {
             code,
             producer: None,
         };
@@ -90,21 +93,22 @@ impl Desk {
 
     fn gives(&mut self, id: i64, epoch: i16) {
         let producer = (ProducerId(id), ProducerEpoch(epoch));
-        let answer = Answer {
+        let answer = CoordinatorResponse {
             code: ErrorCode::None,
             producer: Some(producer),
         };
-        let news = News::Producer(producer.0, producer.1);
-        assert_eq!(self.answer(Ok(answer)), news);
+        let has_work = Effect::Producer(producer.0, producer.1);
+        assert_eq!(self.answer(Ok(answer)), has_work);
     }
 
-    fn gets_no_answer(&mut self) {
+    fn gets_no_response(&mut self) {
         self.answer(Err("broker 1 does not answer".to_owned()));
     }
 
-    fn answer(&mut self, answer: Result<Answer, String>) -> News {
+    fn answer(&mut self, answer: Result<CoordinatorResponse, String>) -> Effect {
         // The middle of the jitter.
-        self.transactions.answered(self.now, u64::MAX / 2, answer)
+        self.transactions
+            .on_response(self.now, u64::MAX / 2, answer)
     }
 
     fn is_at(&self) -> &'static str {
@@ -115,42 +119,42 @@ impl Desk {
             Phase::Failed(_) => "failed",
             Phase::Committing => "committing",
             Phase::Aborting => "aborting",
-            Phase::Over(_) => "over",
+            Phase::FatalError(_) => "over",
         }
     }
 }
 
-/// A desk at which this question has just been asked.
-fn asked(question: &str) -> Desk {
-    let mut desk = match question {
-        "identity" => Desk::new(Two),
-        "partitions" | "group" => Desk::writing(One),
-        _ => Desk::writing(Two),
+/// Returns a producer that has just sent this request.
+fn kind(coordinator_request: &str) -> Fixture {
+    let mut fixture = match coordinator_request {
+        "identity" => Fixture::new(Two),
+        "partitions" | "group" => Fixture::writing(One),
+        _ => Fixture::writing(Two),
     };
-    let mut outlook = Outlook {
+    let mut batch_state = BatchState {
         is_resolved: true,
         is_quiet: true,
-        ..Outlook::default()
+        ..BatchState::default()
     };
-    match question {
+    match coordinator_request {
         "partitions" => {
-            outlook.to_add.insert(Key {
+            batch_state.to_add.insert(Key {
                 topic: "payments".into(),
                 partition: 0,
             });
         }
-        "group" | "offsets" => desk.take_offsets(),
-        "commit" => desk.transactions.commit(),
-        "abort" => assert!(desk.transactions.abort()),
+        "group" | "offsets" => fixture.take_offsets(),
+        "commit" => fixture.transactions.commit(),
+        "abort" => assert!(fixture.transactions.abort()),
         _ => {}
     }
-    assert_eq!(desk.asks_while(&outlook), question);
-    desk
+    assert_eq!(fixture.asks_while(&batch_state), coordinator_request);
+    fixture
 }
 
 #[test]
-fn what_each_code_means_as_the_answer_to_each_question() {
-    const QUESTIONS: [&str; 6] = [
+fn each_error_code_is_classified_for_each_request() {
+    const REQUESTS: [&str; 6] = [
         "identity",
         "partitions",
         "group",
@@ -158,7 +162,7 @@ fn what_each_code_means_as_the_answer_to_each_question() {
         "commit",
         "abort",
     ];
-    // Done, soon again, again after the backoff, abortable, fatal.
+    // The reactions are: done, retry soon, retry after the backoff, abortable and fatal.
     let rows = [
         (ErrorCode::None, "d d d d d d"),
         (ErrorCode::ConcurrentTransactions, "s s s s s s"),
@@ -184,92 +188,92 @@ fn what_each_code_means_as_the_answer_to_each_question() {
         (ErrorCode::UnknownServerError, "f a a a f f"),
     ];
     for (code, expected) in rows {
-        let found = QUESTIONS.map(|question| {
-            let mut desk = asked(question);
-            desk.gets(code);
-            let wait = desk.transactions.retry_at.since(desk.now);
-            match (desk.is_at(), wait.as_millis()) {
+        let found = REQUESTS.map(|coordinator_request| {
+            let mut fixture = kind(coordinator_request);
+            fixture.gets(code);
+            let wait = fixture.transactions.retry_at.since(fixture.now);
+            match (fixture.is_at(), wait.as_millis()) {
                 ("over", _) => "f",
                 ("failed", _) => "a",
-                ("aborting", _) if question == "commit" => "a",
+                ("aborting", _) if coordinator_request == "commit" => "a",
                 (_, 0) => "d",
                 (_, 20) => "s",
                 (_, 99..=101) => "r",
-                other => panic!("{code} for {question}: {other:?}"),
+                other => panic!("{code} for {coordinator_request}: {other:?}"),
             }
         });
         assert_eq!(found.join(" "), expected, "{code}");
     }
 }
 
-/// Every state, and what becomes of it when the application begins, writes, commits or aborts.
+/// Checks how begin, send, commit and abort change each state.
 #[test]
-fn what_the_application_can_do_when() {
-    type Row = (&'static str, fn() -> Desk, [&'static str; 4]);
+fn operations_in_each_state() {
+    type Row = (&'static str, fn() -> Fixture, [&'static str; 4]);
     // The state after begin, a record, commit and abort; "no" if that is refused.
     let rows: [Row; 7] = [
         (
             "uninitialised",
-            || Desk::new(Two),
+            || Fixture::new(Two),
             ["uninitialised", "no", "uninitialised", "uninitialised"],
         ),
         (
             "ready",
-            || Desk::ready(Two),
+            || Fixture::ready(Two),
             ["in transaction", "no", "ready", "ready"],
         ),
         (
             "in transaction",
-            || Desk::writing(Two),
+            || Fixture::writing(Two),
             ["aborting", "in transaction", "committing", "aborting"],
         ),
         (
             "failed",
             || {
-                let mut desk = Desk::writing(Two);
-                desk.transactions.fail(&ProduceError::InvalidNeighbour);
-                desk
+                let mut fixture = Fixture::writing(Two);
+                fixture.transactions.fail(&ProduceError::InvalidNeighbour);
+                fixture
             },
             ["aborting", "no", "aborting", "aborting"],
         ),
         (
             "committing",
-            || asked("commit"),
+            || kind("commit"),
             ["no", "no", "committing", "committing"],
         ),
         (
             "aborting",
-            || asked("abort"),
+            || kind("abort"),
             ["aborting", "no", "aborting", "aborting"],
         ),
         (
             "over",
             || {
-                let mut desk = asked("commit");
-                desk.gets(ErrorCode::ProducerFenced);
-                desk
+                let mut fixture = kind("commit");
+                fixture.gets(ErrorCode::ProducerFenced);
+                fixture
             },
             ["no", "no", "over", "over"],
         ),
     ];
     for (name, make, expected) in rows {
         assert_eq!(make().is_at(), name);
-        let acts: [fn(&mut Desk) -> bool; 4] = [
-            |desk| desk.begin().is_ok(),
-            |desk| desk.transactions.take_record().is_ok(),
-            |desk| {
-                desk.transactions.commit();
+        let acts: [fn(&mut Fixture) -> bool; 4] = [
+            |fixture| fixture.begin().is_ok(),
+            |fixture| fixture.transactions.take_record().is_ok(),
+            |fixture| {
+                fixture.transactions.commit();
                 true
             },
-            |desk| {
-                desk.transactions.abort();
+            |fixture| {
+                fixture.transactions.abort();
                 true
             },
         ];
         let found = acts.map(|act| {
-            let mut desk = make();
-            match act(&mut desk) {
-                true => desk.is_at(),
+            let mut fixture = make();
+            match act(&mut fixture) {
+                true => fixture.is_at(),
                 false => "no",
             }
         });
@@ -279,42 +283,42 @@ fn what_the_application_can_do_when() {
 
 #[test]
 fn offsets_and_partitions_come_before_the_end() {
-    // What is asked in two transactions one after the other, by the rules of each version.
+    // The requests of two consecutive transactions, in each transaction version.
     let rows: [(TransactionVersion, &[&str]); 2] = [
         (One, &["partitions", "group", "offsets", "commit"]),
         (Two, &["offsets", "commit"]),
     ];
     for (version, expected) in rows {
-        let mut desk = Desk::ready(version);
+        let mut fixture = Fixture::ready(version);
         for epoch in 1..3 {
-            assert_eq!(desk.begin(), Ok(true));
-            desk.transactions.take_record().expect("it is open");
-            desk.take_offsets();
-            desk.transactions.commit();
-            let mut outlook = Outlook::default();
+            assert_eq!(fixture.begin(), Ok(true));
+            fixture.transactions.take_record().expect("it is open");
+            fixture.take_offsets();
+            fixture.transactions.commit();
+            let mut batch_state = BatchState::default();
             if version == One {
-                outlook.to_add.insert(Key {
+                batch_state.to_add.insert(Key {
                     topic: "payments".into(),
                     partition: 0,
                 });
             }
             let mut found = Vec::new();
-            while desk.transactions.outcome().is_none() {
-                let question = desk.asks_while(&outlook);
-                match question {
+            while fixture.transactions.outcome().is_none() {
+                let coordinator_request = fixture.asks_while(&batch_state);
+                match coordinator_request {
                     "" => {
-                        assert!(!outlook.is_resolved, "there is something to ask");
-                        outlook.is_resolved = true;
+                        assert!(!batch_state.is_resolved, "there is something to ask");
+                        batch_state.is_resolved = true;
                         continue;
                     }
                     "partitions" => {
-                        let added = News::Added(std::mem::take(&mut outlook.to_add));
-                        assert_eq!(desk.gets(ErrorCode::None), added);
+                        let added = Effect::Added(std::mem::take(&mut batch_state.to_add));
+                        assert_eq!(fixture.gets(ErrorCode::None), added);
                     }
-                    "commit" if version == Two => desk.gives(7, epoch),
-                    _ => assert_eq!(desk.gets(ErrorCode::None), News::None),
+                    "commit" if version == Two => fixture.gives(7, epoch),
+                    _ => assert_eq!(fixture.gets(ErrorCode::None), Effect::None),
                 }
-                found.push(question);
+                found.push(coordinator_request);
             }
             assert_eq!(found, expected, "{version:?}");
         }
@@ -322,144 +326,148 @@ fn offsets_and_partitions_come_before_the_end() {
 }
 
 #[test]
-fn a_transaction_without_anything_in_it_asks_nothing() {
+fn an_empty_transaction_sends_no_request() {
     for version in [One, Two] {
-        let mut desk = Desk::ready(version);
-        assert_eq!(desk.begin(), Ok(true));
-        desk.transactions.commit();
-        assert_eq!(desk.transactions.outcome(), Some(Ok(())));
-        assert_eq!(desk.begin(), Ok(true));
-        assert!(desk.transactions.abort());
-        assert_eq!((desk.asks(), desk.begin()), ("", Ok(true)));
+        let mut fixture = Fixture::ready(version);
+        assert_eq!(fixture.begin(), Ok(true));
+        fixture.transactions.commit();
+        assert_eq!(fixture.transactions.outcome(), Some(Ok(())));
+        assert_eq!(fixture.begin(), Ok(true));
+        assert!(fixture.transactions.abort());
+        assert_eq!((fixture.asks(), fixture.begin()), ("", Ok(true)));
     }
 }
 
 #[test]
 fn in_version_1_a_new_epoch_fences_what_is_late() {
-    type Row<'a> = (&'a str, fn(&mut Desk), &'a [&'a str]);
-    // What happens to a transaction, and what is asked before the next begins.
+    type Row<'a> = (&'a str, fn(&mut Fixture), &'a [&'a str]);
+    // (how a transaction ends, the requests before the next one begins)
     let rows: [Row<'_>; 4] = [
-        ("committed", |desk| desk.transactions.commit(), &["commit"]),
+        (
+            "committed",
+            |fixture| fixture.transactions.commit(),
+            &["commit"],
+        ),
         (
             "committed with a lost answer",
-            |desk| {
-                desk.transactions.commit();
-                assert_eq!(desk.asks(), "commit");
-                desk.gets_no_answer();
+            |fixture| {
+                fixture.transactions.commit();
+                assert_eq!(fixture.asks(), "commit");
+                fixture.gets_no_response();
             },
             &["commit", "identity"],
         ),
         (
             "aborted",
-            |desk| assert!(desk.transactions.abort()),
+            |fixture| assert!(fixture.transactions.abort()),
             &["abort", "identity"],
         ),
         (
             "failed",
-            |desk| {
-                desk.transactions.fail(&ProduceError::InvalidNeighbour);
-                desk.transactions.commit();
+            |fixture| {
+                fixture.transactions.fail(&ProduceError::InvalidNeighbour);
+                fixture.transactions.commit();
             },
             &["abort", "identity"],
         ),
     ];
     for (name, happens, expected) in rows {
-        let mut desk = Desk::writing(One);
-        happens(&mut desk);
+        let mut fixture = Fixture::writing(One);
+        happens(&mut fixture);
         let mut found = Vec::new();
         loop {
-            match desk.asks() {
+            match fixture.asks() {
                 "" => break,
                 "identity" => {
-                    desk.gives(7, 1);
+                    fixture.gives(7, 1);
                     found.push("identity");
                 }
-                question => {
-                    desk.gets(ErrorCode::None);
-                    found.push(question);
+                coordinator_request => {
+                    fixture.gets(ErrorCode::None);
+                    found.push(coordinator_request);
                 }
             }
         }
         assert_eq!(found, expected, "{name}");
-        let _ = desk.transactions.outcome();
-        assert_eq!(desk.begin(), Ok(true), "{name}");
+        let _ = fixture.transactions.outcome();
+        assert_eq!(fixture.begin(), Ok(true), "{name}");
     }
-    // The coordinator never heard of it.
-    let mut desk = Desk::writing(One);
-    assert!(desk.transactions.abort());
-    let busy = Outlook::default();
-    assert_eq!(desk.asks_while(&busy), "", "a batch may still arrive");
-    assert_eq!(desk.asks(), "abort");
-    desk.gets(ErrorCode::InvalidTxnState);
-    assert_eq!(desk.asks(), "identity");
+    // The coordinator never saw the transaction.
+    let mut fixture = Fixture::writing(One);
+    assert!(fixture.transactions.abort());
+    let busy = BatchState::default();
+    assert_eq!(fixture.asks_while(&busy), "", "a batch may still arrive");
+    assert_eq!(fixture.asks(), "abort");
+    fixture.gets(ErrorCode::InvalidTxnState);
+    assert_eq!(fixture.asks(), "identity");
 }
 
 #[test]
-fn an_epoch_that_was_used_by_other_rules_is_not_used_again() {
-    for (before, after, asked) in [(One, Two, "identity"), (One, One, ""), (Two, One, "")] {
-        let mut desk = Desk::writing(before);
-        desk.transactions.commit();
-        assert_eq!(desk.asks(), "commit");
+fn a_version_change_bumps_the_epoch() {
+    for (before, after, kind) in [(One, Two, "identity"), (One, One, ""), (Two, One, "")] {
+        let mut fixture = Fixture::writing(before);
+        fixture.transactions.commit();
+        assert_eq!(fixture.asks(), "commit");
         match before {
-            One => assert_eq!(desk.gets(ErrorCode::None), News::None),
-            Two => desk.gives(7, 1),
+            One => assert_eq!(fixture.gets(ErrorCode::None), Effect::None),
+            Two => fixture.gives(7, 1),
         }
-        assert_eq!(desk.transactions.outcome(), Some(Ok(())));
-        let begun = desk.transactions.begin(after);
-        assert_eq!(begun, Ok(asked.is_empty()), "{before:?} to {after:?}");
-        assert_eq!(desk.asks(), asked);
+        assert_eq!(fixture.transactions.outcome(), Some(Ok(())));
+        let begun = fixture.transactions.begin(after);
+        assert_eq!(begun, Ok(kind.is_empty()), "{before:?} to {after:?}");
+        assert_eq!(fixture.asks(), kind);
     }
 }
 
 #[test]
-fn an_unknown_outcome_is_asked_for_until_it_is_heard() {
-    let mut desk = asked("commit");
-    desk.gets_no_answer();
-    assert_eq!(desk.transactions.outcome(), None);
+fn an_unknown_outcome_blocks_until_it_is_retrieved() {
+    let mut fixture = kind("commit");
+    fixture.gets_no_response();
+    assert_eq!(fixture.transactions.outcome(), None);
     let unknown = TransactionError::Unknown("broker 1 does not answer".to_owned());
-    assert_eq!(desk.transactions.late_outcome(), unknown);
-    assert_eq!(desk.begin(), Err(unknown));
-    assert_eq!(desk.asks(), "commit");
-    desk.gives(7, 1);
-    assert!(matches!(desk.begin(), Err(TransactionError::Unknown(_))));
+    assert_eq!(fixture.transactions.late_outcome(), unknown);
+    assert_eq!(fixture.begin(), Err(unknown));
+    assert_eq!(fixture.asks(), "commit");
+    fixture.gives(7, 1);
+    assert!(matches!(fixture.begin(), Err(TransactionError::Unknown(_))));
     for _ in 0..2 {
-        assert_eq!(desk.transactions.outcome(), Some(Ok(())));
+        assert_eq!(fixture.transactions.outcome(), Some(Ok(())));
     }
-    assert_eq!(desk.begin(), Ok(true));
+    assert_eq!(fixture.begin(), Ok(true));
 }
 
 #[test]
-fn whoever_is_fenced_hears_whether_the_commit_may_have_come_first() {
+fn a_fenced_producer_reports_a_possible_commit() {
     for (tries, expected) in [(0, false), (1, true)] {
-        let mut desk = asked("commit");
+        let mut fixture = kind("commit");
         for _ in 0..tries {
-            desk.gets_no_answer();
-            assert_eq!(desk.asks(), "commit");
+            fixture.gets_no_response();
+            assert_eq!(fixture.asks(), "commit");
         }
-        desk.gets(ErrorCode::ProducerFenced);
+        fixture.gets(ErrorCode::ProducerFenced);
         let Some(Err(TransactionError::Fatal {
             possibly_committed, ..
-        })) = desk.transactions.outcome()
+        })) = fixture.transactions.outcome()
         else {
-            panic!("{:?}", desk.transactions);
+            panic!("{:?}", fixture.transactions);
         };
         assert_eq!(possibly_committed, expected);
-        assert_eq!(desk.asks(), "");
+        assert_eq!(fixture.asks(), "");
     }
 }
 
 #[test]
 fn a_commit_after_the_timeout_is_aborted_and_the_producer_continues() {
-    let mut desk = asked("commit");
-    desk.gets(ErrorCode::InvalidTxnState);
-    assert_eq!(desk.transactions.outcome(), None, "it is being aborted");
-    assert_eq!(desk.asks(), "abort");
-    desk.gives(7, 1);
-    let Some(Err(TransactionError::Abortable(why))) = desk.transactions.outcome() else {
-        panic!("{:?}", desk.transactions);
+    let mut fixture = kind("commit");
+    fixture.gets(ErrorCode::InvalidTxnState);
+    assert_eq!(fixture.transactions.outcome(), None, "it is being aborted");
+    assert_eq!(fixture.asks(), "abort");
+    fixture.gives(7, 1);
+    let Some(Err(TransactionError::Abortable(why))) = fixture.transactions.outcome() else {
+        panic!("{:?}", fixture.transactions);
     };
     assert!(why.contains("transaction.timeout.ms"), "{why}");
-    assert_eq!(desk.begin(), Ok(true));
+    assert_eq!(fixture.begin(), Ok(true));
 }
 
 #[test]
@@ -469,7 +477,7 @@ fn a_record_that_fails_takes_the_transaction_with_it() {
         message: String::new(),
         possibly_persisted: false,
     };
-    // When it fails, as what, and what the commit says.
+    // (when the record fails, its error, the commit's result)
     for (is_committing, code, is_fatal) in [
         (false, ErrorCode::InvalidRecord, false),
         (true, ErrorCode::InvalidRecord, false),
@@ -477,22 +485,26 @@ fn a_record_that_fails_takes_the_transaction_with_it() {
         (false, ErrorCode::ProducerFenced, true),
         (true, ErrorCode::ProducerFenced, true),
     ] {
-        let mut desk = Desk::writing(Two);
+        let mut fixture = Fixture::writing(Two);
         if is_committing {
-            desk.transactions.commit();
-            assert_eq!(desk.asks_while(&Outlook::default()), "", "not delivered");
+            fixture.transactions.commit();
+            assert_eq!(
+                fixture.asks_while(&BatchState::default()),
+                "",
+                "not delivered"
+            );
         }
-        desk.transactions.fail(&refused(code));
-        assert!(desk.transactions.refusal().is_some());
+        fixture.transactions.fail(&refused(code));
+        assert!(fixture.transactions.refusal().is_some());
         if !is_committing {
-            desk.transactions.commit();
+            fixture.transactions.commit();
         }
         if !is_fatal {
-            assert_eq!(desk.transactions.outcome(), None, "it is being aborted");
-            assert_eq!(desk.asks(), "abort");
-            desk.gives(7, 1);
+            assert_eq!(fixture.transactions.outcome(), None, "it is being aborted");
+            assert_eq!(fixture.asks(), "abort");
+            fixture.gives(7, 1);
         }
-        let outcome = desk.transactions.outcome();
+        let outcome = fixture.transactions.outcome();
         let found = match &outcome {
             Some(Err(TransactionError::Abortable(why))) => {
                 assert!(why.contains(code.name()), "{why}");
@@ -502,19 +514,24 @@ fn a_record_that_fails_takes_the_transaction_with_it() {
             other => panic!("{other:?}"),
         };
         assert_eq!(found, is_fatal, "{code}");
-        assert_eq!(desk.begin().is_ok(), !is_fatal);
+        assert_eq!(fixture.begin().is_ok(), !is_fatal);
     }
 }
 
 #[test]
 fn a_broker_that_may_be_frozen_gets_more_time_with_each_try() {
-    let mut desk = Desk::new(Two);
+    let mut fixture = Fixture::new(Two);
     let mut found = Vec::new();
     for _ in 0..6 {
-        let step = desk.transactions.step(desk.now, Outlook::default());
-        found.extend(step.question.map(|asking| asking.patience.as_secs()));
-        desk.gets_no_answer();
-        desk.now = desk.transactions.retry_at;
+        let step = fixture
+            .transactions
+            .step(fixture.now, BatchState::default());
+        found.extend(
+            step.coordinator_request
+                .map(|pending| pending.attempt_timeout.as_secs()),
+        );
+        fixture.gets_no_response();
+        fixture.now = fixture.transactions.retry_at;
     }
     assert_eq!(found, [2, 4, 8, 16, 30, 30]);
 }

@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::assignor::Counts;
-use super::membership::{Answer, Membership, Question, Ticket, TopicNames};
+use super::membership::{GroupRequest, GroupResponse, Membership, Ticket, TopicNames};
 use crate::cluster::{Cluster, Link, View, newest_by_name};
 use crate::error::ClientError;
 
 /// Timeout for rechecking the coordinator while JoinGroup or SyncGroup is in flight.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -41,22 +41,26 @@ pub(super) struct Shared {
     /// the coordinator succeeds.
     pub(super) denial: Mutex<Option<ClientError>>,
     /// Timeout for requests that do not wait for other members.
-    pub(super) patience: Duration,
+    pub(super) max_wait: Duration,
     /// Timeout for JoinGroup and SyncGroup, which wait for the other members.
-    pub(super) long_patience: Duration,
+    pub(super) rebalance_timeout: Duration,
     /// How often to check whether the coordinator has moved while JoinGroup or SyncGroup is in
     /// flight.
-    pub(super) look_every: Duration,
+    pub(super) coordinator_check_interval: Duration,
 }
 
 /// Runs until the member has left.
 pub(super) async fn run(shared: Arc<Shared>) {
     let clock: Clock = shared.cluster.clock().clone();
-    let mut waits = FuturesUnordered::new();
+    let mut calls = FuturesUnordered::new();
     loop {
         let step = shared.membership.lock().step(clock.now().monotonic);
-        for (ticket, question) in step.questions {
-            waits.push(Box::pin(ask(Arc::clone(&shared), ticket, question)));
+        for (ticket, group_request) in step.due_requests {
+            calls.push(Box::pin(send_request(
+                Arc::clone(&shared),
+                ticket,
+                group_request,
+            )));
         }
         shared.news.notify_one();
         if step.is_over {
@@ -64,9 +68,9 @@ pub(super) async fn run(shared: Arc<Shared>) {
         }
         tokio::select! {
             biased;
-            Some((ticket, answer)) = waits.next(), if !waits.is_empty() => {
+            Some((ticket, response)) = calls.next(), if !calls.is_empty() => {
                 let now = clock.now().monotonic;
-                shared.membership.lock().answered(now, clock.random(), ticket, answer);
+                shared.membership.lock().on_response(now, clock.random(), ticket, response);
             }
             () = shared.wake.notified() => {}
             () = clock.sleep_until(step.wake_at) => {}
@@ -74,48 +78,56 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn ask(shared: Arc<Shared>, ticket: Ticket, question: Question) -> (Ticket, Answer) {
+async fn send_request(
+    shared: Arc<Shared>,
+    ticket: Ticket,
+    group_request: GroupRequest,
+) -> (Ticket, GroupResponse) {
     let code = ErrorCode::from;
-    let answer = match question {
-        Question::Count(topics) => Answer::Count(shared.count(&topics).await),
-        Question::Names(topics) => Answer::Names(shared.names(&topics).await),
-        Question::ConsumerHeartbeat(request) => {
-            let answer = match shared.send(&request).await {
+    let response = match group_request {
+        GroupRequest::Count(topics) => GroupResponse::Count(shared.count(&topics).await),
+        GroupRequest::Names(topics) => GroupResponse::Names(shared.names(&topics).await),
+        GroupRequest::ConsumerHeartbeat(request) => {
+            let response = match shared.send(&request).await {
                 // The broker is too old for this protocol, so fail instead of retrying.
                 Err(ClientError::UnsupportedApi { .. }) => Ok(ConsumerGroupHeartbeatResponse {
                     error_code: ErrorCode::UnsupportedVersion.code(),
                     ..ConsumerGroupHeartbeatResponse::default()
                 }),
-                answer => answer,
+                response => response,
             };
-            Answer::ConsumerHeartbeat(shared.learn(answer, |answer| code(answer.error_code)))
+            GroupResponse::ConsumerHeartbeat(
+                shared.learn(response, |response| code(response.error_code)),
+            )
         }
-        Question::Join(request) => {
-            let answer = shared.wait_for(&request, |answer| code(answer.error_code));
-            Answer::Join(answer.await)
+        GroupRequest::Join(request) => {
+            let response = shared.wait_for(&request, |response| code(response.error_code));
+            GroupResponse::Join(response.await)
         }
-        Question::Sync(request) => {
-            let answer = shared.wait_for(&request, |answer| code(answer.error_code));
-            Answer::Sync(answer.await)
+        GroupRequest::Sync(request) => {
+            let response = shared.wait_for(&request, |response| code(response.error_code));
+            GroupResponse::Sync(response.await)
         }
-        Question::Describe(request) => {
-            let answer = shared.call(&request, |answer| {
-                code(answer.groups.first().map_or(0, |group| group.error_code))
+        GroupRequest::Describe(request) => {
+            let response = shared.call(&request, |response| {
+                code(response.groups.first().map_or(0, |group| group.error_code))
             });
-            Answer::Describe(answer.await)
+            GroupResponse::Describe(response.await)
         }
-        Question::Locate(request) => Answer::Locate(shared.locate(&request).await),
-        Question::Heartbeat(request) => {
-            let answer = shared.call(&request, |answer| code(answer.error_code));
-            Answer::Heartbeat(answer.await)
+        GroupRequest::OffsetFetch(request) => {
+            GroupResponse::OffsetFetch(shared.fetch_offsets(&request).await)
         }
-        Question::Commit(request) => Answer::Commit(shared.commit(&request).await),
-        Question::Leave(request) => {
-            let answer = shared.call(&request, |answer| code(answer.error_code));
-            Answer::Leave(answer.await)
+        GroupRequest::Heartbeat(request) => {
+            let response = shared.call(&request, |response| code(response.error_code));
+            GroupResponse::Heartbeat(response.await)
+        }
+        GroupRequest::Commit(request) => GroupResponse::Commit(shared.commit(&request).await),
+        GroupRequest::Leave(request) => {
+            let response = shared.call(&request, |response| code(response.error_code));
+            GroupResponse::Leave(response.await)
         }
     };
-    (ticket, answer)
+    (ticket, response)
 }
 
 impl Shared {
@@ -130,15 +142,18 @@ impl Shared {
 
     /// Fetches committed offsets and tags each with its topic id. The ids are fetched first, so
     /// that a topic recreated in between causes repeated records rather than skipped ones.
-    async fn locate(&self, request: &OffsetFetchRequest) -> Result<OffsetFetchResponse, String> {
+    async fn fetch_offsets(
+        &self,
+        request: &OffsetFetchRequest,
+    ) -> Result<OffsetFetchResponse, String> {
         let topics = request.topics.iter().flatten();
         let topics = topics.map(|topic| topic.name.clone()).collect();
         let view = self.metadata(&topics).await?;
-        let answer = self.call(request, |answer| {
-            let of_group = answer.groups.first().map(|group| group.error_code);
-            ErrorCode::from(of_group.unwrap_or(answer.error_code))
+        let result = self.call(request, |result| {
+            let of_group = result.groups.first().map(|group| group.error_code);
+            ErrorCode::from(of_group.unwrap_or(result.error_code))
         });
-        let mut response = answer.await?;
+        let mut response = result.await?;
         for topic in response.groups.iter_mut().flat_map(|it| &mut it.topics) {
             topic.topic_id = view.topic_id(&topic.name).0;
         }
@@ -148,11 +163,11 @@ impl Shared {
     /// Commits by topic id if the coordinator supports it, so that offsets of a deleted topic are
     /// rejected.
     async fn commit(&self, request: &OffsetCommitRequest) -> Result<OffsetCommitResponse, String> {
-        let answer = match request.topics.iter().any(|topic| topic.topic_id.is_nil()) {
+        let response = match request.topics.iter().any(|topic| topic.topic_id.is_nil()) {
             true => self.send(request).await,
             false => self.send_up_to(i16::MAX, request).await,
         };
-        self.learn(answer, super::commits::code_of)
+        self.learn(response, super::commits::code_of)
     }
 
     async fn send<Q: RequestMessage>(&self, request: &Q) -> Result<Q::Response, ClientError> {
@@ -164,15 +179,15 @@ impl Shared {
         newest: i16,
         request: &Q,
     ) -> Result<Q::Response, ClientError> {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.max_wait;
         let broker = self.find(deadline).await?;
         let link = self.cluster.link(broker, deadline).await?;
-        let answer = link.call_up_to(newest, request, deadline).await;
-        if answer.is_err() {
+        let response = link.call_up_to(newest, request, deadline).await;
+        if response.is_err() {
             // The broker may be hung, so make the next call reconnect.
             link.close();
         }
-        answer
+        response
     }
 
     /// Sends a request that may wait for other members, on a dedicated connection. The request
@@ -182,29 +197,32 @@ impl Shared {
         request: &Q,
         code: impl Fn(&Q::Response) -> ErrorCode,
     ) -> Result<Q::Response, String> {
-        let answer = async {
-            let soon = Instant::now() + self.patience;
+        let response = async {
+            let soon = Instant::now() + self.max_wait;
             let broker = self.find(soon).await?;
             let link: Link = self.cluster.open_link(broker, soon).await?;
-            let deadline = Instant::now() + self.long_patience;
+            let deadline = Instant::now() + self.rebalance_timeout;
             tokio::select! {
-                answer = link.call(request, deadline) => answer,
+                response = link.call(request, deadline) => response,
                 () = self.is_replaced(broker) => Err(ClientError::Unreachable {
                     waited: Duration::ZERO,
                     last: format!("broker {broker} does not coordinate the group any more"),
                 }),
             }
         };
-        self.learn(answer.await, code)
+        self.learn(response.await, code)
     }
 
     /// Completes when FindCoordinator returns a broker other than `broker`.
     async fn is_replaced(&self, broker: i32) {
         loop {
-            self.cluster.clock().sleep(self.look_every).await;
+            self.cluster
+                .clock()
+                .sleep(self.coordinator_check_interval)
+                .await;
             let now = self
                 .cluster
-                .coordinator(&self.group, Instant::now() + LOOK)
+                .coordinator(&self.group, Instant::now() + CHECK_TIMEOUT)
                 .await;
             if now.is_ok_and(|now| now != broker) {
                 return;
@@ -230,12 +248,12 @@ impl Shared {
     /// Clears the cached coordinator if the request failed or the broker is not the coordinator.
     fn learn<R>(
         &self,
-        answer: Result<R, ClientError>,
+        response: Result<R, ClientError>,
         code: impl Fn(&R) -> ErrorCode,
     ) -> Result<R, String> {
-        let is_moved = match &answer {
-            Ok(answer) => matches!(
-                code(answer),
+        let is_moved = match &response {
+            Ok(response) => matches!(
+                code(response),
                 ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable
             ),
             Err(_) => true,
@@ -243,10 +261,10 @@ impl Shared {
         if is_moved {
             *self.coordinator.lock() = None;
         }
-        if answer.is_ok() {
+        if response.is_ok() {
             *self.denial.lock() = None;
         }
-        answer.map_err(|error| self.note(error))
+        response.map_err(|error| self.note(error))
     }
 
     /// Describes a failure for the state machine, which retries. A denial is also kept for the
@@ -269,7 +287,7 @@ impl Shared {
         for topic in topics {
             self.cluster.want(topic);
         }
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.max_wait;
         let seen = self.cluster.view().version;
         let view = self.cluster.refresh(seen, deadline).await;
         view.map_err(|error| self.note(error))

@@ -17,16 +17,22 @@ fn is_transient(code: ErrorCode) -> bool {
 }
 
 impl Incremental {
-    pub(super) fn hear(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
-        let (outcome, retry) = match answer {
-            Answer::ConsumerHeartbeat(result) => {
-                (self.beaten(ticket, result), &mut self.beat_retry)
+    pub(super) fn handle_response(
+        &mut self,
+        now: Monotonic,
+        random: u64,
+        ticket: Ticket,
+        response: GroupResponse,
+    ) {
+        let (outcome, retry) = match response {
+            GroupResponse::ConsumerHeartbeat(result) => {
+                (self.on_heartbeat(ticket, result), &mut self.beat_retry)
             }
-            Answer::Commit(result) if self.holdings.commits.awaits(ticket.commit) => {
+            GroupResponse::Commit(result) if self.holdings.commits.awaits(ticket.commit) => {
                 (self.committed(result), &mut self.commit_retry)
             }
-            Answer::Names(_) | Answer::Locate(_) if ticket.turn == self.turn => {
-                (self.looked_up(answer), &mut self.lookup_retry)
+            GroupResponse::Names(_) | GroupResponse::OffsetFetch(_) if ticket.turn == self.turn => {
+                (self.looked_up(response), &mut self.lookup_retry)
             }
             _ => return,
         };
@@ -40,7 +46,7 @@ impl Incremental {
         self.trouble = outcome.err();
     }
 
-    fn beaten(
+    fn on_heartbeat(
         &mut self,
         ticket: Ticket,
         result: Result<ConsumerGroupHeartbeatResponse, String>,
@@ -85,7 +91,7 @@ impl Incremental {
         self.epoch = epoch;
         let interval = u64::try_from(response.heartbeat_interval_ms).unwrap_or(0);
         self.interval = Duration::from_millis(interval).max(SHORTEST_INTERVAL);
-        self.next_beat = self.next_beat.min(ticket.asked_at + self.interval);
+        self.next_beat = self.next_beat.min(ticket.sent_at + self.interval);
         if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
             let assigned: ById = topics
@@ -103,22 +109,22 @@ impl Incremental {
             }
             self.assigned = assigned;
         }
-        self.heard = ticket.asked_at;
+        self.confirmed_at = ticket.sent_at;
         if self.claimed.is_subset(&self.assigned) {
-            self.reconciled = ticket.asked_at;
+            self.reconciled = ticket.sent_at;
         }
         Ok(())
     }
 
-    fn looked_up(&mut self, answer: Answer) -> Result<(), String> {
-        match (self.lookup.take(), answer) {
-            (Some(Lookup::Names), Answer::Names(names)) => {
+    fn looked_up(&mut self, result: GroupResponse) -> Result<(), String> {
+        match (self.lookup.take(), result) {
+            (Some(Lookup::Names), GroupResponse::Names(names)) => {
                 self.names = names?;
                 if self.lacks_names() {
                     return Err("an assigned topic is not in the metadata yet".to_owned());
                 }
             }
-            (Some(Lookup::Offsets(added)), Answer::Locate(response)) => {
+            (Some(Lookup::Offsets(added)), GroupResponse::OffsetFetch(response)) => {
                 match offset_fetch::starts(&response?, &added.keys().cloned().collect()) {
                     Ok(starts) => {
                         self.holdings.grant(starts);

@@ -9,10 +9,10 @@ use super::*;
 
 /// How a member reacts to an error code, for any request type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Meaning {
+enum Reaction {
     Fine,
     /// A retriable error. The coordinator may have moved.
-    AskAgain,
+    Retry,
     /// The group is rebalancing.
     NextGeneration,
     /// The group has moved to a new generation without this member.
@@ -23,16 +23,16 @@ enum Meaning {
     Refused,
 }
 
-fn meaning(code: ErrorCode) -> Meaning {
+fn reaction(code: ErrorCode) -> Reaction {
     match code {
-        ErrorCode::None => Meaning::Fine,
-        ErrorCode::RebalanceInProgress => Meaning::NextGeneration,
+        ErrorCode::None => Reaction::Fine,
+        ErrorCode::RebalanceInProgress => Reaction::NextGeneration,
         // From OffsetCommit v9 on, a group that is gone has an error of its own.
-        ErrorCode::IllegalGeneration | ErrorCode::GroupIdNotFound => Meaning::LeftBehind,
-        ErrorCode::UnknownMemberId => Meaning::Forgotten,
-        ErrorCode::UnknownServerError => Meaning::AskAgain,
-        code if code.is_retriable() => Meaning::AskAgain,
-        _ => Meaning::Refused,
+        ErrorCode::IllegalGeneration | ErrorCode::GroupIdNotFound => Reaction::LeftBehind,
+        ErrorCode::UnknownMemberId => Reaction::Forgotten,
+        ErrorCode::UnknownServerError => Reaction::Retry,
+        code if code.is_retriable() => Reaction::Retry,
+        _ => Reaction::Refused,
     }
 }
 
@@ -42,44 +42,52 @@ fn total(counts: &Counts) -> usize {
 
 impl Classic {
     /// Handles a response or a request failure. `random` adds jitter to the retry backoff.
-    pub(super) fn hear(&mut self, now: Monotonic, random: u64, ticket: Ticket, answer: Answer) {
+    pub(super) fn handle_response(
+        &mut self,
+        now: Monotonic,
+        random: u64,
+        ticket: Ticket,
+        reply: GroupResponse,
+    ) {
         let is_current = ticket.turn == self.turn;
-        let failed = match answer {
-            Answer::Heartbeat(result) => return self.beaten(now, random, ticket, result),
-            Answer::Commit(result) => return self.committed(now, random, ticket, result),
+        let failed = match reply {
+            GroupResponse::Heartbeat(result) => {
+                return self.on_heartbeat(now, random, ticket, result);
+            }
+            GroupResponse::Commit(result) => return self.committed(now, random, ticket, result),
             // After a poll timeout, LeaveGroup is sent without waiting for the response.
-            Answer::Leave(_) if !matches!(self.phase, Phase::Leaving { .. }) => return,
-            Answer::ConsumerHeartbeat(_) | Answer::Names(_) => return,
+            GroupResponse::Leave(_) if !matches!(self.phase, Phase::Leaving { .. }) => return,
+            GroupResponse::ConsumerHeartbeat(_) | GroupResponse::Names(_) => return,
             _ if !is_current => return,
-            Answer::Join(Ok(response)) => self.joined(now, random, response),
-            Answer::Count(Ok(counts)) => self.counted(now, counts),
-            Answer::Sync(Ok(response)) => self.synced(now, random, ticket, &response),
-            Answer::Describe(Ok(response)) => self.described(&response),
-            Answer::Locate(Ok(response)) => self.located(&response),
-            Answer::Leave(Ok(response)) => match ErrorCode::from(response.error_code) {
-                code if meaning(code) == Meaning::AskAgain => Err(code.name().to_owned()),
+            GroupResponse::Join(Ok(response)) => self.joined(now, random, response),
+            GroupResponse::Count(Ok(counts)) => self.counted(now, counts),
+            GroupResponse::Sync(Ok(response)) => self.synced(now, random, ticket, &response),
+            GroupResponse::Describe(Ok(response)) => self.described(&response),
+            GroupResponse::OffsetFetch(Ok(response)) => self.on_offsets_fetched(&response),
+            GroupResponse::Leave(Ok(response)) => match ErrorCode::from(response.error_code) {
+                code if reaction(code) == Reaction::Retry => Err(code.name().to_owned()),
                 _ => {
                     self.enter(Phase::Left);
                     Ok(())
                 }
             },
-            Answer::Join(Err(why))
-            | Answer::Count(Err(why))
-            | Answer::Sync(Err(why))
-            | Answer::Describe(Err(why))
-            | Answer::Locate(Err(why))
-            | Answer::Leave(Err(why)) => Err(why),
+            GroupResponse::Join(Err(why))
+            | GroupResponse::Count(Err(why))
+            | GroupResponse::Sync(Err(why))
+            | GroupResponse::Describe(Err(why))
+            | GroupResponse::OffsetFetch(Err(why))
+            | GroupResponse::Leave(Err(why)) => Err(why),
         };
         if let Err(why) = failed {
             tracing::debug!(group = self.settings.group, why, phase = ?self.phase, "asking again");
             self.trouble = Some(why);
-            self.asked = false;
+            self.requested = false;
             self.retry_at = now + self.backoff.next_wait(random);
         }
     }
 
     /// Handles an error code that a plain retry cannot fix, by rejoining or failing.
-    fn set_back(&mut self, now: Monotonic, random: u64, code: ErrorCode) {
+    fn recover(&mut self, now: Monotonic, random: u64, code: ErrorCode) {
         let is_unrecorded = self.settings.instance.is_some()
             && !self.member_id.is_empty()
             && (1..=UNRECORDED_IDS).contains(&self.unrecorded_ids);
@@ -87,23 +95,23 @@ impl Classic {
             ErrorCode::FencedInstanceId if is_unrecorded => ErrorCode::UnknownMemberId,
             code => code,
         };
-        match meaning(code) {
-            Meaning::Fine | Meaning::AskAgain => {}
-            Meaning::NextGeneration => self.begin_anew(now),
-            Meaning::LeftBehind | Meaning::Forgotten => {
+        match reaction(code) {
+            Reaction::Fine | Reaction::Retry => {}
+            Reaction::NextGeneration => self.start_rebalance(now),
+            Reaction::LeftBehind | Reaction::Forgotten => {
                 tracing::warn!(
                     group = self.settings.group,
                     code = code.name(),
-                    "left behind by the group"
+                    "the group rebalanced without this member"
                 );
                 self.lose(code);
-                if meaning(code) == Meaning::Forgotten {
+                if reaction(code) == Reaction::Forgotten {
                     self.member_id.clear();
                 }
                 self.join(now);
                 self.retry_at = now + self.backoff.next_wait(random);
             }
-            Meaning::Refused => self.refuse(code),
+            Reaction::Refused => self.refuse(code),
         }
     }
 
@@ -122,9 +130,9 @@ impl Classic {
             }
             // The coordinator could not complete the rebalance, so retry the same join.
             code @ ErrorCode::RebalanceInProgress => return Err(code.name().to_owned()),
-            code if meaning(code) == Meaning::AskAgain => return Err(code.name().to_owned()),
+            code if reaction(code) == Reaction::Retry => return Err(code.name().to_owned()),
             code => {
-                self.set_back(now, random, code);
+                self.recover(now, random, code);
                 return Ok(());
             }
         }
@@ -155,7 +163,7 @@ impl Classic {
             let subscription = Subscription::decode(&member.metadata);
             if let Err(error) = &subscription {
                 let member = &member.member_id;
-                tracing::warn!(group = self.settings.group, member, %error, "a member that cannot be read gets nothing");
+                tracing::warn!(group = self.settings.group, member, %error, "skipping an invalid subscription");
             }
             Some(Member {
                 id: member.member_id,
@@ -171,10 +179,10 @@ impl Classic {
 
     fn counted(&mut self, now: Monotonic, counts: Counts) -> Result<(), String> {
         let all_there = counts.values().all(|count| *count > 0);
-        let next_look = now
+        let next_check = now
             + match all_there {
                 true => self.settings.metadata_max_age,
-                false => LOOK_FOR_TOPIC.min(self.settings.metadata_max_age),
+                false => MISSING_TOPIC_INTERVAL.min(self.settings.metadata_max_age),
             };
         match &self.phase {
             Phase::Counting { members, skip } => {
@@ -192,24 +200,24 @@ impl Classic {
                         });
                     }
                 }
-                let next_look = match is_partial {
+                let next_check = match is_partial {
                     true => now + self.settings.session_timeout,
-                    false => next_look,
+                    false => next_check,
                 };
                 self.watched = Some(Watched {
                     counts,
-                    next_look,
+                    next_check,
                     is_partial,
                     is_inherited: *skip,
                 });
                 self.enter(Phase::Syncing { shares });
             }
             _ => {
-                self.asked = false;
+                self.requested = false;
                 if let Some(watched) = &mut self.watched {
                     // The leader triggers a rebalance to assign new or withheld partitions.
                     self.rejoin |= watched.counts != counts || watched.is_partial;
-                    watched.next_look = next_look;
+                    watched.next_check = next_check;
                 }
             }
         }
@@ -217,9 +225,12 @@ impl Classic {
     }
 
     fn described(&mut self, response: &DescribeGroupsResponse) -> Result<(), String> {
-        let group = response.groups.first().ok_or("no group is described")?;
+        let group = response
+            .groups
+            .first()
+            .ok_or("the DescribeGroups response has no group")?;
         let code = ErrorCode::from(group.error_code);
-        if meaning(code) == Meaning::AskAgain {
+        if reaction(code) == Reaction::Retry {
             return Err(code.name().to_owned());
         }
         let shares = group
@@ -227,7 +238,7 @@ impl Classic {
             .iter()
             .filter_map(|member| decode_assignment(&member.member_assignment).ok());
         let assigned: usize = shares.map(|share| share.len()).sum();
-        self.asked = false;
+        self.requested = false;
         if let Some(watched) = &mut self.watched {
             watched.is_inherited = false;
             self.rejoin |= assigned < total(&watched.counts);
@@ -244,21 +255,21 @@ impl Classic {
     ) -> Result<(), String> {
         match ErrorCode::from(response.error_code) {
             ErrorCode::None => {}
-            code if meaning(code) == Meaning::AskAgain => return Err(code.name().to_owned()),
+            code if reaction(code) == Reaction::Retry => return Err(code.name().to_owned()),
             code => {
-                self.set_back(now, random, code);
+                self.recover(now, random, code);
                 return Ok(());
             }
         }
-        self.heartbeat.heard = self.heartbeat.heard.max(ticket.asked_at);
+        self.heartbeat.confirmed_at = self.heartbeat.confirmed_at.max(ticket.sent_at);
         self.unrecorded_ids = 0;
         let assigned =
             decode_assignment(&response.assignment).map_err(|error| error.to_string())?;
-        let going: BTreeSet<_> = self.holdings.held.difference(&assigned).cloned().collect();
-        if !going.is_empty() {
+        let revoking: BTreeSet<_> = self.holdings.held.difference(&assigned).cloned().collect();
+        if !revoking.is_empty() {
             // Added partitions arrive with the next rebalance, which starts once these are
             // released.
-            self.release(now, going);
+            self.release(now, revoking);
             return Ok(());
         }
         let is_wanted = |at: &&TopicPartition| self.topics.contains(&*at.topic);
@@ -269,7 +280,7 @@ impl Classic {
             .collect();
         match added.is_empty() {
             true => self.settle(),
-            false => self.enter(Phase::Locating { added }),
+            false => self.enter(Phase::FetchingOffsets { added }),
         }
         Ok(())
     }
@@ -280,8 +291,8 @@ impl Classic {
         self.enter(Phase::Stable);
     }
 
-    fn located(&mut self, response: &OffsetFetchResponse) -> Result<(), String> {
-        let Phase::Locating { added } = &self.phase else {
+    fn on_offsets_fetched(&mut self, response: &OffsetFetchResponse) -> Result<(), String> {
+        let Phase::FetchingOffsets { added } = &self.phase else {
             return Ok(());
         };
         match offset_fetch::starts(response, added) {
@@ -289,34 +300,35 @@ impl Classic {
                 self.holdings.grant(starts);
                 self.settle();
             }
-            Err(code) if meaning(code) == Meaning::Refused => self.refuse(code),
+            Err(code) if reaction(code) == Reaction::Refused => self.refuse(code),
             Err(code) => return Err(code.name().to_owned()),
         }
         Ok(())
     }
 
-    fn beaten(
+    fn on_heartbeat(
         &mut self,
         now: Monotonic,
         random: u64,
         ticket: Ticket,
         result: Result<HeartbeatResponse, String>,
     ) {
-        self.heartbeat.under_way = false;
+        self.heartbeat.in_flight = false;
         // While JoinGroup is in flight, its response decides the member's state.
-        let is_joining = matches!(self.phase, Phase::Joining) && self.asked;
+        let is_joining = matches!(self.phase, Phase::Joining) && self.requested;
         let is_current = ticket.turn == self.turn && !is_joining;
         let code = result.map(|response| ErrorCode::from(response.error_code));
-        match code.as_ref().map(|code| meaning(*code)) {
-            Ok(Meaning::Fine | Meaning::NextGeneration) => {
-                self.heartbeat.heard = self.heartbeat.heard.max(ticket.asked_at);
+        match code.as_ref().map(|code| reaction(*code)) {
+            Ok(Reaction::Fine | Reaction::NextGeneration) => {
+                self.heartbeat.confirmed_at = self.heartbeat.confirmed_at.max(ticket.sent_at);
                 let is_called = code != Ok(ErrorCode::None);
-                if matches!(self.phase, Phase::Stable | Phase::Locating { .. }) && is_current {
+                if matches!(self.phase, Phase::Stable | Phase::FetchingOffsets { .. }) && is_current
+                {
                     self.rejoin |= is_called;
                     self.trouble = None;
                 }
             }
-            Ok(Meaning::AskAgain) | Err(_) => {
+            Ok(Reaction::Retry) | Err(_) => {
                 let why = code.map_or_else(|why| why, |code| code.name().to_owned());
                 tracing::debug!(group = self.settings.group, why, "a heartbeat failed");
                 self.trouble = Some(why);
@@ -327,7 +339,7 @@ impl Classic {
                         .min(self.settings.heartbeat_interval);
             }
             Ok(_) if is_current && !matches!(self.phase, Phase::Leaving { .. }) => {
-                self.set_back(now, random, code.unwrap_or_default());
+                self.recover(now, random, code.unwrap_or_default());
             }
             Ok(_) => {}
         }
@@ -346,13 +358,13 @@ impl Classic {
         let code = match result {
             Ok(response) => code_of(&response),
             Err(why) => {
-                tracing::debug!(group = self.settings.group, why, "a commit has no answer");
+                tracing::debug!(group = self.settings.group, why, "a commit got no response");
                 ErrorCode::NetworkException
             }
         };
         let is_leaving = matches!(self.phase, Phase::Leaving { .. });
-        match meaning(code) {
-            Meaning::Fine => {
+        match reaction(code) {
+            Reaction::Fine => {
                 self.commit_backoff.reset();
                 return self.holdings.commits.done();
             }
@@ -360,18 +372,18 @@ impl Classic {
             _ if code == ErrorCode::UnknownTopicOrPartition => {
                 return self.holdings.commits.refuse(code);
             }
-            Meaning::Refused if code != ErrorCode::FencedInstanceId => {
+            Reaction::Refused if code != ErrorCode::FencedInstanceId => {
                 return self.holdings.commits.refuse(code);
             }
             // The pending JoinGroup response will bring the new generation.
-            Meaning::LeftBehind if self.closing.is_some() => self.holdings.commits.again(),
-            Meaning::LeftBehind | Meaning::Forgotten | Meaning::Refused if is_leaving => {
+            Reaction::LeftBehind if self.closing.is_some() => self.holdings.commits.again(),
+            Reaction::LeftBehind | Reaction::Forgotten | Reaction::Refused if is_leaving => {
                 return self.holdings.commits.refuse(code);
             }
-            Meaning::LeftBehind | Meaning::Forgotten | Meaning::Refused
+            Reaction::LeftBehind | Reaction::Forgotten | Reaction::Refused
                 if ticket.turn == self.turn =>
             {
-                return self.set_back(now, random, code);
+                return self.recover(now, random, code);
             }
             // The retry uses whatever generation the member has by then.
             _ => self.holdings.commits.again(),
