@@ -274,6 +274,8 @@ impl Broker {
         }
         self.stop.cancel();
         self.supervisor.join_all().await;
+        let audit = self.services.audit.clone();
+        let _ = tokio::task::spawn_blocking(move || audit.flush()).await;
         let Some(services) = Arc::into_inner(self.services) else {
             tracing::warn!("the logs are still in use; they will be checked at the next start");
             return;

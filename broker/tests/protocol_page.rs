@@ -16,8 +16,8 @@ a test compares the two.
 
 *Advertised* is what a client is told; *read* is what is answered. They differ where old clients switch a feature on only
 when the range contains a certain low version: such a version is advertised, and closes the connection when it is used.
-From the version under *flexible* on, lengths are compact and structs may carry tagged fields (KIP-482). *Needs* is what an
-authorizer is asked for; until there is one, everything is allowed.
+From the version under *flexible* on, lengths are compact and structs may carry tagged fields (KIP-482). *Needs* is the first
+permission that the authorizer checks; [security.md](security.md) lists all of them.
 
 A request that cannot be understood (an API not in the table, a version not read, a body too short or too long) closes the
 connection without an answer, as clients of Kafka expect. Only ApiVersions always answers: with UNSUPPORTED_VERSION and
@@ -38,7 +38,7 @@ Some requests have an answer of their own here:
 - **UpdateFeatures**: `transaction.version` can be 0 to 2, and new clusters begin with 2. Of `metadata.version` this version
   knows one level. `kuorum.version` is 0 to 2 and cannot be lowered. There is no other feature.
 - **UnregisterBroker** forgets a broker that is stopped and holds no replica. Any other is refused.
-- **DescribeAcls, CreateAcls, DeleteAcls**: SECURITY_DISABLED, as there is no authorizer.
+- **DescribeAcls, CreateAcls, DeleteAcls**: SECURITY_DISABLED unless `authorizer.class.name` is set.
 - **SaslHandshake, SaslAuthenticate** (ILLEGAL_SASL_STATE) and **delegation tokens** (DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
   are refused as on a PLAINTEXT listener of Kafka.
 - **Client quotas, SCRAM credentials**: none exist. Setting a quota gets INVALID_REQUEST, and setting a credential
@@ -114,7 +114,8 @@ fn needs(needs: &Needs) -> String {
         ResourceKind::Cluster => format!("{operation} on the cluster"),
         ResourceKind::Topics => format!("{operation} on each topic"),
         ResourceKind::Configs => format!("{operation} on each resource"),
-        ResourceKind::Coordinated => format!("{operation} on each group or transactional id"),
+        ResourceKind::Groups => format!("{operation} on each group"),
+        ResourceKind::TransactionalIds => format!("{operation} on each transactional id"),
     }
 }
 

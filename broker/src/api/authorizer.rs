@@ -1,48 +1,31 @@
-//! Authorization. There are no ACLs yet, so everything is allowed, but each row of the API table
-//! already declares the permission it needs.
-//!
-//! Invariant: a decision depends only on its arguments and performs no lookups.
+//! This broker's authorizer settings, and the permission that each row of the API table names.
 
-/// An operation that a principal wants to perform.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    Read,
-    Write,
-    Create,
-    Delete,
-    Alter,
-    Describe,
-    ClusterAction,
-    DescribeConfigs,
-    AlterConfigs,
-    IdempotentWrite,
-}
+use std::net::IpAddr;
+use std::sync::Arc;
 
-/// The resource that an operation applies to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Resource<'a> {
-    Cluster,
-    Topic(&'a str),
-    Group(&'a str),
-    TransactionalId(&'a str),
-}
+use kuorum_metadata::config_def::{AuthorizerMode, SecurityConfig};
+use kuorum_metadata::image::acls::{self, AuthorizerOptions};
+use kuorum_security::Principal;
+
+use crate::cluster::MetadataCache;
+
+pub use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 
 /// The resource type declared by a row of the API table. The request names the actual resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceKind {
-    /// No permission is needed, so that any client can negotiate the connection.
+    /// No permission is needed.
     Nothing,
-    /// The cluster itself; checked before the handler is called.
     Cluster,
-    /// Each topic the request names; checked by the handler, topic by topic.
     Topics,
-    /// Each config resource the request names; checked by the handler.
+    Groups,
+    TransactionalIds,
+    /// The topic, the group or, for a broker's configs, the cluster.
     Configs,
-    /// Each group or transactional id the request names; checked by the handler.
-    Coordinated,
 }
 
-/// The permission that a request needs.
+/// The first permission that a request needs. `docs/security.md` lists the further ones and the
+/// alternatives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Needs {
     pub operation: Operation,
@@ -50,52 +33,87 @@ pub struct Needs {
 }
 
 impl Needs {
-    /// Requires no permission.
-    pub const NOTHING: Self = Self {
-        operation: Operation::Describe,
-        resource: ResourceKind::Nothing,
-    };
+    pub const NOTHING: Self = Self::new(Operation::Describe, ResourceKind::Nothing);
 
-    /// Requires `operation` on the cluster.
+    const fn new(operation: Operation, resource: ResourceKind) -> Self {
+        Self {
+            operation,
+            resource,
+        }
+    }
+
+    /// The table checks this permission, and passes the handler a `ClusterAccess`.
     pub const fn cluster(operation: Operation) -> Self {
-        Self {
-            operation,
-            resource: ResourceKind::Cluster,
-        }
+        Self::new(operation, ResourceKind::Cluster)
     }
 
-    /// Requires `operation` on each topic in the request.
+    /// Like [`Self::cluster`], but the handler checks, because it accepts another operation too.
+    pub const fn cluster_or_alternative(operation: Operation) -> Self {
+        Self::cluster(operation)
+    }
+
     pub const fn topics(operation: Operation) -> Self {
-        Self {
-            operation,
-            resource: ResourceKind::Topics,
-        }
+        Self::new(operation, ResourceKind::Topics)
     }
 
-    /// Requires `operation` on each config resource in the request.
+    pub const fn groups(operation: Operation) -> Self {
+        Self::new(operation, ResourceKind::Groups)
+    }
+
+    pub const fn transactional_ids(operation: Operation) -> Self {
+        Self::new(operation, ResourceKind::TransactionalIds)
+    }
+
     pub const fn configs(operation: Operation) -> Self {
-        Self {
-            operation,
-            resource: ResourceKind::Configs,
-        }
-    }
-
-    /// Requires `operation` on each group or transactional id in the request.
-    pub const fn coordinated(operation: Operation) -> Self {
-        Self {
-            operation,
-            resource: ResourceKind::Coordinated,
-        }
+        Self::new(operation, ResourceKind::Configs)
     }
 }
 
-/// Allows everything.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Authorizer;
+/// Applies this broker's settings to the ACLs of its latest metadata image.
+#[derive(Debug)]
+pub struct Authorizer {
+    /// `None` if ACLs are off.
+    mode: Option<AuthorizerMode>,
+    options: AuthorizerOptions,
+    metadata: Arc<MetadataCache>,
+}
 
 impl Authorizer {
-    /// Whether `principal` may do `operation` to `resource`.
-    pub fn allows(&self, _principal: &str, _operation: Operation, _resource: Resource<'_>) -> bool {
-        true
+    pub fn new(config: &SecurityConfig, metadata: Arc<MetadataCache>) -> Self {
+        let super_users = config.super_users.iter();
+        Self {
+            mode: config.authorizer,
+            options: AuthorizerOptions {
+                super_users: super_users.map(|it| it.as_str().to_owned()).collect(),
+                allow_everyone_if_no_acl_found: config.allow_everyone_if_no_acl_found,
+            },
+            metadata,
+        }
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.mode.is_some()
+    }
+
+    /// Whether requests that the ACLs do not allow are denied, rather than only recorded.
+    pub fn is_enforcing(&self) -> bool {
+        self.mode == Some(AuthorizerMode::Enforce)
+    }
+
+    /// Whether the operation may proceed. Nothing is recorded.
+    pub fn allows(
+        &self,
+        principal: &Principal,
+        address: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        !self.is_enforcing()
+            || self.with_acls(|acls| acls.allows(principal.as_str(), address, operation, resource))
+    }
+
+    /// Evaluates the current ACLs, regardless of the mode.
+    pub(super) fn with_acls<R>(&self, evaluate: impl FnOnce(acls::Authorizer<'_>) -> R) -> R {
+        evaluate(acls::Authorizer::new(&self.options, &self.metadata.image()))
     }
 }

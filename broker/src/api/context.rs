@@ -1,22 +1,31 @@
 //! The context passed to request handlers: the caller, the listener and the broker's components.
 //!
-//! Invariant: handlers access all state through the context, never through globals.
+//! Invariant: handlers access all state through the context, never through globals. It derefs only
+//! to [`SharedServices`]; everything else takes a permission check (see `access`).
+
+mod access;
+mod authorize;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use kuorum_protocol::api_key::ApiKey;
 use kuorum_security::Principal;
 
-use crate::api::authorizer::{Operation, Resource};
 use crate::api::pending_writes::PendingWrites;
-use crate::api::services::BrokerServices;
+use crate::api::services::{BrokerServices, SharedServices};
 use crate::config::INTERNAL;
+
+pub use access::{ClusterAccess, GroupAccess, TransactionAccess};
+pub use authorize::Allowed;
 
 /// One request's view of the broker. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Context {
     services: Arc<BrokerServices>,
+    /// The API of the request, for the audit log.
+    pub api: Option<ApiKey>,
     /// The caller's principal.
     pub principal: Principal,
     /// The address that the caller connected from.
@@ -47,6 +56,7 @@ impl Context {
     ) -> Self {
         Self {
             services,
+            api: None,
             principal,
             address,
             is_node: false,
@@ -73,18 +83,12 @@ impl Context {
             )
         }
     }
-
-    /// Whether the caller may perform `operation` on `resource`.
-    pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.authorizer
-            .allows(self.principal.as_str(), operation, resource)
-    }
 }
 
 impl Deref for Context {
-    type Target = BrokerServices;
+    type Target = SharedServices;
 
-    fn deref(&self) -> &BrokerServices {
-        &self.services
+    fn deref(&self) -> &SharedServices {
+        &self.services.shared
     }
 }

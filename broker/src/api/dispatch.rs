@@ -1,4 +1,4 @@
-//! Request dispatch: checks the login, decodes a frame, checks its version and authorization, calls the handler and
+//! Request dispatch: checks the login, decodes a frame, checks its version, calls the handler and
 //! records metrics.
 //!
 //! Invariant: a request that cannot be decoded closes the connection, as clients expect of a Kafka
@@ -20,7 +20,6 @@ use kuorum_security::Principal;
 use kuorum_transport::{Instant, Outcome, Peer, Service, SessionLimits};
 
 use crate::api::authenticator::Attempt;
-use crate::api::authorizer::{Resource, ResourceKind};
 use crate::api::context::Context;
 use crate::api::handlers::{self, Row};
 use crate::api::identity::is_node_client_id;
@@ -230,15 +229,8 @@ impl Service for Dispatch {
             *software = metrics.clients.introduced(client);
         }
         let (version, correlation_id) = (header.api_version, header.correlation_id);
-        let cx = self.context(session, header.client_id);
-        if row.needs.resource == ResourceKind::Cluster
-            && !cx.may(row.needs.operation, Resource::Cluster)
-        {
-            return Outcome::Close(format!(
-                "{} may not {:?}",
-                cx.principal, row.needs.operation
-            ));
-        }
+        let mut cx = self.context(session, header.client_id);
+        cx.api = Some(row.api);
         // Boxed, so that an idle connection does not reserve memory for the largest handler's
         // future.
         let outcome = Box::pin(handlers::call(&cx, request, version, correlation_id)).await;

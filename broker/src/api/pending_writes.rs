@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use crate::api::context::Context;
+use crate::api::context::{Allowed, Context};
 
 /// The longest wait for a flush. It is independent of the request's timeout, which clients may
 /// leave at 0 because Kafka ignores it with `acks=1`.
@@ -20,13 +20,13 @@ pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
 
 /// For each partition, the end of what a connection has appended and may not see yet.
 #[derive(Debug, Default)]
-pub struct PendingWrites(Mutex<HashMap<(TopicId, PartitionIndex), Offset>>);
+pub struct PendingWrites(Mutex<HashMap<(TopicId, PartitionIndex), Allowed<Offset>>>);
 
 impl PendingWrites {
-    pub(super) fn add(&self, topic: TopicId, index: PartitionIndex, until: Offset) {
+    pub(super) fn add(&self, topic: Allowed<TopicId>, index: PartitionIndex, until: Offset) {
         let mut pending = self.0.lock();
-        let end = pending.entry((topic, index)).or_insert(until);
-        *end = until.max(*end);
+        let end = pending.entry((*topic, index)).or_insert(topic.with(until));
+        *end = topic.with(until.max(**end));
     }
 }
 
@@ -38,13 +38,13 @@ pub(super) async fn await_own_writes(cx: &Context) {
     }
     let deadline = cx.clock.now().monotonic + MAX_WAIT;
     for ((topic, index), until) in pending {
-        let Some(hosted) = cx.replicas.get(topic, index) else {
+        let Some(hosted) = cx.replica(until.with(topic), index) else {
             continue;
         };
         let (sender, receiver) = oneshot::channel();
         hosted.with(|partition, fx| {
-            if partition.awaits_only_flush(until) {
-                partition.park(until, deadline, sender, fx);
+            if partition.awaits_only_flush(*until) {
+                partition.park(*until, deadline, sender, fx);
             }
         });
         // The read itself reports a failed disk or a new leader.

@@ -1,5 +1,6 @@
 //! The components that request handlers use.
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use kuorum_transport::Clock;
@@ -29,17 +30,32 @@ use crate::replicas::salvage::Salvage;
 /// The components of one broker, shared by all its connections.
 #[derive(Debug)]
 pub struct BrokerServices {
-    pub config: Arc<BrokerConfig>,
-    pub clock: Clock,
-    /// This process as a member of its cluster: its id and broker epoch.
-    pub membership: Arc<Membership>,
-    pub metadata: Arc<MetadataCache>,
+    pub shared: SharedServices,
     pub replicas: Arc<ReplicaManager>,
     pub controllers: ControllerClient,
     pub coordinators: Arc<Coordinators<Groups>>,
     pub transactions: Arc<Coordinators<Transactions>>,
     pub verifier: Arc<Verifier>,
     pub producer_ids: Arc<ProducerIds>,
+    pub salvage: Arc<Salvage>,
+}
+
+impl Deref for BrokerServices {
+    type Target = SharedServices;
+
+    fn deref(&self) -> &SharedServices {
+        &self.shared
+    }
+}
+
+/// The components that a handler can use without a permission check.
+#[derive(Debug)]
+pub struct SharedServices {
+    pub config: Arc<BrokerConfig>,
+    pub clock: Clock,
+    /// This process as a member of its cluster: its id and broker epoch.
+    pub membership: Arc<Membership>,
+    pub metadata: Arc<MetadataCache>,
     pub sessions: FetchSessions,
     pub follower_sessions: FollowerSessions,
     pub fetch_memory: Arc<FetchMemory>,
@@ -47,7 +63,6 @@ pub struct BrokerServices {
     /// Limits how many requests decompress batches concurrently.
     pub decompression_permits: Semaphore,
     pub metrics: Arc<Metrics>,
-    pub salvage: Arc<Salvage>,
     pub authenticator: Authenticator,
     pub authorizer: Authorizer,
     pub audit: AuditLog,
@@ -65,28 +80,31 @@ impl BrokerServices {
         coordinators: &CoordinatorServices,
     ) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        Self {
+        let shared = SharedServices {
             config: Arc::clone(config),
             authenticator: Authenticator::new(config, &clock, processors),
             clock,
             membership: Arc::clone(&cluster.membership),
             metadata: Arc::clone(&cluster.metadata),
-            replicas: Arc::clone(&replicas.manager),
-            controllers: cluster.controllers.clone(),
-            coordinators: Arc::clone(&coordinators.groups),
-            transactions: Arc::clone(&coordinators.transactions),
-            verifier: Arc::clone(&coordinators.verifier),
-            producer_ids: Arc::clone(&cluster.producer_ids),
             sessions: FetchSessions::new(config.fetch_session_slots),
             follower_sessions: FollowerSessions::default(),
             fetch_memory: FetchMemory::new(config.fetch_memory_max_bytes),
             topic_limits: TopicLimits::default(),
             decompression_permits: Semaphore::new(processors),
             metrics,
-            salvage: Arc::clone(&replicas.salvage),
-            authorizer: Authorizer,
+            authorizer: Authorizer::new(&config.security, Arc::clone(&cluster.metadata)),
             audit: open_audit_log(config),
             loggers,
+        };
+        Self {
+            shared,
+            replicas: Arc::clone(&replicas.manager),
+            controllers: cluster.controllers.clone(),
+            coordinators: Arc::clone(&coordinators.groups),
+            transactions: Arc::clone(&coordinators.transactions),
+            verifier: Arc::clone(&coordinators.verifier),
+            producer_ids: Arc::clone(&cluster.producer_ids),
+            salvage: Arc::clone(&replicas.salvage),
         }
     }
 }

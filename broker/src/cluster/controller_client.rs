@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::http::{Method, Response, header};
 use kuorum_metadata::control::{Command, CommandReply};
+use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
     AlterPartitionRequest, AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, QuorumReply,
@@ -183,9 +184,11 @@ impl ControllerClient {
         &self,
         command: &Command,
         request_id: Uuid,
+        actor: Actor,
         patience: Duration,
     ) -> Result<CommandReply, ControllerError> {
-        let path = format!("{}?request_id={request_id}", rpc::PATH_COMMAND);
+        let query = rpc::CommandQuery::new(request_id, Some(actor)).to_query_string();
+        let path = format!("{}?{query}", rpc::PATH_COMMAND);
         self.call(&path, command, patience).await
     }
 

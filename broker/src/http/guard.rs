@@ -59,9 +59,12 @@ pub(super) async fn may_describe_cluster(
         Err(error) => return authenticator.reject(&error),
     };
     let Some(is_allowed) = services.upgrade().map(|services| {
-        services
-            .authorizer
-            .allows(principal.as_str(), Operation::Describe, Resource::Cluster)
+        services.authorizer.allows(
+            &principal,
+            peer.address.ip(),
+            Operation::Describe,
+            Resource::CLUSTER,
+        )
     }) else {
         return shutting_down();
     };

@@ -15,6 +15,7 @@ use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::BrokerId;
 use kuorum_transport::metrics::MetricsFormat;
 use kuorum_transport::process::Process;
+use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -96,6 +97,11 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
         &mut registry,
         &services.coordinators,
         &services.metrics.rebalances,
+    );
+    registry.register(
+        "kuorum_audit_records_dropped",
+        "Audit records that were lost because the queue was full or the file could not be written",
+        ConstCounter::new(services.audit.dropped()),
     );
     let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("kuorum_build", "Build information", build);

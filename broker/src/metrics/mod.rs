@@ -89,6 +89,10 @@ metric_table! {
             "Duration of log flushes" => latency_histogram();
         pub events_dropped: Counter = "kuorum_broker_events_dropped",
             "Events that were not reported to the controllers because the queue was full";
+        pub authorization_denied: Counter = "kuorum_broker_authorization_denied",
+            "Permission checks that denied a request or one of its items";
+        pub authorization_would_deny: Counter = "kuorum_broker_authorization_would_deny",
+            "Permission checks that passed only because authorizer.mode is audit";
         pub transaction_timeouts: Counter = "kuorum_broker_transaction_timeouts",
             "Transactions that this coordinator aborted because they timed out";
     }

@@ -11,7 +11,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::{GroupDescription, MemberDescription, Shard, respond_all};
 use crate::assignor::Assignor;
 use crate::group::classic::State;
-use crate::group::consumer::topics::Topics;
+use crate::group::consumer::topics::{Topics, Visible};
 use crate::group::consumer::{Consumer, Heartbeat, JOIN_EPOCH, Member, MigrationError, is_blank};
 use crate::group::members::{Kind, Members};
 use crate::records::consumer::{ConsumerRecord, MemberValue, Partitions};
@@ -62,6 +62,20 @@ impl<T> Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
+        self.filtered_consumer_heartbeat(group, beat, &|_| true, token, now, fx);
+    }
+
+    /// Like [`Self::consumer_heartbeat`], but a regex that this heartbeat resolves matches only the
+    /// topics for which `is_visible` holds.
+    pub fn filtered_consumer_heartbeat(
+        &mut self,
+        group: &str,
+        beat: Heartbeat,
+        is_visible: &(dyn Fn(&str) -> bool + Sync),
+        token: T,
+        now: Now,
+        fx: &mut Effects<T>,
+    ) {
         let now = self.session_clock(now);
         let members = self.groups.get(group).map(|group| &group.members);
         let assignors = &self.settings.consumer.assignors;
@@ -84,8 +98,12 @@ impl<T> Shard<T> {
         }
         self.group(group, now);
         let topics = Arc::clone(&self.topics);
+        let topics = Visible {
+            topics: &*topics,
+            is_visible,
+        };
         self.act(group, fx, |group, settings, step| {
-            group.consumer_heartbeat(beat, token, &*topics, now, settings, step);
+            group.consumer_heartbeat(beat, token, &topics, now, settings, step);
         });
     }
 

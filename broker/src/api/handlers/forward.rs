@@ -12,9 +12,8 @@ use kuorum_metadata::control::command::{
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
 use tracing::{debug, warn};
-use uuid::Uuid;
 
-use crate::api::context::Context;
+use crate::api::context::{Allowed, Context};
 use crate::cluster::ControllerError;
 
 /// Minimum timeout of a forwarded request, regardless of the client's.
@@ -33,23 +32,14 @@ pub fn clamp_timeout(timeout_ms: i32) -> Duration {
 /// Asks the active controller.
 pub async fn command(
     cx: &Context,
-    command: &Command,
+    command: Allowed<&Command>,
     timeout: Duration,
 ) -> Result<CommandReply, ControllerError> {
-    let reply = send(cx, command, timeout).await;
+    let reply = cx.send_command(command, timeout).await;
     if let Err(error) = &reply {
         warn!(cause = %error, "a request could not be forwarded to the controllers");
     }
     reply
-}
-
-async fn send(
-    cx: &Context,
-    command: &Command,
-    timeout: Duration,
-) -> Result<CommandReply, ControllerError> {
-    let request_id = Uuid::from_u128(cx.clock.random_u128());
-    cx.controllers.command(command, request_id, timeout).await
 }
 
 /// Waits until the image satisfies `shown`, for at most `VISIBILITY_TIMEOUT`.
@@ -67,6 +57,14 @@ pub fn failed(error: &ControllerError) -> Outcome {
     }
 }
 
+/// The outcome for an item that the caller is not authorized for.
+pub fn denied(error: ErrorCode) -> Outcome {
+    Outcome {
+        error: error.code(),
+        message: Some("Authorization failed.".to_owned()),
+    }
+}
+
 /// The outcome for a reply of the wrong type, which suggests a controller of another version.
 pub fn unexpected_reply() -> Outcome {
     Outcome {
@@ -79,7 +77,7 @@ pub fn unexpected_reply() -> Outcome {
 /// error code for each rejected topic, which is retriable unless the name is invalid.
 pub async fn create_missing_topics(
     cx: &Context,
-    names: Vec<String>,
+    names: Allowed<Vec<String>>,
     timeout: Duration,
 ) -> BTreeMap<String, ErrorCode> {
     let topics = names
@@ -96,11 +94,11 @@ pub async fn create_missing_topics(
         topics,
         validate_only: false,
     });
-    let reply = match send(cx, &create, timeout).await {
+    let reply = match cx.send_command(names.with(&create), timeout).await {
         Ok(CommandReply::CreateTopics(results)) => results,
         Ok(_) => return BTreeMap::new(),
         Err(error) => {
-            debug!(cause = %error, ?names, "topics could not be auto-created");
+            debug!(cause = %error, names = ?*names, "topics could not be auto-created");
             return BTreeMap::new();
         }
     };

@@ -20,36 +20,28 @@ pub mod txn_offset_commit;
 use kuorum_protocol::error_code::ErrorCode;
 use tracing::warn;
 
-use crate::api::authorizer::{Operation, Resource};
-use crate::api::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::{Context, GroupAccess};
 use crate::coordinators::groups::COMMIT_TIMEOUT;
 
-/// Everything that may be done with a group: read, delete, describe, describe and alter configs.
-const GROUP_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
-
-/// Checks that the client may perform `operation` on the group.
-fn allowed(cx: &Context, operation: Operation, group: &str) -> Result<(), ErrorCode> {
-    match cx.may(operation, Resource::Group(group)) {
-        true => Ok(()),
-        false => Err(ErrorCode::GroupAuthorizationFailed),
-    }
-}
-
 /// Checks authorization, and also rejects an empty group id.
-fn allowed_in_named(cx: &Context, operation: Operation, group: &str) -> Result<(), ErrorCode> {
-    allowed(cx, operation, group)?;
-    match group.is_empty() {
+fn named_group<'a>(
+    cx: &'a Context,
+    operation: Operation,
+    id: &'a str,
+) -> Result<GroupAccess<'a>, ErrorCode> {
+    let access = cx.group(operation, id)?;
+    match id.is_empty() {
         true => Err(ErrorCode::InvalidGroupId),
-        false => Ok(()),
+        false => Ok(access),
     }
 }
 
 /// Why the group refuses a member of the other protocol, if it does. It is also logged, because
 /// JoinGroup has no error message and librdkafka shows none.
-fn explain_protocol_refusal(cx: &Context, group: &str) -> Option<String> {
-    let obstacle = cx
-        .coordinators
-        .act(group, |shard, now, _| shard.migration_obstacle(group, now));
+fn explain_protocol_refusal(access: &GroupAccess<'_>) -> Option<String> {
+    let group = *access.id;
+    let obstacle = access.act(|shard, now, _| shard.migration_obstacle(group, now));
     let cause = obstacle.ok()??;
     warn!(group, %cause, "a group refuses a member of the other protocol");
     Some(format!(

@@ -3,13 +3,19 @@
 //!
 //! A handler is a typed function of a context, a request and its version. The dispatcher decodes
 //! requests, encodes responses and closes connections.
+//!
+//! The table checks the permission of a `Needs::cluster` row. Other handlers check each resource
+//! through the context, which has no other way to reach one.
 
 pub mod cluster;
 pub mod group;
 pub mod log;
 pub mod transaction;
 
+mod denied;
 pub mod forward;
+#[cfg(test)]
+mod tests;
 
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::messages::Request;
@@ -17,7 +23,8 @@ use kuorum_transport::Outcome;
 
 use crate::api::authorizer::{Needs, Operation};
 use crate::api::context::Context;
-use crate::api::reply::encode;
+use crate::api::reply::{IntoReply, Reply, encode};
+use denied::Denied;
 
 /// An API that this broker serves, in all the versions listed in `kuorum_protocol::api_key`.
 #[derive(Clone, Copy, Debug)]
@@ -26,11 +33,24 @@ pub struct Row {
     pub needs: Needs,
 }
 
+/// Calls a handler, after the check that its kind of row leaves to the table.
+macro_rules! call_handler {
+    (cluster($operation:expr), $handler:path, $cx:ident, $request:ident, $version:ident) => {
+        match $cx.cluster($operation) {
+            Ok(cluster) => $handler(&cluster, $request, $version).await.into_reply(),
+            Err(error) => Reply::Now($request.denied(error)),
+        }
+    };
+    ($kind:ident $(($operation:expr))?, $handler:path, $cx:ident, $request:ident, $version:ident) => {
+        $handler($cx, $request, $version).await
+    };
+}
+
 macro_rules! api_table {
-    ($($api:ident: $handler:path, $needs:expr;)+) => {
+    ($($api:ident: $handler:path, Needs::$kind:ident $(($operation:expr))?;)+) => {
         /// All APIs that this broker serves.
         pub static TABLE: &[Row] = &[
-            $(Row { api: ApiKey::$api, needs: $needs },)+
+            $(Row { api: ApiKey::$api, needs: Needs::$kind $(($operation))? },)+
         ];
 
         /// Calls the handler of `request` and encodes its response.
@@ -42,7 +62,7 @@ macro_rules! api_table {
         ) -> Outcome {
             match request {
                 $(Request::$api(request) => {
-                    let reply = $handler(cx, request, version).await;
+                    let reply = call_handler!($kind $(($operation))?, $handler, cx, request, version);
                     let errors = cx.metrics.errors(ApiKey::$api);
                     encode(ApiKey::$api, version, correlation_id, errors, reply)
                 })+
@@ -60,8 +80,7 @@ pub fn row(api: ApiKey) -> Option<&'static Row> {
 }
 
 use Operation::{
-    Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
-    Read, Write,
+    Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
 
 api_table! {
@@ -70,24 +89,24 @@ api_table! {
     ListOffsets: log::list_offsets::list_offsets, Needs::topics(Describe);
     OffsetForLeaderEpoch: log::offset_for_leader_epoch::offset_for_leader_epoch, Needs::topics(Describe);
     DeleteRecords: log::delete_records::delete_records, Needs::topics(Delete);
-    WriteTxnMarkers: log::write_txn_markers::write_txn_markers, Needs::cluster(ClusterAction);
+    WriteTxnMarkers: log::write_txn_markers::write_txn_markers, Needs::cluster_or_alternative(ClusterAction);
     DescribeProducers: log::describe_producers::describe_producers, Needs::topics(Read);
     ApiVersions: cluster::api_versions::api_versions, Needs::NOTHING;
     Metadata: cluster::metadata::metadata, Needs::topics(Describe);
-    FindCoordinator: group::find_coordinator::find_coordinator, Needs::coordinated(Describe);
-    JoinGroup: group::join_group::join_group, Needs::coordinated(Read);
-    SyncGroup: group::sync_group::sync_group, Needs::coordinated(Read);
-    Heartbeat: group::heartbeat::heartbeat, Needs::coordinated(Read);
-    LeaveGroup: group::leave_group::leave_group, Needs::coordinated(Read);
-    ConsumerGroupHeartbeat: group::consumer_group_heartbeat::consumer_group_heartbeat, Needs::coordinated(Read);
-    ConsumerGroupDescribe: group::consumer_group_describe::consumer_group_describe, Needs::coordinated(Describe);
-    OffsetCommit: group::offset_commit::offset_commit, Needs::coordinated(Read);
-    OffsetFetch: group::offset_fetch::offset_fetch, Needs::coordinated(Describe);
-    OffsetDelete: group::offset_delete::offset_delete, Needs::coordinated(Delete);
-    DescribeGroups: group::describe_groups::describe_groups, Needs::coordinated(Describe);
-    ListGroups: group::list_groups::list_groups, Needs::coordinated(Describe);
-    DeleteGroups: group::delete_groups::delete_groups, Needs::coordinated(Delete);
-    DescribeCluster: cluster::describe_cluster::describe_cluster, Needs::cluster(Describe);
+    FindCoordinator: group::find_coordinator::find_coordinator, Needs::groups(Describe);
+    JoinGroup: group::join_group::join_group, Needs::groups(Read);
+    SyncGroup: group::sync_group::sync_group, Needs::groups(Read);
+    Heartbeat: group::heartbeat::heartbeat, Needs::groups(Read);
+    LeaveGroup: group::leave_group::leave_group, Needs::groups(Read);
+    ConsumerGroupHeartbeat: group::consumer_group_heartbeat::consumer_group_heartbeat, Needs::groups(Read);
+    ConsumerGroupDescribe: group::consumer_group_describe::consumer_group_describe, Needs::groups(Describe);
+    OffsetCommit: group::offset_commit::offset_commit, Needs::groups(Read);
+    OffsetFetch: group::offset_fetch::offset_fetch, Needs::groups(Describe);
+    OffsetDelete: group::offset_delete::offset_delete, Needs::groups(Delete);
+    DescribeGroups: group::describe_groups::describe_groups, Needs::groups(Describe);
+    ListGroups: group::list_groups::list_groups, Needs::groups(Describe);
+    DeleteGroups: group::delete_groups::delete_groups, Needs::groups(Delete);
+    DescribeCluster: cluster::describe_cluster::describe_cluster, Needs::NOTHING;
     DescribeQuorum: cluster::describe_quorum::describe_quorum, Needs::cluster(Describe);
     DescribeTopicPartitions: cluster::describe_topic_partitions::describe_topic_partitions, Needs::topics(Describe);
     CreateTopics: cluster::create_topics::create_topics, Needs::topics(Create);
@@ -95,11 +114,14 @@ api_table! {
     CreatePartitions: cluster::create_partitions::create_partitions, Needs::topics(Alter);
     DescribeConfigs: cluster::describe_configs::describe_configs, Needs::configs(DescribeConfigs);
     AlterConfigs: cluster::alter_configs::alter_configs, Needs::configs(AlterConfigs);
-    IncrementalAlterConfigs: cluster::incremental_alter_configs::incremental_alter_configs, Needs::configs(AlterConfigs);
+    IncrementalAlterConfigs: cluster::incremental_alter_configs::incremental_alter_configs,
+        Needs::configs(AlterConfigs);
     ListConfigResources: cluster::list_config_resources::list_config_resources, Needs::cluster(DescribeConfigs);
     ElectLeaders: cluster::elect_leaders::elect_leaders, Needs::cluster(Alter);
-    AlterPartitionReassignments: cluster::alter_partition_reassignments::alter_partition_reassignments, Needs::cluster(Alter);
-    ListPartitionReassignments: cluster::list_partition_reassignments::list_partition_reassignments, Needs::cluster(Describe);
+    AlterPartitionReassignments: cluster::alter_partition_reassignments::alter_partition_reassignments,
+        Needs::cluster(Alter);
+    ListPartitionReassignments: cluster::list_partition_reassignments::list_partition_reassignments,
+        Needs::cluster(Describe);
     DescribeLogDirs: cluster::describe_log_dirs::describe_log_dirs, Needs::cluster(Describe);
     AlterReplicaLogDirs: cluster::alter_replica_log_dirs::alter_replica_log_dirs, Needs::cluster(Alter);
     UnregisterBroker: cluster::unregister_broker::unregister_broker, Needs::cluster(Alter);
@@ -117,11 +139,11 @@ api_table! {
     AlterUserScramCredentials: cluster::authentication::alter_credentials, Needs::cluster(Alter);
     DescribeClientQuotas: cluster::client_quotas::describe_client_quotas, Needs::cluster(DescribeConfigs);
     AlterClientQuotas: cluster::client_quotas::alter_client_quotas, Needs::cluster(AlterConfigs);
-    InitProducerId: transaction::init_producer_id::init_producer_id, Needs::cluster(IdempotentWrite);
-    AddPartitionsToTxn: transaction::add_partitions_to_txn::add_partitions_to_txn, Needs::coordinated(Write);
-    AddOffsetsToTxn: transaction::add_offsets_to_txn::add_offsets_to_txn, Needs::coordinated(Write);
-    EndTxn: transaction::end_txn::end_txn, Needs::coordinated(Write);
-    TxnOffsetCommit: group::txn_offset_commit::txn_offset_commit, Needs::coordinated(Write);
-    DescribeTransactions: transaction::describe_transactions::describe_transactions, Needs::coordinated(Describe);
-    ListTransactions: transaction::list_transactions::list_transactions, Needs::coordinated(Describe);
+    InitProducerId: transaction::init_producer_id::init_producer_id, Needs::transactional_ids(Write);
+    AddPartitionsToTxn: transaction::add_partitions_to_txn::add_partitions_to_txn, Needs::transactional_ids(Write);
+    AddOffsetsToTxn: transaction::add_offsets_to_txn::add_offsets_to_txn, Needs::transactional_ids(Write);
+    EndTxn: transaction::end_txn::end_txn, Needs::transactional_ids(Write);
+    TxnOffsetCommit: group::txn_offset_commit::txn_offset_commit, Needs::transactional_ids(Write);
+    DescribeTransactions: transaction::describe_transactions::describe_transactions, Needs::transactional_ids(Describe);
+    ListTransactions: transaction::list_transactions::list_transactions, Needs::transactional_ids(Describe);
 }

@@ -12,16 +12,7 @@ mod tests;
 
 use kuorum_protocol::error_code::ErrorCode;
 
-use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
-
-/// Whether the one who asks may do that with the transactional id.
-fn allowed(cx: &Context, operation: Operation, id: &str) -> Result<(), ErrorCode> {
-    match cx.may(operation, Resource::TransactionalId(id)) {
-        true => Ok(()),
-        false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
-    }
-}
 
 /// What a client hears that knows PRODUCER_FENCED, or an earlier one.
 fn error_for_version(knows_fenced: bool, error: ErrorCode) -> ErrorCode {

@@ -82,7 +82,7 @@ impl Consumer {
             owned: Some(by_id(&subscription.owned, topics)),
             ..Heartbeat::default()
         };
-        let (reply, changes) = self.decide(now, |draft, look_up| {
+        let (reply, changes) = self.decide(now, |draft| {
             if let Some(replaced) = replaced {
                 take_over(draft, &replaced, &id);
             }
@@ -91,7 +91,7 @@ impl Consumer {
                 heartbeat,
                 Some(classic),
                 topics,
-                look_up,
+                false,
                 now,
                 settings,
             )

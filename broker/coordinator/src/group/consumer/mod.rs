@@ -312,23 +312,29 @@ impl Consumer {
         now: Now,
         settings: &ConsumerSettings,
     ) -> Result<(HeartbeatResponse, Changes), ErrorCode> {
-        self.decide(now, |draft, look_up| match heartbeat.epoch {
+        // Only these heartbeats refresh regexes, since only their `topics` hide what the client may
+        // not describe.
+        let look_up = now.monotonic.since(self.looked_up) >= REGEX_REFRESH_INTERVAL;
+        let decided = self.decide(now, |draft| match heartbeat.epoch {
             LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave(draft, heartbeat, topics, now),
             _ => join_or_update(draft, heartbeat, topics, look_up, now, settings),
-        })
+        })?;
+        if look_up {
+            self.looked_up = now.monotonic;
+        }
+        Ok(decided)
     }
 
-    /// Applies a request to the table atomically. `request` receives whether regex subscriptions
-    /// are due for re-evaluation.
+    /// Applies a request to the table atomically.
     fn decide(
         &mut self,
         now: Now,
-        request: impl FnOnce(&mut Draft<'_>, bool) -> Result<HeartbeatResponse, ErrorCode>,
+        request: impl FnOnce(&mut Draft<'_>) -> Result<HeartbeatResponse, ErrorCode>,
     ) -> Result<(HeartbeatResponse, Changes), ErrorCode> {
         let at = now.monotonic;
-        let look_up = at.since(self.looked_up) >= REGEX_REFRESH_INTERVAL;
+
         let mut draft = Draft::new(&mut self.table);
-        let reply = request(&mut draft, look_up);
+        let reply = request(&mut draft);
         let mut changes = draft.changes;
         let reply = match reply {
             Ok(reply) => reply,
@@ -337,9 +343,7 @@ impl Consumer {
                 return Err(error);
             }
         };
-        if look_up {
-            self.looked_up = at;
-        }
+
         if !changes.records.is_empty() {
             self.update_timers(at);
             self.record_rebalance(&mut changes, |_| Change::Left, now.wall);

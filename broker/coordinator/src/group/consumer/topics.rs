@@ -33,6 +33,37 @@ impl Topics for () {
     fn each(&self, _: &mut dyn FnMut(&str)) {}
 }
 
+/// Limits the topics that a regex can match to those that one client may describe. Lookups are not
+/// limited, because they also serve the other members' subscriptions.
+pub(crate) struct Visible<'a> {
+    pub(crate) topics: &'a dyn Topics,
+    pub(crate) is_visible: &'a (dyn Fn(&str) -> bool + Sync),
+}
+
+impl Debug for Visible<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.topics.fmt(f)
+    }
+}
+
+impl Topics for Visible<'_> {
+    fn find(&self, name: &str) -> Option<(TopicId, PartitionIndex)> {
+        self.topics.find(name)
+    }
+
+    fn name(&self, id: TopicId) -> Option<&str> {
+        self.topics.name(id)
+    }
+
+    fn each(&self, visit: &mut dyn FnMut(&str)) {
+        self.topics.each(&mut |name| {
+            if (self.is_visible)(name) {
+                visit(name);
+            }
+        });
+    }
+}
+
 /// Returns the topics whose whole name matches a regex.
 pub(super) fn matching(
     expression: &str,

@@ -64,7 +64,7 @@ fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
     if let ConfigResource::Group(_) = &wanted.resource {
         let values = wanted.values.iter();
         let values = values.map(|(name, value)| (name.as_str(), value.as_deref()));
-        let settings = &cx.coordinators.what().settings.consumer;
+        let settings = &cx.group_settings().consumer;
         group_configs::check_limits(settings, GroupOverrides::default(), values)?;
     }
     Ok(wanted)

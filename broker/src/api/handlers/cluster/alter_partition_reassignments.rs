@@ -11,13 +11,13 @@ use kuorum_protocol::messages::alter_partition_reassignments::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 use crate::api::handlers::forward;
 
 /// Forwards the request, and waits until this broker's metadata shows the started or cancelled
 /// reassignments.
 pub async fn alter_partition_reassignments(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: AlterPartitionReassignmentsRequest,
     _version: i16,
 ) -> AlterPartitionReassignmentsResponse {
@@ -33,21 +33,22 @@ pub async fn alter_partition_reassignments(
         allow_replication_factor_change,
         ..Default::default()
     };
-    let failed = match forward::command(cx, &command, forward::clamp_timeout(timeout_ms)).await {
-        Ok(CommandReply::Reassign(results)) => {
-            let shown = |image: &MetadataImage| {
-                let mut decided = wanted.iter().zip(&results);
-                decided.all(|(wanted, result)| !result.outcome.is_ok() || shows(image, wanted))
-            };
-            forward::wait_until_shown(cx, shown).await;
-            return AlterPartitionReassignmentsResponse {
-                responses: by_topic(results),
-                ..answer
-            };
-        }
-        Ok(_) => forward::unexpected_reply(),
-        Err(error) => forward::failed(&error),
-    };
+    let failed =
+        match forward::command(cx, cx.allow(&command), forward::clamp_timeout(timeout_ms)).await {
+            Ok(CommandReply::Reassign(results)) => {
+                let shown = |image: &MetadataImage| {
+                    let mut decided = wanted.iter().zip(&results);
+                    decided.all(|(wanted, result)| !result.outcome.is_ok() || shows(image, wanted))
+                };
+                forward::wait_until_shown(cx, shown).await;
+                return AlterPartitionReassignmentsResponse {
+                    responses: by_topic(results),
+                    ..answer
+                };
+            }
+            Ok(_) => forward::unexpected_reply(),
+            Err(error) => forward::failed(&error),
+        };
     AlterPartitionReassignmentsResponse {
         error_code: failed.error,
         error_message: failed.message,

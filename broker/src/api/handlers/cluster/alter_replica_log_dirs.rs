@@ -7,12 +7,12 @@ use kuorum_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirsResponse,
 };
 
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 
 /// Passes the placements to the replica manager. The response has no message field, so reasons
 /// appear only in the broker's log.
 pub async fn alter_replica_log_dirs(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: AlterReplicaLogDirsRequest,
     _version: i16,
 ) -> AlterReplicaLogDirsResponse {
@@ -24,7 +24,7 @@ pub async fn alter_replica_log_dirs(
             requested.extend(topic.partitions.into_iter().map(entry));
         }
     }
-    let placed = cx.replicas.place(requested.clone()).await;
+    let placed = cx.services().replicas.place(requested.clone()).await;
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
     for ((topic, partition_index, _), placed) in requested.into_iter().zip(placed) {
         let partition = AlterReplicaLogDirPartitionResult {

@@ -33,7 +33,7 @@ use kuorum_protocol::messages::sasl_authenticate::{
 };
 use kuorum_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use crate::api::context::Context;
+use crate::api::context::{ClusterAccess, Context};
 use crate::api::handlers::forward;
 
 /// AlterUserScramCredentials has no timeout field.
@@ -144,7 +144,7 @@ pub async fn describe_tokens(
 
 /// Lists the mechanisms and iteration counts of the named users, or of all if none is named.
 pub async fn describe_credentials(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: DescribeUserScramCredentialsRequest,
     _version: i16,
 ) -> DescribeUserScramCredentialsResponse {
@@ -192,7 +192,7 @@ pub async fn describe_credentials(
 /// Forwards the changes to the active controller, and waits until this broker would accept a login
 /// with the new credentials.
 pub async fn alter_credentials(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: AlterUserScramCredentialsRequest,
     _version: i16,
 ) -> AlterUserScramCredentialsResponse {
@@ -240,12 +240,12 @@ pub async fn alter_credentials(
 
 /// Returns an outcome for each user, or one for the whole request.
 async fn forward_changes(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     changes: &[ScramChange],
 ) -> Result<BTreeMap<String, Outcome>, Outcome> {
     check_supported(&cx.metadata.image())?;
     let command = Command::AlterScramCredentials(changes.to_vec());
-    match forward::command(cx, &command, ALTER_TIMEOUT).await {
+    match forward::command(cx, cx.allow(&command), ALTER_TIMEOUT).await {
         Ok(CommandReply::AlterScramCredentials(results)) => Ok(results
             .into_iter()
             .map(|it| (it.user, it.outcome))

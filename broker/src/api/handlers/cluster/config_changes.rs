@@ -1,5 +1,5 @@
-//! Shared logic of AlterConfigs and IncrementalAlterConfigs: validates each resource, forwards the
-//! valid ones together, and waits for the local metadata image to show the change.
+//! Shared logic of AlterConfigs and IncrementalAlterConfigs: authorizes and validates each
+//! resource, forwards the valid ones together, and waits until the local image shows the change.
 //!
 //! Invariant: there is one outcome per requested resource, in request order. A resource that is
 //! named twice is not changed.
@@ -14,9 +14,10 @@ use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::describe_configs::resource_type;
+use super::describe_configs::{acl_resource, resource_type};
 use super::view;
-use crate::api::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 
 /// The requests carry no timeout; Kafka's clients wait this long by default.
@@ -45,21 +46,23 @@ pub async fn change<W: Clone>(
     let kinds: Vec<i8> = asked.iter().map(|one| one.kind).collect();
     let mut seen = HashSet::new();
     let twice: HashSet<(i8, &str)> = names.filter(|name| !seen.insert(*name)).collect();
-    let judged: Vec<Result<W, Outcome>> = asked
+    let judged: Vec<Result<Allowed<W>, Outcome>> = asked
         .into_iter()
         .map(|one| match twice.contains(&(one.kind, one.name)) {
             true => Err(refusal("the request names this resource twice")),
-            false => one.wanted,
+            false => cx
+                .authorize(Operation::AlterConfigs, acl_resource(one.kind, one.name))
+                .map_err(forward::denied)
+                .and_then(|allowed| Ok(allowed.with(one.wanted?))),
         })
         .collect();
-    let wanted: Vec<W> = judged
-        .iter()
-        .filter_map(|one| one.as_ref().ok())
-        .cloned()
-        .collect();
-    let decided = match wanted.is_empty() {
-        true => Vec::new(),
-        false => decide(cx, &wanted, command(wanted.clone())).await,
+    let (wanted, decided) = match Allowed::all(judged.iter().flatten().cloned()) {
+        None => (Vec::new(), Vec::new()),
+        Some(allowed) => {
+            let (wanted, command) = (allowed.to_vec(), allowed.map(command));
+            let decided = decide(cx, &wanted, command).await;
+            (wanted, decided)
+        }
     };
     if !validate_only {
         let is_done = |(_, outcome): &(&W, &Outcome)| outcome.is_ok();
@@ -112,8 +115,8 @@ pub fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(),
     Ok(())
 }
 
-async fn decide<W>(cx: &Context, wanted: &[W], command: Command) -> Vec<Outcome> {
-    match forward::command(cx, &command, FORWARD_TIMEOUT).await {
+async fn decide<W>(cx: &Context, wanted: &[W], command: Allowed<Command>) -> Vec<Outcome> {
+    match forward::command(cx, command.with(&*command), FORWARD_TIMEOUT).await {
         Ok(CommandReply::AlterConfigs(results)) => {
             results.into_iter().map(|result| result.outcome).collect()
         }

@@ -14,7 +14,8 @@ use kuorum_protocol::messages::create_partitions::{
 };
 
 use super::create_topics::named_twice;
-use crate::api::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 
 /// Forwards the request and waits for the local image. Returns a result for every topic.
@@ -43,7 +44,19 @@ pub async fn create_partitions(
             outcome,
         });
     }
-    if !asked.is_empty() {
+    let allowed = Allowed::all(asked.iter().filter_map(|topic| {
+        match cx.authorize(Operation::Alter, Resource::topic(&topic.name)) {
+            Ok(allowed) => Some(allowed.with(*topic)),
+            Err(error) => {
+                results.push(CreatePartitionsResult {
+                    name: topic.name.clone(),
+                    outcome: forward::denied(error),
+                });
+                None
+            }
+        }
+    }));
+    if let Some(asked) = &allowed {
         let create = Command::CreatePartitions(CreatePartitions {
             topics: asked.iter().map(|topic| wanted(topic)).collect(),
             validate_only: request.validate_only,
@@ -54,7 +67,13 @@ pub async fn create_partitions(
                 outcome: outcome.clone(),
             })
         };
-        match forward::command(cx, &create, forward::clamp_timeout(request.timeout_ms)).await {
+        match forward::command(
+            cx,
+            asked.with(&create),
+            forward::clamp_timeout(request.timeout_ms),
+        )
+        .await
+        {
             Ok(CommandReply::CreatePartitions(replies)) => results.extend(replies),
             Ok(_) => results.extend(all(forward::unexpected_reply())),
             Err(error) => results.extend(all(forward::failed(&error))),

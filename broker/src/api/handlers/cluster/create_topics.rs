@@ -16,7 +16,8 @@ use kuorum_protocol::messages::create_topics::{
 };
 
 use super::describe_configs;
-use crate::api::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 
 /// Forwards the request, waits for the local image, and returns a result for every topic.
@@ -44,12 +45,31 @@ pub async fn create_topics(
             },
         ));
     }
-    if !asked.is_empty() {
+    let allowed = Allowed::all(asked.iter().filter_map(|topic| {
+        match cx.authorize_unless(
+            Operation::Create,
+            Operation::Create,
+            Resource::topic(&topic.name),
+        ) {
+            Ok(allowed) => Some(allowed.with(*topic)),
+            Err(error) => {
+                results.push(failure(&topic.name, forward::denied(error)));
+                None
+            }
+        }
+    }));
+    if let Some(asked) = &allowed {
         let create = Command::CreateTopics(CreateTopics {
             topics: asked.iter().map(|topic| wanted(topic)).collect(),
             validate_only: request.validate_only,
         });
-        match forward::command(cx, &create, forward::clamp_timeout(request.timeout_ms)).await {
+        match forward::command(
+            cx,
+            asked.with(&create),
+            forward::clamp_timeout(request.timeout_ms),
+        )
+        .await
+        {
             Ok(CommandReply::CreateTopics(replies)) => results.extend(replies),
             Ok(_) => results.extend(
                 asked
@@ -78,7 +98,7 @@ pub async fn create_topics(
     CreateTopicsResponse {
         topics: results
             .into_iter()
-            .map(|result| build_response(&image, result, version))
+            .map(|result| build_response(cx, &image, result, version))
             .collect(),
         ..Default::default()
     }
@@ -133,10 +153,23 @@ fn failure(name: &str, outcome: Outcome) -> CreateTopicResult {
 }
 
 fn build_response(
+    cx: &Context,
     image: &MetadataImage,
     result: CreateTopicResult,
     version: i16,
 ) -> CreatableTopicResult {
+    if result.outcome.is_ok() && !cx.may(Operation::DescribeConfigs, Resource::topic(&result.name))
+    {
+        return CreatableTopicResult {
+            name: result.name,
+            topic_id: result.topic_id.0,
+            topic_config_error_code: ErrorCode::TopicAuthorizationFailed.code(),
+            num_partitions: -1,
+            replication_factor: -1,
+            configs: Some(Vec::new()),
+            ..Default::default()
+        };
+    }
     let configs = (version >= 5 && result.outcome.is_ok()).then(|| {
         describe_configs::topic_values(image, &result.name, &result.configs)
             .into_iter()

@@ -3,6 +3,7 @@
 
 use std::collections::hash_map::{Entry, HashMap};
 
+use kuorum_metadata::MetadataImage;
 use kuorum_metadata::control::command::{
     Command, CommandReply, DeleteTopicResult, DeleteTopics, Outcome, TopicSelector,
 };
@@ -12,7 +13,8 @@ use kuorum_protocol::messages::delete_topics::{
 use kuorum_protocol::{ErrorCode, TopicId};
 
 use super::config_changes::refusal;
-use crate::api::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 
 /// Forwards the request and waits for the local image.
@@ -34,16 +36,33 @@ pub async fn delete_topics(
         }
         is_valid
     });
-    let topics = selected(&request, version);
-    let delete = Command::DeleteTopics(DeleteTopics {
-        topics: topics.clone(),
-    });
-    let results =
-        match forward::command(cx, &delete, forward::clamp_timeout(request.timeout_ms)).await {
-            Ok(CommandReply::DeleteTopics(results)) => results,
-            Ok(_) => failures(&topics, &forward::unexpected_reply()),
-            Err(error) => failures(&topics, &forward::failed(&error)),
+    let image = cx.metadata.image();
+    let (mut allowed, mut results) = (Vec::new(), Vec::new());
+    for topic in selected(&request, version) {
+        match authorize(cx, &image, &topic) {
+            Ok(proof) => allowed.push(proof.with(topic)),
+            Err(result) => results.push(result),
+        }
+    }
+    if let Some(topics) = Allowed::all(allowed) {
+        let delete = Command::DeleteTopics(DeleteTopics {
+            topics: topics.to_vec(),
+        });
+        let timeout = forward::clamp_timeout(request.timeout_ms);
+        let all = |outcome: Outcome| -> Vec<_> {
+            topics
+                .iter()
+                .map(|topic| failure(topic, outcome.clone()))
+                .collect()
         };
+        results.extend(
+            match forward::command(cx, topics.with(&delete), timeout).await {
+                Ok(CommandReply::DeleteTopics(results)) => results,
+                Ok(_) => all(forward::unexpected_reply()),
+                Err(error) => all(forward::failed(&error)),
+            },
+        );
+    }
     let gone: Vec<TopicId> = results
         .iter()
         .filter(|result| result.outcome.is_ok())
@@ -100,21 +119,62 @@ fn selected(request: &DeleteTopicsRequest, version: i16) -> Vec<TopicSelector> {
         .collect()
 }
 
-fn failures(topics: &[TopicSelector], outcome: &Outcome) -> Vec<DeleteTopicResult> {
-    topics
-        .iter()
-        .map(|topic| {
-            let (name, topic_id) = match topic {
-                TopicSelector::Name(name) => (Some(name.clone()), TopicId::ZERO),
-                TopicSelector::Id(id) => (None, *id),
-            };
-            DeleteTopicResult {
-                name,
-                topic_id,
-                outcome: outcome.clone(),
-            }
-        })
-        .collect()
+/// Checks Delete on the cluster or on the topic. Only a caller that may describe the topic learns
+/// that it does not exist, or which name its id has.
+fn authorize(
+    cx: &Context,
+    image: &MetadataImage,
+    topic: &TopicSelector,
+) -> Result<Allowed, DeleteTopicResult> {
+    if let Some(allowed) = cx.cluster_grant(Operation::Delete) {
+        return Ok(allowed);
+    }
+    let not_found = |error: ErrorCode| {
+        failure(
+            topic,
+            Outcome {
+                error: error.code(),
+                message: Some("the topic does not exist".to_owned()),
+            },
+        )
+    };
+    let name = match topic {
+        TopicSelector::Name(name) => name,
+        TopicSelector::Id(id) => match image.topic_by_id(*id) {
+            Some(known) => &known.name,
+            None => return Err(not_found(ErrorCode::UnknownTopicId)),
+        },
+    };
+    let resource = Resource::topic(name);
+    let checked = cx
+        .authorize(Operation::Delete, resource)
+        .and_then(|allowed| match topic {
+            TopicSelector::Name(_) => cx.authorize(Operation::Describe, resource),
+            TopicSelector::Id(_) => Ok(allowed),
+        });
+    checked.map_err(|error| {
+        let denied = failure(topic, forward::denied(error));
+        match (cx.may(Operation::Describe, resource), image.topic(name)) {
+            (false, _) => denied,
+            (true, None) => not_found(ErrorCode::UnknownTopicOrPartition),
+            (true, Some(_)) => DeleteTopicResult {
+                name: Some(name.clone()),
+                ..denied
+            },
+        }
+    })
+}
+
+fn failure(topic: &TopicSelector, outcome: Outcome) -> DeleteTopicResult {
+    let (name, topic_id) = match topic {
+        TopicSelector::Name(name) => (Some(name.clone()), TopicId::ZERO),
+        TopicSelector::Id(id) => (None, *id),
+    };
+    DeleteTopicResult {
+        name,
+        topic_id,
+        outcome,
+    }
 }
 
 fn build_response(result: DeleteTopicResult, version: i16) -> DeletableTopicResult {

@@ -19,13 +19,19 @@ pub async fn describe_cluster(
     request: DescribeClusterRequest,
     _version: i16,
 ) -> DescribeClusterResponse {
-    build_response(
+    let mut response = build_response(
         &cx.metadata.image(),
         &request,
         &cx.config.cluster_id,
         &cx.listener,
         &responder(cx),
-    )
+    );
+    if request.include_cluster_authorized_operations
+        && response.error_code == ErrorCode::None.code()
+    {
+        response.cluster_authorized_operations = cx.cluster_authorized_operations();
+    }
+    response
 }
 
 pub(super) fn build_response(
@@ -81,11 +87,7 @@ pub(super) fn build_response(
                 is_fenced: node.fenced,
             })
             .collect(),
-        cluster_authorized_operations: if request.include_cluster_authorized_operations {
-            view::CLUSTER_OPERATIONS
-        } else {
-            view::OPERATIONS_OMITTED
-        },
+
         ..blank
     }
 }

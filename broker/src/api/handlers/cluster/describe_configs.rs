@@ -17,7 +17,8 @@ use kuorum_protocol::messages::describe_configs::{
 };
 
 use super::view;
-use crate::api::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::{Allowed, Context};
 use crate::loggers::Loggers;
 
 /// Config resource types in the Kafka protocol.
@@ -48,9 +49,30 @@ pub async fn describe_configs(
         results: request
             .resources
             .iter()
-            .map(|resource| describe(&image, &this, resource, &request))
+            .map(|resource| {
+                let (kind, name) = (resource.resource_type, &resource.resource_name);
+                match cx.authorize(Operation::DescribeConfigs, acl_resource(kind, name)) {
+                    Ok(allowed) => describe(&image, &this, allowed.with(resource), &request),
+                    Err(error) => DescribeConfigsResult {
+                        error_code: error.code(),
+                        error_message: Some("Authorization failed.".to_owned()),
+                        resource_type: kind,
+                        resource_name: name.clone(),
+                        configs: Vec::new(),
+                    },
+                }
+            })
             .collect(),
         ..Default::default()
+    }
+}
+
+/// Returns the resource whose ACLs apply to a config resource.
+pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
+    match kind {
+        resource_type::TOPIC => Resource::topic(name),
+        resource_type::GROUP => Resource::group(name),
+        _ => Resource::CLUSTER,
     }
 }
 
@@ -64,7 +86,7 @@ struct ThisBroker<'a> {
 fn describe(
     image: &MetadataImage,
     this: &ThisBroker<'_>,
-    resource: &DescribeConfigsResource,
+    resource: Allowed<&DescribeConfigsResource>,
     request: &DescribeConfigsRequest,
 ) -> DescribeConfigsResult {
     let blank = DescribeConfigsResult {
@@ -78,7 +100,7 @@ fn describe(
     };
     let configs = match resource.resource_type {
         resource_type::BROKER_LOGGER => this.levels(&resource.resource_name),
-        _ => values(image, this, resource).map(|values| {
+        _ => values(image, this, *resource).map(|values| {
             values
                 .into_iter()
                 .map(|value| entry(value, request))

@@ -10,11 +10,11 @@ use kuorum_protocol::messages::describe_log_dirs::{
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 
 /// Responds with the current sizes of the local replicas.
 pub async fn describe_log_dirs(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: DescribeLogDirsRequest,
     _version: i16,
 ) -> DescribeLogDirsResponse {
@@ -31,7 +31,7 @@ pub async fn describe_log_dirs(
     });
     let mut found: BTreeMap<DirectoryId, BTreeMap<String, Vec<DescribeLogDirsPartition>>> =
         BTreeMap::new();
-    for hosted in cx.replicas.all() {
+    for hosted in cx.services().replicas.all() {
         if wanted
             .as_ref()
             .is_some_and(|wanted| !wanted.contains(&(&*hosted.topic, hosted.index)))
@@ -60,6 +60,7 @@ pub async fn describe_log_dirs(
     // Iterate over the configured paths, to include directories that failed to open at startup.
     let results = cx.config.log_dirs.iter().map(|path| {
         let opened = cx
+            .services()
             .replicas
             .log_dirs()
             .directory_at(&path.display().to_string());
@@ -109,7 +110,11 @@ mod tests {
     async fn a_directory_that_did_not_open_is_reported_offline() {
         let broker = TestBroker::with(&[Topic::default()]).await;
         let request = DescribeLogDirsRequest { topics: None };
-        let response = describe_log_dirs(&broker.client(), request, 4).await;
+        let cx = broker.client();
+        let cluster = cx
+            .cluster(crate::api::authorizer::Operation::Describe)
+            .unwrap();
+        let response = describe_log_dirs(&cluster, request, 4).await;
         let [data, gone] = response.results.as_slice() else {
             panic!("{response:?}");
         };

@@ -13,7 +13,7 @@ use kuorum_protocol::messages::describe_quorum::{
 };
 use uuid::Uuid;
 
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 use crate::api::handlers::forward;
 
 /// The topic name of the metadata log, which has one partition.
@@ -23,11 +23,16 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Asks the active controller.
 pub async fn describe_quorum(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: DescribeQuorumRequest,
     _version: i16,
 ) -> DescribeQuorumResponse {
-    match cx.controllers.describe_quorum(FORWARD_TIMEOUT).await {
+    match cx
+        .services()
+        .controllers
+        .describe_quorum(FORWARD_TIMEOUT)
+        .await
+    {
         Ok(quorum) => build_response(&cx.metadata.image(), &request.topics, &quorum),
         Err(error) => {
             let failed = forward::failed(&error);

@@ -13,6 +13,7 @@ use kuorum_protocol::messages::describe_topic_partitions::{
 };
 
 use super::view;
+use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// Maximum partitions per response, regardless of the request's limit.
@@ -24,27 +25,43 @@ pub async fn describe_topic_partitions(
     request: DescribeTopicPartitionsRequest,
     _version: i16,
 ) -> DescribeTopicPartitionsResponse {
-    build_response(&cx.metadata.image(), &request, &cx.listener)
+    let mut denied = Vec::new();
+    let is_visible = |name: &str| match request.topics.is_empty() {
+        true => cx.may(Operation::Describe, Resource::topic(name)),
+        false => {
+            let checked = cx.authorize(Operation::Describe, Resource::topic(name));
+            denied.extend(checked.err().map(|error| failed(name, error)));
+            checked.is_ok()
+        }
+    };
+    let mut response = build_response(&cx.metadata.image(), &request, &cx.listener, is_visible);
+    if has_valid_cursor(&request) {
+        for topic in &mut response.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            topic.topic_authorized_operations = cx.authorized_operations(Resource::topic(name));
+        }
+    }
+    response.topics.append(&mut denied);
+    response
 }
 
+/// Returns one page of the requested topics for which `is_visible` holds.
 pub(super) fn build_response(
     image: &MetadataImage,
     request: &DescribeTopicPartitionsRequest,
     listener: &str,
+    mut is_visible: impl FnMut(&str) -> bool,
 ) -> DescribeTopicPartitionsResponse {
     if !has_valid_cursor(request) {
         let topics = request.topics.iter();
-        let topics = topics.map(|topic| DescribeTopicPartitionsResponseTopic {
-            error_code: ErrorCode::InvalidRequest.code(),
-            name: Some(topic.name.clone()),
-            ..Default::default()
-        });
+        let topics = topics.map(|topic| failed(&topic.name, ErrorCode::InvalidRequest));
         return DescribeTopicPartitionsResponse {
             topics: topics.collect(),
             ..Default::default()
         };
     }
-    let wanted = wanted(image, request);
+    let mut wanted = wanted(image, request);
+    wanted.retain(|name, _| is_visible(name));
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let mut remaining = limit.clamp(1, MAX_PARTITIONS);
     let mut topics = Vec::new();
@@ -127,11 +144,14 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
     } else {
         ErrorCode::InvalidTopicException
     };
+    failed(name, error)
+}
+
+fn failed(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: error.code(),
         name: Some(name.to_owned()),
         topic_id: TopicId::ZERO.0,
-        topic_authorized_operations: view::TOPIC_OPERATIONS,
         ..Default::default()
     }
 }
@@ -163,6 +183,6 @@ fn described(
         topic_id: topic.id.0,
         is_internal: view::is_internal(&topic.name),
         partitions: partitions.collect(),
-        topic_authorized_operations: view::TOPIC_OPERATIONS,
+        ..Default::default()
     }
 }

@@ -10,12 +10,12 @@ use kuorum_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 use crate::api::handlers::forward;
 
 /// Forwards the request. Version 0 supports only preferred elections.
 pub async fn elect_leaders(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: ElectLeadersRequest,
     version: i16,
 ) -> ElectLeadersResponse {
@@ -42,7 +42,13 @@ pub async fn elect_leaders(
         election,
         partitions,
     });
-    match forward::command(cx, &elect, forward::clamp_timeout(request.timeout_ms)).await {
+    match forward::command(
+        cx,
+        cx.allow(&elect),
+        forward::clamp_timeout(request.timeout_ms),
+    )
+    .await
+    {
         Ok(CommandReply::ElectLeaders(results)) => ElectLeadersResponse {
             replica_election_results: by_topic(results),
             ..Default::default()

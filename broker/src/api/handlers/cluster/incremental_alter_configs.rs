@@ -28,7 +28,7 @@ pub async fn incremental_alter_configs(
         kind: resource.resource_type,
         name: &resource.resource_name,
         wanted: match resource.resource_type {
-            // Logger levels are changed locally below, not forwarded.
+            // Logger levels are not forwarded. They are changed below if `change` allows them.
             resource_type::BROKER_LOGGER => Err(Outcome::ok()),
             _ => read(resource).and_then(|wanted| within_limits(cx, wanted)),
         },
@@ -131,7 +131,7 @@ fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
             let value = op.value.as_deref().filter(|_| op.kind == ConfigOpKind::Set);
             (op.name.as_str(), value)
         });
-        let settings = &cx.coordinators.what().settings.consumer;
+        let settings = &cx.group_settings().consumer;
         group_configs::check_limits(settings, stored, changes)?;
     }
     Ok(wanted)

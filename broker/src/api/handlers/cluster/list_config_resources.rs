@@ -7,11 +7,11 @@ use kuorum_protocol::messages::list_config_resources::{
 };
 
 use super::describe_configs::resource_type;
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 
 /// Answers from the newest image. Version 0 only asks for client metrics, of which there are none.
 pub async fn list_config_resources(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: ListConfigResourcesRequest,
     version: i16,
 ) -> ListConfigResourcesResponse {

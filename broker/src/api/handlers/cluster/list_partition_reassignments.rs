@@ -10,11 +10,11 @@ use kuorum_protocol::messages::list_partition_reassignments::{
 };
 
 use super::view;
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 
 /// Responds from the latest metadata image.
 pub async fn list_partition_reassignments(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: ListPartitionReassignmentsRequest,
     _version: i16,
 ) -> ListPartitionReassignmentsResponse {

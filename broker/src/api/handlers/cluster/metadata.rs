@@ -17,7 +17,8 @@ use kuorum_protocol::{BrokerId, TopicId};
 use tokio::time::Instant;
 
 use super::view;
-use crate::api::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 use crate::api::reply::Reply;
 use crate::cluster::MetadataCache;
@@ -43,31 +44,41 @@ pub async fn metadata(
     let image = cx.metadata.image();
     let mut refused = BTreeMap::new();
     if query.may_create && cx.config.auto_create_topics_enable {
-        let missing: Vec<String> = query
-            .names()
-            .filter(|name| image.topic(name).is_none() && view::is_valid_topic_name(name))
-            .map(str::to_owned)
-            .collect();
-        if !missing.is_empty() {
-            refused = forward::create_missing_topics(cx, missing, AUTO_CREATE_TIMEOUT).await;
+        let mut missing = Vec::new();
+        for name in query.names() {
+            let topic = Resource::topic(name);
+            if image.topic(name).is_none()
+                && view::is_valid_topic_name(name)
+                && cx.may(Operation::Describe, topic)
+            {
+                match cx.authorize_unless(Operation::Create, Operation::Create, topic) {
+                    Ok(allowed) => missing.push(allowed.with(name.to_owned())),
+                    Err(error) => {
+                        refused.insert(name.to_owned(), error);
+                    }
+                }
+            }
+        }
+        if let Some(missing) = Allowed::all(missing) {
+            refused.extend(forward::create_missing_topics(cx, missing, AUTO_CREATE_TIMEOUT).await);
         }
     }
     if query
-        .unreachable_leader(&cx.metadata.image(), &cx.replicas.recently_unreachable())
+        .unreachable_leader(&cx.metadata.image(), &cx.unreachable_leaders())
         .is_none()
     {
         return Reply::Now(build_response(cx, &query, &refused, version));
     }
     let cx = cx.clone();
     Reply::Later(Box::pin(async move {
-        wait_for_new_leaders(&cx.metadata, &query, || cx.replicas.recently_unreachable()).await;
+        wait_for_new_leaders(&cx.metadata, &query, || cx.unreachable_leaders()).await;
         build_response(&cx, &query, &refused, version)
     }))
 }
 
 /// Returns this broker's id and the leaders that it has just lost contact with.
 pub(super) fn responder(cx: &Context) -> view::Responder {
-    let lost = cx.replicas.recently_unreachable();
+    let lost = cx.unreachable_leaders();
     view::Responder {
         me: cx.membership.is_unfenced().then_some(cx.membership.id),
         lost: lost.into_iter().map(|(leader, _)| leader).collect(),
@@ -87,7 +98,64 @@ fn build_response(
         listener: &cx.listener,
         refused,
     };
-    query.build_response(&cx.metadata.image(), &cluster, version)
+    let image = cx.metadata.image();
+    let mut response = query.build_response(&image, &cluster, version);
+    authorize(cx, query, &mut response);
+    if cx.authorizer.is_enforcing() && response.cluster_id.is_some() {
+        // Naming the leader of a hidden topic would reveal that the topic exists.
+        let nodes = view::nodes_in_service(&image, cluster.listener);
+        response.controller_id = controller_id(&nodes, &response.topics, &cluster.who);
+    }
+    response
+}
+
+/// Hides the topics that the caller may not describe, and fills in the authorized operations.
+/// Checking the response covers a topic that was created while the request waited.
+fn authorize(cx: &Context, query: &MetadataQuery, response: &mut MetadataResponse) {
+    match &query.wanted {
+        Wanted::Everything => response.topics.retain(|topic| {
+            let name = topic.name.as_deref().unwrap_or_default();
+            cx.may(Operation::Describe, Resource::topic(name))
+        }),
+        Wanted::These(subjects) => {
+            for (subject, topic) in subjects.iter().zip(&mut response.topics) {
+                // The error repeats only what the request said about the topic.
+                let (requested_name, id) = match subject {
+                    Subject::Name(name) => (Some(name), TopicId::ZERO),
+                    Subject::Id(id) => (None, *id),
+                    Subject::Invalid { .. } => continue,
+                };
+                if let Some(name) = &topic.name
+                    && let Err(error) = cx.authorize(Operation::Describe, Resource::topic(name))
+                {
+                    *topic = MetadataResponseTopic {
+                        error_code: error.code(),
+                        name: requested_name.cloned(),
+                        topic_id: id.0,
+                        ..Default::default()
+                    };
+                }
+            }
+        }
+    }
+    for topic in response
+        .topics
+        .iter_mut()
+        .filter(|_| query.topic_operations)
+    {
+        let error = ErrorCode::from(topic.error_code);
+        if let Some(name) = &topic.name
+            && !matches!(
+                error,
+                ErrorCode::TopicAuthorizationFailed | ErrorCode::InvalidRequest
+            )
+        {
+            topic.topic_authorized_operations = cx.authorized_operations(Resource::topic(name));
+        }
+    }
+    if query.cluster_operations && response.cluster_id.is_some() {
+        response.cluster_authorized_operations = cx.cluster_authorized_operations();
+    }
 }
 
 /// Waits until the requested partitions' lost leaders are replaced or reachable again, or
@@ -263,11 +331,7 @@ impl MetadataQuery {
                 })
                 .collect(),
             topics,
-            cluster_authorized_operations: if self.cluster_operations {
-                view::CLUSTER_OPERATIONS
-            } else {
-                view::OPERATIONS_OMITTED
-            },
+
             ..Default::default()
         }
     }
@@ -296,10 +360,7 @@ impl MetadataQuery {
                 name
             },
             topic_id: id.0,
-            topic_authorized_operations: match subject {
-                Subject::Name(_) if self.topic_operations => view::TOPIC_OPERATIONS,
-                _ => view::OPERATIONS_OMITTED,
-            },
+
             ..Default::default()
         }
     }
@@ -338,11 +399,7 @@ impl MetadataQuery {
             topic_id: topic.id.0,
             is_internal: view::is_internal(&topic.name),
             partitions: partitions.collect(),
-            topic_authorized_operations: if self.topic_operations {
-                view::TOPIC_OPERATIONS
-            } else {
-                view::OPERATIONS_OMITTED
-            },
+            ..Default::default()
         }
     }
 }

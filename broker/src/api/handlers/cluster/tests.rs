@@ -345,7 +345,7 @@ mod of_topic_partitions {
                 partition_index: index,
             }),
         };
-        let answer = build_response(&image(), &request, "CLIENT");
+        let answer = build_response(&image(), &request, "CLIENT", |_| true);
         let topics = answer
             .topics
             .into_iter()
@@ -406,7 +406,7 @@ mod of_topic_partitions {
                 .collect(),
             ..Default::default()
         };
-        let answer = build_response(&image(), &request, "CLIENT");
+        let answer = build_response(&image(), &request, "CLIENT", |_| true);
         assert_eq!(
             answer.topics[0].partitions[0].eligible_leader_replicas,
             Some(vec![2])

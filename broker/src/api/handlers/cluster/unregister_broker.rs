@@ -8,7 +8,7 @@ use kuorum_protocol::messages::unregister_broker::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 use crate::api::handlers::forward;
 
 /// The forwarding timeout, since the request has none.
@@ -16,13 +16,13 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Forwards the request, and waits until the broker is gone from the local metadata.
 pub async fn unregister_broker(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: UnregisterBrokerRequest,
     _version: i16,
 ) -> UnregisterBrokerResponse {
     let broker_id = BrokerId(request.broker_id);
     let unregister = Command::UnregisterBroker { broker_id };
-    let outcome = match forward::command(cx, &unregister, FORWARD_TIMEOUT).await {
+    let outcome = match forward::command(cx, cx.allow(&unregister), FORWARD_TIMEOUT).await {
         Ok(CommandReply::UnregisterBroker(outcome)) => outcome,
         Ok(_) => forward::unexpected_reply(),
         Err(error) => forward::failed(&error),

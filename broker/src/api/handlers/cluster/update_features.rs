@@ -6,7 +6,7 @@ use kuorum_protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 
-use crate::api::context::Context;
+use crate::api::context::ClusterAccess;
 use crate::api::handlers::forward;
 
 /// The upgrade type that raises a level.
@@ -16,7 +16,7 @@ const UPGRADE_TYPES: [i8; 3] = [UPGRADE, 2, 3];
 
 /// Forwards, and waits until this broker's metadata shows the levels.
 pub async fn update_features(
-    cx: &Context,
+    cx: &ClusterAccess<'_>,
     request: UpdateFeaturesRequest,
     _version: i16,
 ) -> UpdateFeaturesResponse {
@@ -33,7 +33,7 @@ pub async fn update_features(
         validate_only: request.validate_only,
     });
     let timeout = forward::clamp_timeout(request.timeout_ms);
-    let outcome = match forward::command(cx, &update, timeout).await {
+    let outcome = match forward::command(cx, cx.allow(&update), timeout).await {
         Ok(CommandReply::UpdateFeatures(outcome)) => outcome,
         Ok(_) => forward::unexpected_reply(),
         Err(error) => forward::failed(&error),

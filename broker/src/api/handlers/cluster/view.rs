@@ -7,22 +7,6 @@ use kuorum_protocol::error_code::ErrorCode;
 
 /// The value of an authorized operations field that was not requested.
 pub const OPERATIONS_OMITTED: i32 = i32::MIN;
-/// Everything that may be done with a topic: read, write, create, delete, alter, describe, describe
-/// and alter configs.
-pub const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
-/// Everything that may be done with a cluster: create, alter, describe, cluster action, describe
-/// and alter configs, idempotent write.
-pub const CLUSTER_OPERATIONS: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
-
-const fn bits(operations: &[u32]) -> i32 {
-    let mut set = 0;
-    let mut i = 0;
-    while i < operations.len() {
-        set |= 1 << operations[i];
-        i += 1;
-    }
-    set
-}
 
 /// Whether a topic is internal.
 pub fn is_internal(topic: &str) -> bool {

@@ -9,8 +9,8 @@ use kuorum_protocol::messages::consumer_group_describe::{
     Member, TopicPartitions,
 };
 
-use super::{GROUP_OPERATIONS, allowed_in_named};
-use crate::api::authorizer::Operation;
+use super::named_group;
+use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// The types of members (KIP-1099).
@@ -26,12 +26,10 @@ pub async fn consumer_group_describe(
     let image = cx.metadata.image();
     let asked = request.include_authorized_operations;
     let groups = request.group_ids.into_iter().map(|group| {
-        let found = allowed_in_named(cx, Operation::Describe, &group).and_then(|()| {
-            cx.coordinators
-                .act(&group, |shard, _, _| shard.describe_consumer(&group))
-        });
+        let found = named_group(cx, Operation::Describe, &group)
+            .and_then(|access| access.act(|shard, _, _| shard.describe_consumer(&group)));
         let mut described = match found {
-            Ok(Some(found)) => describe(&image, found),
+            Ok(Some(found)) => check_topics(cx, describe(&image, found)),
             Ok(None) => DescribedGroup {
                 error_code: ErrorCode::GroupIdNotFound.code(),
                 error_message: Some(format!("Group {group} is not a consumer group.")),
@@ -43,7 +41,7 @@ pub async fn consumer_group_describe(
             },
         };
         if asked && described.error_code == ErrorCode::None.code() {
-            described.authorized_operations = GROUP_OPERATIONS;
+            described.authorized_operations = cx.authorized_operations(Resource::group(&group));
         }
         described.group_id = group;
         described
@@ -51,6 +49,28 @@ pub async fn consumer_group_describe(
     ConsumerGroupDescribeResponse {
         groups: groups.collect(),
         ..ConsumerGroupDescribeResponse::default()
+    }
+}
+
+/// Replaces the description with an error unless the caller may describe every assigned topic.
+fn check_topics(cx: &Context, group: DescribedGroup) -> DescribedGroup {
+    let members = group.members.iter();
+    let checked = members
+        .flat_map(|member| [&member.assignment, &member.target_assignment])
+        .flat_map(|assignment| &assignment.topic_partitions)
+        .try_for_each(|topic| {
+            cx.authorize(Operation::Describe, Resource::topic(&topic.topic_name))
+                .map(drop)
+        });
+    match checked {
+        Ok(()) => group,
+        Err(error) => DescribedGroup {
+            error_code: error.code(),
+            error_message: Some(
+                "The group has topics that the client may not describe.".to_owned(),
+            ),
+            ..DescribedGroup::default()
+        },
     }
 }
 

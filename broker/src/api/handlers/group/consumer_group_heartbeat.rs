@@ -9,9 +9,9 @@ use kuorum_protocol::messages::consumer_group_heartbeat::{
 };
 use uuid::Uuid;
 
-use super::{COMMIT_TIMEOUT, allowed};
+use super::COMMIT_TIMEOUT;
 use crate::api::authorizer::{Operation, Resource};
-use crate::api::context::Context;
+use crate::api::context::{Context, GroupAccess};
 use crate::coordinators::group_configs;
 
 /// From this version on members make their ids themselves.
@@ -26,9 +26,13 @@ pub async fn consumer_group_heartbeat(
     let group = request.group_id.clone();
     let joins = request.member_epoch == JOIN_EPOCH;
     let beat = read(cx, request, version);
+    let access = match authorize(cx, &group, &beat) {
+        Ok(access) => access,
+        Err(error) => return refusal(error, error_text(error)),
+    };
     let outcome = match beat.check() {
         Err(error_text) => return refusal(ErrorCode::InvalidRequest, error_text),
-        Ok(()) => ask(cx, &group, beat).await,
+        Ok(()) => ask(cx, &access, beat).await,
     };
     match outcome {
         Ok(Response::Heartbeat(standing)) => ConsumerGroupHeartbeatResponse {
@@ -49,7 +53,7 @@ pub async fn consumer_group_heartbeat(
             "the coordinator's response does not match the request",
         ),
         Err(error @ ErrorCode::GroupIdNotFound) if joins => {
-            let cause = super::explain_protocol_refusal(cx, &group);
+            let cause = super::explain_protocol_refusal(&access);
             refusal(error, cause.as_deref().unwrap_or(error_text(error)))
         }
         Err(error) => refusal(error, error_text(error)),
@@ -58,7 +62,7 @@ pub async fn consumer_group_heartbeat(
 
 fn heartbeat_interval_ms(cx: &Context, group: &str) -> i32 {
     let overrides = group_configs::stored(&cx.metadata.image(), group);
-    let settings = cx.coordinators.what().settings.with(overrides);
+    let settings = cx.group_settings().with(overrides);
     i32::try_from(settings.consumer.heartbeat_interval.as_millis()).unwrap_or(i32::MAX)
 }
 
@@ -82,18 +86,28 @@ fn read(cx: &Context, request: ConsumerGroupHeartbeatRequest, version: i16) -> H
     }
 }
 
-async fn ask(cx: &Context, group: &str, beat: Heartbeat) -> Outcome {
+fn authorize<'a>(
+    cx: &'a Context,
+    group: &'a str,
+    beat: &Heartbeat,
+) -> Result<GroupAccess<'a>, ErrorCode> {
+    let access = cx.group(Operation::Read, group)?;
+    let mut topics = beat.topics.iter().flatten();
+    topics.try_for_each(|topic| {
+        cx.authorize(Operation::Describe, Resource::topic(topic))
+            .map(drop)
+    })?;
+    Ok(access)
+}
+
+async fn ask(cx: &Context, access: &GroupAccess<'_>, beat: Heartbeat) -> Outcome {
     if !cx.config.group_consumer_enable {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    allowed(cx, Operation::Read, group)?;
-    let mut topics = beat.topics.iter().flatten();
-    if !topics.all(|topic| cx.may(Operation::Describe, Resource::Topic(topic))) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
-    cx.coordinators
-        .ask(group, Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
-            shard.consumer_heartbeat(group, beat, token, now, fx);
+    let is_visible = |topic: &str| cx.may(Operation::Describe, Resource::topic(topic));
+    access
+        .request(Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
+            shard.filtered_consumer_heartbeat(*access.id, beat, &is_visible, token, now, fx);
         })
         .await
 }

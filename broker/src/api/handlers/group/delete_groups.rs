@@ -6,7 +6,7 @@ use kuorum_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 
-use super::{COMMIT_TIMEOUT, allowed, code};
+use super::{COMMIT_TIMEOUT, code};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
@@ -20,11 +20,10 @@ pub async fn delete_groups(
     let mut groups = request.groups_names;
     groups.retain(|group| seen.insert(group.clone()));
     let deletions = groups.into_iter().map(|group| async move {
-        let deleted = match allowed(cx, Operation::Delete, &group) {
+        let deleted = match cx.group(Operation::Delete, &group) {
             Err(error) => Err(error),
-            Ok(()) => cx
-                .coordinators
-                .ask(&group, Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
+            Ok(access) => access
+                .request(Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
                     shard.delete(&group, token, fx);
                 })
                 .await

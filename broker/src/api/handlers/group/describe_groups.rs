@@ -6,8 +6,7 @@ use kuorum_protocol::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
 
-use super::{GROUP_OPERATIONS, allowed};
-use crate::api::authorizer::Operation;
+use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// From this version on, an unknown group is an error. Earlier versions report it as `Dead`.
@@ -21,10 +20,9 @@ pub async fn describe_groups(
 ) -> DescribeGroupsResponse {
     let asked = request.include_authorized_operations;
     let groups = request.groups.into_iter().map(|group| {
-        let found = allowed(cx, Operation::Describe, &group).and_then(|()| {
-            cx.coordinators
-                .act(&group, |shard, _, _| shard.describe(&group))
-        });
+        let found = cx
+            .group(Operation::Describe, &group)
+            .and_then(|access| access.act(|shard, _, _| shard.describe(&group)));
         let mut described = match found {
             Ok(Some(found)) => describe(found),
             Ok(None) if version >= NOT_FOUND_ERROR_SINCE => DescribedGroup {
@@ -43,7 +41,7 @@ pub async fn describe_groups(
             },
         };
         if asked && described.error_code == ErrorCode::None.code() {
-            described.authorized_operations = GROUP_OPERATIONS;
+            described.authorized_operations = cx.authorized_operations(Resource::group(&group));
         }
         described.group_id = group;
         described

@@ -11,7 +11,7 @@ use kuorum_protocol::messages::find_coordinator::{
 };
 
 use crate::api::authorizer::{Operation, Resource};
-use crate::api::context::Context;
+use crate::api::context::{Allowed, Context};
 use crate::api::handlers::cluster::view::{self, Node};
 use crate::api::handlers::forward;
 
@@ -28,40 +28,44 @@ pub async fn find_coordinator(
     request: FindCoordinatorRequest,
     version: i16,
 ) -> FindCoordinatorResponse {
-    let kind = request.key_type;
-    let recorded_in = match kind {
-        GROUP => Some(CONSUMER_OFFSETS),
-        TRANSACTION => Some(TRANSACTION_STATE),
-        _ => None,
+    let keys = match version >= BATCHED_SINCE {
+        true => request.coordinator_keys,
+        false => vec![request.key],
     };
-    if let Some(name) = recorded_in {
-        create_if_missing(cx, name).await;
+    let topics: Vec<_> = keys
+        .iter()
+        .map(|key| authorize(cx, request.key_type, key))
+        .collect();
+    if let Some(topic) = topics.iter().find_map(|topic| topic.ok()) {
+        create_if_missing(cx, topic).await;
     }
     let image = cx.metadata.image();
-    let find = |key: String| match locate(cx, &image, recorded_in, &key) {
-        Ok(node) => Coordinator {
-            key,
-            node_id: node.id,
-            host: node.host,
-            port: node.port,
-            ..Coordinator::default()
-        },
-        Err((error, message)) => Coordinator {
-            key,
-            node_id: -1,
-            port: -1,
-            error_code: error.code(),
-            error_message: Some(message.to_owned()),
-            ..Coordinator::default()
-        },
-    };
+    let mut coordinators = keys.into_iter().zip(topics).map(|(key, topic)| {
+        match topic.and_then(|topic| locate(cx, &image, *topic, &key)) {
+            Ok(node) => Coordinator {
+                key,
+                node_id: node.id,
+                host: node.host,
+                port: node.port,
+                ..Coordinator::default()
+            },
+            Err((error, message)) => Coordinator {
+                key,
+                node_id: -1,
+                port: -1,
+                error_code: error.code(),
+                error_message: Some(message.to_owned()),
+                ..Coordinator::default()
+            },
+        }
+    });
     if version >= BATCHED_SINCE {
         return FindCoordinatorResponse {
-            coordinators: request.coordinator_keys.into_iter().map(find).collect(),
+            coordinators: coordinators.collect(),
             ..FindCoordinatorResponse::default()
         };
     }
-    let found = find(request.key);
+    let found = coordinators.next().unwrap_or_default();
     FindCoordinatorResponse {
         error_code: found.error_code,
         error_message: found.error_message,
@@ -74,29 +78,40 @@ pub async fn find_coordinator(
 
 /// Creates a coordinators' topic on first use. The image shows whether that worked; this broker's
 /// log and the cluster's health say why it did not.
-pub(super) async fn create_if_missing(cx: &Context, name: &str) {
-    if cx.metadata.image().topic(name).is_none() {
-        forward::create_missing_topics(cx, vec![name.to_owned()], AUTO_CREATE_TIMEOUT).await;
+pub(super) async fn create_if_missing(cx: &Context, name: Allowed<&str>) {
+    if cx.metadata.image().topic(*name).is_none() {
+        forward::create_missing_topics(
+            cx,
+            name.map(|name| vec![name.to_owned()]),
+            AUTO_CREATE_TIMEOUT,
+        )
+        .await;
+    }
+}
+
+/// Checks Describe on the key, and returns the name of its coordinators' topic.
+fn authorize(
+    cx: &Context,
+    key_type: i8,
+    key: &str,
+) -> Result<Allowed<&'static str>, (ErrorCode, &'static str)> {
+    let (resource, topic) = match key_type {
+        GROUP => (Resource::group(key), CONSUMER_OFFSETS),
+        TRANSACTION => (Resource::transactional_id(key), TRANSACTION_STATE),
+        _ => return Err((ErrorCode::InvalidRequest, "unknown coordinator key type")),
+    };
+    match cx.authorize(Operation::Describe, resource) {
+        Ok(allowed) => Ok(allowed.with(topic)),
+        Err(error) => Err((error, "Authorization failed.")),
     }
 }
 
 fn locate(
     cx: &Context,
     image: &MetadataImage,
-    recorded_in: Option<&str>,
+    name: &str,
     key: &str,
 ) -> Result<Node, (ErrorCode, &'static str)> {
-    let name = recorded_in.ok_or((ErrorCode::InvalidRequest, "unknown coordinator key type"))?;
-    let (resource, error) = match name == CONSUMER_OFFSETS {
-        true => (Resource::Group(key), ErrorCode::GroupAuthorizationFailed),
-        false => (
-            Resource::TransactionalId(key),
-            ErrorCode::TransactionalIdAuthorizationFailed,
-        ),
-    };
-    if !cx.may(Operation::Describe, resource) {
-        return Err((error, "not allowed"));
-    }
     let topic = image.topic(name).ok_or((
         ErrorCode::CoordinatorNotAvailable,
         "the coordinator's internal topic could not be created; check the cluster's health",

@@ -4,7 +4,7 @@ use kuorum_coordinator::Committer;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
-use super::{allowed_in_named, code};
+use super::{code, named_group};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
@@ -22,11 +22,11 @@ pub async fn heartbeat(
         connection: cx.connection,
         classic_only: true,
     };
-    let beat = allowed_in_named(cx, Operation::Read, &group).and_then(|()| {
+    let beat = named_group(cx, Operation::Read, &group).and_then(|access| {
         let beat = |shard: &mut kuorum_coordinator::Shard<_>, now, _: &mut _| {
             shard.heartbeat(&group, &who, now)
         };
-        match cx.coordinators.act(&group, beat) {
+        match access.act(beat) {
             Ok(result) => result,
             // The member's session restarts once the groups are loaded.
             Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),

@@ -9,9 +9,8 @@ use kuorum_protocol::messages::join_group::{
 };
 use uuid::Uuid;
 
-use super::allowed;
 use crate::api::authorizer::Operation;
-use crate::api::context::Context;
+use crate::api::context::{Context, GroupAccess};
 
 /// From this version on a new member is to come back with the id that it is given (KIP-394).
 const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
@@ -25,23 +24,28 @@ pub async fn join_group(
     version: i16,
 ) -> JoinGroupResponse {
     let (mut asked_as, group) = (request.member_id.clone(), request.group_id.clone());
-    let outcome = ask(cx, request, version).await;
+    let access = match cx.group(Operation::Read, &group) {
+        Ok(access) => access,
+        Err(error) => return build_response(Err(error), String::new(), version),
+    };
+    let outcome = ask(cx, &access, request, version).await;
     // Kafka's refusal repeats the member id unless it comes from a group of KIP-848.
     if outcome
         .as_ref()
         .is_err_and(|error| *error != ErrorCode::InvalidSessionTimeout)
-        && cx
-            .coordinators
-            .act(&group, |shard, _, _| shard.kind(&group))
-            == Ok(Some(Kind::Consumer))
+        && access.act(|shard, _, _| shard.kind(&group)) == Ok(Some(Kind::Consumer))
     {
         asked_as.clear();
     }
     build_response(outcome, asked_as, version)
 }
 
-async fn ask(cx: &Context, request: JoinGroupRequest, version: i16) -> Outcome {
-    allowed(cx, Operation::Read, &request.group_id)?;
+async fn ask(
+    cx: &Context,
+    access: &GroupAccess<'_>,
+    request: JoinGroupRequest,
+    version: i16,
+) -> Outcome {
     let millis = |value: i32| Duration::from_millis(u64::try_from(value).unwrap_or(0));
     // Version 0 uses the session timeout as the rebalance timeout.
     let rebalance_timeout = match request.rebalance_timeout_ms {
@@ -67,13 +71,13 @@ async fn ask(cx: &Context, request: JoinGroupRequest, version: i16) -> Outcome {
     };
     let group = request.group_id;
     let mut kind = None;
-    let asked = cx.coordinators.ask(&group, None, |shard, token, now, fx| {
+    let asked = access.request(None, |shard, token, now, fx| {
         kind = shard.kind(&group);
         shard.join(&group, join, token, now, fx);
     });
     let outcome = asked.await;
     if kind == Some(Kind::Consumer) && outcome == Err(ErrorCode::InconsistentGroupProtocol) {
-        super::explain_protocol_refusal(cx, &group);
+        super::explain_protocol_refusal(access);
     }
     outcome
 }

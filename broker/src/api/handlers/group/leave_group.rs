@@ -6,7 +6,7 @@ use kuorum_protocol::messages::leave_group::{
     LeaveGroupRequest, LeaveGroupResponse, MemberResponse,
 };
 
-use super::allowed_in_named;
+use super::named_group;
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
@@ -34,11 +34,8 @@ pub async fn leave_group(
             .collect(),
     };
     let group = request.group_id;
-    let left = allowed_in_named(cx, Operation::Read, &group).and_then(|()| {
-        cx.coordinators.act(&group, |shard, now, fx| {
-            shard.leave(&group, &leaving, now, fx)
-        })
-    });
+    let left = named_group(cx, Operation::Read, &group)
+        .and_then(|access| access.act(|shard, now, fx| shard.leave(&group, &leaving, now, fx)));
     let number = |result: &Result<(), ErrorCode>| super::code(result);
     match left {
         Err(error) => LeaveGroupResponse {

@@ -8,7 +8,7 @@ use kuorum_protocol::messages::offset_commit::{
 };
 use kuorum_protocol::{LeaderEpoch, Offset, TopicId};
 
-use super::{COMMIT_TIMEOUT, allowed};
+use super::COMMIT_TIMEOUT;
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
@@ -25,6 +25,8 @@ pub async fn offset_commit(
     request: OffsetCommitRequest,
     version: i16,
 ) -> OffsetCommitResponse {
+    let group = request.group_id;
+    let access = cx.group(Operation::Read, &group);
     let image = cx.metadata.image();
     let retention_ms = Some(request.retention_time_ms).filter(|ms| *ms != DEFAULT_RETENTION);
     let mut commits = Vec::new();
@@ -35,19 +37,19 @@ pub async fn offset_commit(
             false => image.topic(&topic.name),
         };
         let name = known.map_or(&topic.name, |topic| &topic.name);
+        let allowed = match (&access, known) {
+            (Err(error), _) => Err(*error),
+            (_, None) if version >= TOPIC_IDS_SINCE => Err(ErrorCode::UnknownTopicId),
+            _ => cx.authorize(Operation::Read, Resource::topic(name)),
+        };
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let is_there = known.is_some_and(|topic| {
                 let index = partition.partition_index;
                 topic.partition(index).is_some()
             });
-            let checked = match known {
-                None if version >= TOPIC_IDS_SINCE => Err(ErrorCode::UnknownTopicId),
-                _ => {
-                    let note = partition.committed_metadata.as_deref();
-                    check(cx, name, is_there, note.unwrap_or_default())
-                }
-            };
+            let note = partition.committed_metadata.as_deref();
+            let checked = allowed.and_then(|_| check(cx, is_there, note.unwrap_or_default()));
             partitions.push(OffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
                 error_code: super::code(&checked),
@@ -69,7 +71,6 @@ pub async fn offset_commit(
             partitions,
         });
     }
-    let group = request.group_id;
     let who = Committer {
         member_id: request.member_id,
         instance_id: request.group_instance_id,
@@ -77,11 +78,10 @@ pub async fn offset_commit(
         connection: cx.connection,
         classic_only: version < MEMBER_EPOCHS_SINCE,
     };
-    let committed = match allowed(cx, Operation::Read, &group) {
+    let committed = match access {
         Err(error) => Err(error),
-        Ok(()) => cx
-            .coordinators
-            .ask(&group, Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
+        Ok(access) => access
+            .request(Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
                 shard.commit(&group, &who, commits, token, now, fx);
             })
             .await
@@ -105,16 +105,8 @@ pub(super) fn reaches_group(code: i16) -> bool {
     code == 0 || code == ErrorCode::OffsetMetadataTooLarge.code()
 }
 
-/// Checks authorization, the partition's existence and the size of the offset metadata.
-pub(super) fn check(
-    cx: &Context,
-    topic: &str,
-    is_there: bool,
-    note: &str,
-) -> Result<(), ErrorCode> {
-    if !cx.may(Operation::Read, Resource::Topic(topic)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
+/// Checks the partition's existence and the size of the offset metadata.
+pub(super) fn check(cx: &Context, is_there: bool, note: &str) -> Result<(), ErrorCode> {
     if !is_there {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }

@@ -6,8 +6,8 @@ use kuorum_protocol::messages::offset_delete::{
     OffsetDeleteResponseTopic,
 };
 
-use super::{COMMIT_TIMEOUT, allowed_in_named, code};
-use crate::api::authorizer::Operation;
+use super::{COMMIT_TIMEOUT, code, named_group};
+use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// Deletes committed offsets.
@@ -16,63 +16,63 @@ pub async fn offset_delete(
     request: OffsetDeleteRequest,
     _version: i16,
 ) -> OffsetDeleteResponse {
-    let group = request.group_id;
-    let image = cx.metadata.image();
-    let is_there = |topic: &str, index| {
-        let topic = image.topic(topic);
-        topic.is_some_and(|topic| topic.partition(index).is_some())
-    };
-    let which: Vec<(String, i32)> = request
-        .topics
-        .iter()
-        .flat_map(|topic| {
-            let indexes = topic.partitions.iter();
-            indexes.map(|partition| (topic.name.clone(), partition.partition_index))
-        })
-        .filter(|(topic, index)| is_there(topic, *index))
-        .collect();
-    let mut results = Vec::new();
-    let deleted = match allowed_in_named(cx, Operation::Delete, &group) {
-        Err(error) => Err(error),
-        Ok(()) => cx
-            .coordinators
-            .ask(&group, Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
-                results = shard
-                    .delete_offsets(&group, &which, token, fx)
-                    .unwrap_or_default();
-            })
-            .await
-            .map(drop),
-    };
-    if let Err(error) = deleted {
-        return OffsetDeleteResponse {
+    match delete(cx, request).await {
+        Ok(topics) => OffsetDeleteResponse {
+            topics,
+            ..OffsetDeleteResponse::default()
+        },
+        Err(error) => OffsetDeleteResponse {
             error_code: error.code(),
             ..OffsetDeleteResponse::default()
-        };
+        },
     }
-    let mut results = results.iter();
-    let mut next = || {
-        results
-            .next()
-            .map_or(ErrorCode::UnknownServerError.code(), code)
-    };
-    let topics = request.topics.into_iter().map(|topic| {
-        let indexes = topic.partitions.iter();
-        let indexes = indexes.map(|partition| partition.partition_index);
-        let partitions = indexes.map(|partition_index| OffsetDeleteResponsePartition {
-            partition_index,
-            error_code: match is_there(&topic.name, partition_index) {
-                true => next(),
-                false => ErrorCode::UnknownTopicOrPartition.code(),
-            },
-        });
-        OffsetDeleteResponseTopic {
-            partitions: partitions.collect(),
-            name: topic.name,
+}
+
+async fn delete(
+    cx: &Context,
+    request: OffsetDeleteRequest,
+) -> Result<Vec<OffsetDeleteResponseTopic>, ErrorCode> {
+    let group = request.group_id;
+    let access = named_group(cx, Operation::Delete, &group)?;
+    let image = cx.metadata.image();
+    let (mut topics, mut which) = (Vec::new(), Vec::new());
+    for topic in request.topics {
+        let allowed = cx.authorize(Operation::Read, Resource::topic(&topic.name));
+        let mut partitions = Vec::new();
+        for partition_index in topic.partitions.iter().map(|it| it.partition_index) {
+            let checked = allowed.and_then(|_| {
+                let known = image
+                    .topic(&topic.name)
+                    .and_then(|it| it.partition(partition_index));
+                known.ok_or(ErrorCode::UnknownTopicOrPartition)
+            });
+            if checked.is_ok() {
+                which.push((topic.name.clone(), partition_index));
+            }
+            partitions.push(OffsetDeleteResponsePartition {
+                partition_index,
+                error_code: code(&checked),
+            });
         }
-    });
-    OffsetDeleteResponse {
-        topics: topics.collect(),
-        ..OffsetDeleteResponse::default()
+        topics.push(OffsetDeleteResponseTopic {
+            name: topic.name,
+            partitions,
+        });
     }
+    let mut results = Vec::new();
+    access
+        .request(Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
+            results = shard
+                .delete_offsets(&group, &which, token, fx)
+                .unwrap_or_default();
+        })
+        .await?;
+    let mut results = results.iter();
+    let partitions = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    for partition in partitions.filter(|it| it.error_code == ErrorCode::None.code()) {
+        partition.error_code = results
+            .next()
+            .map_or(ErrorCode::UnknownServerError.code(), code);
+    }
+    Ok(topics)
 }

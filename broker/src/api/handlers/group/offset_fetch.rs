@@ -15,9 +15,9 @@ use kuorum_protocol::messages::offset_fetch::{
 };
 use uuid::Uuid;
 
+use super::COMMIT_TIMEOUT;
 use super::offset_commit::TOPIC_IDS_SINCE;
-use super::{COMMIT_TIMEOUT, allowed};
-use crate::api::authorizer::Operation;
+use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// From this version on several groups may be named.
@@ -151,15 +151,29 @@ async fn of_group(
 
 /// Fetches a group's offsets once they are confirmed. On timeout, returns NOT_COORDINATOR so that
 /// the client rediscovers the coordinator.
-async fn fetch(cx: &Context, group: &str, wanted: OffsetsQuery) -> Result<Found, ErrorCode> {
-    allowed(cx, Operation::Describe, group)?;
-    let asked = cx
-        .coordinators
-        .ask(group, Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
-            shard.fetch_offsets(group, wanted, token, fx);
+async fn fetch(cx: &Context, group: &str, mut wanted: OffsetsQuery) -> Result<Found, ErrorCode> {
+    let access = cx.group(Operation::Describe, group)?;
+    let mut denied = Found::new();
+    if let Some(topics) = &mut wanted.topics {
+        topics.retain(|(name, indexes)| {
+            let Err(error) = cx.authorize(Operation::Describe, Resource::topic(name)) else {
+                return true;
+            };
+            let partitions = indexes.iter().map(|index| nothing(*index, error));
+            denied.push((name.clone(), partitions.collect()));
+            false
         });
+    }
+    let asked = access.request(Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
+        shard.fetch_offsets(group, wanted, token, fx);
+    });
     match asked.await {
-        Ok(Response::Offsets(found)) => Ok(entries(found)),
+        Ok(Response::Offsets(found)) => {
+            let mut found = entries(found);
+            found.retain(|(name, _)| cx.may(Operation::Describe, Resource::topic(name)));
+            found.append(&mut denied);
+            Ok(found)
+        }
         // Older Java clients treat this error as fatal here.
         Err(ErrorCode::CoordinatorNotAvailable) => Err(ErrorCode::NotCoordinator),
         Err(error) => Err(error),

@@ -4,7 +4,7 @@ use kuorum_coordinator::{Outcome, Response, Sync};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
-use super::allowed_in_named;
+use super::named_group;
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
@@ -44,7 +44,8 @@ pub async fn sync_group(
 }
 
 async fn ask(cx: &Context, request: SyncGroupRequest) -> Outcome {
-    allowed_in_named(cx, Operation::Read, &request.group_id)?;
+    let group = request.group_id;
+    let access = named_group(cx, Operation::Read, &group)?;
     let assignments = request.assignments.into_iter();
     let sync = Sync {
         member_id: request.member_id,
@@ -56,9 +57,8 @@ async fn ask(cx: &Context, request: SyncGroupRequest) -> Outcome {
             .map(|assigned| (assigned.member_id, assigned.assignment))
             .collect(),
     };
-    let group = request.group_id;
-    cx.coordinators
-        .ask(&group, None, |shard, token, now, fx| {
+    access
+        .request(None, |shard, token, now, fx| {
             shard.sync(&group, sync, token, now, fx);
         })
         .await

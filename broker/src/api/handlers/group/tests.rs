@@ -80,7 +80,7 @@ impl Fixture {
 
     fn coordinate(broker: &TestBroker) -> (CancellationToken, JoinHandle<()>) {
         let stop = CancellationToken::new();
-        let coordinators = Arc::clone(&broker.client().coordinators);
+        let coordinators = Arc::clone(&broker.services.coordinators);
         (stop.clone(), tokio::spawn(coordinators.run(stop)))
     }
 

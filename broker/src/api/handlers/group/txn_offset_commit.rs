@@ -12,11 +12,10 @@ use kuorum_protocol::messages::txn_offset_commit::{
 };
 use kuorum_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-use super::allowed;
 use super::find_coordinator::create_if_missing;
 use super::offset_commit::{check, reaches_group};
 use crate::api::authorizer::{Operation, Resource};
-use crate::api::context::Context;
+use crate::api::context::{Context, GroupAccess, TransactionAccess};
 use crate::api::handlers::transaction::is_verified;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
@@ -36,17 +35,25 @@ pub async fn txn_offset_commit(
     mut request: TxnOffsetCommitRequest,
     version: i16,
 ) -> TxnOffsetCommitResponse {
+    let (id, group) = (request.transactional_id.clone(), request.group_id.clone());
+    let access = cx
+        .transaction(Operation::Write, &id)
+        .and_then(|transaction| Ok((transaction, cx.group(Operation::Read, &group)?)));
     let image = cx.metadata.image();
     let mut commits = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in std::mem::take(&mut request.topics) {
+        let allowed = match &access {
+            Ok(_) => cx.authorize(Operation::Read, Resource::topic(&topic.name)),
+            Err(error) => Err(*error),
+        };
         let known = image.topic(&topic.name);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let index = partition.partition_index;
             let is_there = known.is_some_and(|topic| topic.partition(index).is_some());
             let note = partition.committed_metadata.unwrap_or_default();
-            let checked = check(cx, &topic.name, is_there, &note);
+            let checked = allowed.and_then(|_| check(cx, is_there, &note));
             partitions.push(TxnOffsetCommitResponsePartition {
                 partition_index: index,
                 error_code: super::code(&checked),
@@ -69,7 +76,8 @@ pub async fn txn_offset_commit(
     }
     let mut all = topics.iter().flat_map(|topic| &topic.partitions);
     if all.any(|partition| reaches_group(partition.error_code))
-        && let Err(error) = commit(cx, request, commits, version).await
+        && let Ok(access) = &access
+        && let Err(error) = commit(cx, access, request, commits, version).await
     {
         let error = error_for_version(version, error).code();
         let all = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
@@ -85,16 +93,12 @@ pub async fn txn_offset_commit(
 
 async fn commit(
     cx: &Context,
+    (transaction, group): &(TransactionAccess<'_>, GroupAccess<'_>),
     request: TxnOffsetCommitRequest,
     commits: Vec<Commit>,
     version: i16,
 ) -> Result<(), ErrorCode> {
-    let (id, group) = (&request.transactional_id, &request.group_id);
-    if !cx.may(Operation::Write, Resource::TransactionalId(id)) {
-        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-    }
-    allowed(cx, Operation::Read, group)?;
-    if group.is_empty() {
+    if group.id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
     let producer = Producer {
@@ -117,20 +121,22 @@ async fn commit(
         if mode == VerifyMode::Verify && !is_verified(cx) {
             return Ok(());
         }
-        let verdicts = cx.verifier.ask(id, producer, place, mode).await;
+        let verdicts = transaction.verify(producer, place, mode).await;
         verdicts.into_values().collect()
     };
-    let groups = &cx.coordinators;
-    groups
-        .commit_in_transaction(group, &who, producer, commits, is_open)
+    group
+        .commit_in_transaction(&who, producer, commits, is_open)
         .await
 }
 
 /// The partition of `__consumer_offsets` that a transaction writes a group's offsets to. A producer
 /// may name a group before anybody has looked up a group coordinator, so this creates the topic.
-pub(crate) async fn offsets_partition(cx: &Context, group: &str) -> Result<Partitions, ErrorCode> {
-    create_if_missing(cx, CONSUMER_OFFSETS).await;
-    let index = Coordinators::<Groups>::partition_of(&cx.metadata.image(), group);
+pub(crate) async fn offsets_partition(
+    cx: &Context,
+    group: &GroupAccess<'_>,
+) -> Result<Partitions, ErrorCode> {
+    create_if_missing(cx, group.id.with(CONSUMER_OFFSETS)).await;
+    let index = Coordinators::<Groups>::partition_of(&cx.metadata.image(), *group.id);
     let index = index.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     Ok([(CONSUMER_OFFSETS.to_owned(), BTreeSet::from([index]))].into())
 }

@@ -7,16 +7,16 @@
 use std::time::Duration;
 
 use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
+use kuorum_protocol::Offset;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use kuorum_protocol::{Offset, TopicId};
 
 use super::leaders;
-use crate::api::authorizer::{Operation, Resource};
-use crate::api::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::{Allowed, Context};
 use crate::api::pending_writes::await_own_writes;
 
 /// "Up to the high watermark".
@@ -52,7 +52,7 @@ pub async fn delete_records(
     let deadline = cx
         .clock
         .instant(cx.clock.now().monotonic + timeout.min(MAX_WAIT));
-    let starts = cx.replicas.delete_records(here, deadline).await;
+    let starts = cx.delete_records(here, deadline).await;
     let mut starts = starts.into_iter();
     let mut start_of = |found: Result<(), ErrorCode>| {
         found?;
@@ -83,11 +83,8 @@ fn may_shrink<'a>(
     cx: &Context,
     image: &'a MetadataImage,
     topic: &str,
-) -> Result<&'a TopicImage, ErrorCode> {
-    let topic = leaders::topic(image, topic, TopicId::ZERO, false)?;
-    if !cx.may(Operation::Delete, Resource::Topic(&topic.name)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
+) -> Result<Allowed<&'a TopicImage>, ErrorCode> {
+    let topic = leaders::topic(cx, Operation::Delete, image, topic)?;
     if is_internal_topic(&topic.name) {
         return Err(ErrorCode::InvalidTopicException);
     }

@@ -7,11 +7,11 @@ use kuorum_protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, ProducerState,
     TopicResponse,
 };
-use kuorum_protocol::{Offset, PartitionIndex, ProducerId, Sequence, TopicId};
+use kuorum_protocol::{Offset, PartitionIndex, ProducerId, Sequence};
 use kuorum_storage::producer_state::Producer;
 
 use super::leaders;
-use crate::api::authorizer::{Operation, Resource};
+use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::api::handlers::cluster::view::is_valid_topic_name;
 
@@ -56,12 +56,9 @@ fn one(
     if !is_valid_topic_name(topic) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    if !cx.may(Operation::Read, Resource::Topic(topic)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
-    let topic = leaders::topic(image, topic, TopicId::ZERO, false)?;
+    let topic = leaders::topic(cx, Operation::Read, image, topic)?;
     let hosted = leaders::replica(cx, topic, index)?;
-    cx.replicas.with(&hosted, |partition, _| {
+    hosted.with(|partition, _| {
         let producers = partition.producers();
         let producers = producers.map_err(|error| ErrorCode::from(&error))?;
         Ok(producers.iter().map(described).collect())

@@ -42,8 +42,18 @@ const READ_COMMITTED: i8 = 1;
 pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<FetchResponse> {
     let requester = Requester::read(cx, &request, version);
     cx.metrics.fetch_requests.inc();
-    if requester.is_replica() && !cx.is_node {
-        return refused(&request, ErrorCode::ClusterAuthorizationFailed);
+    if requester.is_replica()
+        && let Err(error) = cx.authorize_node()
+    {
+        return match cx.authorizer.is_enabled() {
+            // Kafka's authorizer fails only the partitions.
+            true => refused(
+                &request,
+                ErrorCode::None,
+                ErrorCode::TopicAuthorizationFailed,
+            ),
+            false => refused(&request, error, error),
+        };
     }
     await_own_writes(cx).await;
     let ask = SessionRequest {
@@ -69,7 +79,11 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         };
         let reading = Reading::begin(cx, &requester, limits, Arc::clone(&session.parked));
         if !session.ask(named) {
-            return refused(&FetchRequest::default(), ErrorCode::InvalidRequest);
+            return refused(
+                &FetchRequest::default(),
+                ErrorCode::InvalidRequest,
+                ErrorCode::None,
+            );
         }
         let sent = follower::read_until(&reading, &session).await;
         return build_response(cx, ask.id, sent, None, &requester);
@@ -79,7 +93,7 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         .begin(ask, named, &forgotten, now.monotonic, random)
     {
         Ok(plan) => plan,
-        Err(error) => return refused(&FetchRequest::default(), error),
+        Err(error) => return refused(&FetchRequest::default(), error, ErrorCode::None),
     };
     let session_id = plan.session_id();
     let reading = Reading::begin(cx, &requester, limits, Arc::default());

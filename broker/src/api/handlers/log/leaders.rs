@@ -10,13 +10,16 @@ use kuorum_metadata::image::{MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
-use crate::api::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::{Allowed, Context};
 use crate::replicas::hosted::Hosted;
 use kuorum_partition::LeaderHint;
 
 /// Why this broker cannot serve a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotServed {
+    /// The caller lacks the permission. The topic may or may not exist.
+    Denied,
     /// No such topic or partition.
     UnknownPartition,
     /// No topic has this id.
@@ -28,6 +31,7 @@ pub enum NotServed {
 impl From<NotServed> for ErrorCode {
     fn from(elsewhere: NotServed) -> Self {
         match elsewhere {
+            NotServed::Denied => Self::TopicAuthorizationFailed,
             NotServed::UnknownPartition => Self::UnknownTopicOrPartition,
             NotServed::UnknownTopicId => Self::UnknownTopicId,
             NotServed::NotHere(_) => Self::NotLeaderOrFollower,
@@ -35,30 +39,47 @@ impl From<NotServed> for ErrorCode {
     }
 }
 
-/// Finds a topic by id where the version has ids, by name otherwise.
+/// Checks `operation` on a topic, and only then looks it up.
 pub fn topic<'a>(
+    cx: &Context,
+    operation: Operation,
     image: &'a MetadataImage,
     name: &str,
+) -> Result<Allowed<&'a TopicImage>, NotServed> {
+    let allowed = cx.authorize(operation, Resource::topic(name));
+    find(image, allowed.map_err(|_| NotServed::Denied)?.with(name))
+}
+
+/// Finds a topic by id and checks `operation` on it. An unknown id has no name to check.
+pub fn topic_by_id<'a>(
+    cx: &Context,
+    operation: Operation,
+    image: &'a MetadataImage,
     id: TopicId,
-    by_id: bool,
-) -> Result<&'a Arc<TopicImage>, NotServed> {
-    if by_id {
-        image.topic_by_id(id).ok_or(NotServed::UnknownTopicId)
-    } else {
-        image.topic(name).ok_or(NotServed::UnknownPartition)
-    }
+) -> Result<Allowed<&'a TopicImage>, NotServed> {
+    let topic = image.topic_by_id(id).ok_or(NotServed::UnknownTopicId)?;
+    let allowed = cx.authorize(operation, Resource::topic(&topic.name));
+    Ok(allowed.map_err(|_| NotServed::Denied)?.with(&**topic))
+}
+
+/// Looks up a topic that is already authorized.
+pub fn find<'a>(
+    image: &'a MetadataImage,
+    name: Allowed<&str>,
+) -> Result<Allowed<&'a TopicImage>, NotServed> {
+    let topic = image.topic(*name).ok_or(NotServed::UnknownPartition)?;
+    Ok(name.with(&**topic))
 }
 
 /// Finds the replica of a partition on this broker.
 pub fn replica(
     cx: &Context,
-    topic: &TopicImage,
+    topic: Allowed<&TopicImage>,
     index: PartitionIndex,
 ) -> Result<Arc<Hosted>, NotServed> {
     let partition = topic.partition(index).ok_or(NotServed::UnknownPartition)?;
     // A replica on a hung disk is about to lose leadership.
-    cx.replicas
-        .get(topic.id, index)
+    cx.replica(topic.with(topic.id), index)
         .filter(|hosted| !hosted.hangs())
         .ok_or(NotServed::NotHere(LeaderHint {
             leader: partition.leader,

@@ -5,18 +5,18 @@
 
 use std::collections::{HashMap, HashSet};
 
-use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::image::TopicImage;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::list_offsets::{
     EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, ListOffsetsPartition,
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse, MAX_TIMESTAMP,
 };
-use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Timestamp, TopicId};
+use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Timestamp};
 
-use super::leaders;
-use crate::api::authorizer::{Operation, Resource};
-use crate::api::context::Context;
+use super::leaders::{self, NotServed};
+use crate::api::authorizer::Operation;
+use crate::api::context::{Allowed, Context};
 use crate::api::pending_writes::await_own_writes;
 use kuorum_partition::{FoundOffset, Isolation, OffsetQuery, ReadError, Reader};
 
@@ -49,16 +49,19 @@ pub async fn list_offsets(
         .topics
         .into_iter()
         .map(|topic| {
+            let known = leaders::topic(cx, Operation::Describe, &image, &topic.name);
             let mut answered = HashSet::new();
             let partitions = topic
                 .partitions
                 .iter()
                 .filter(|asked| answered.insert(asked.partition_index))
                 .map(|asked| {
-                    let found = if twice.contains(&(topic.name.clone(), asked.partition_index)) {
+                    let found = if matches!(known, Err(NotServed::Denied)) {
+                        Err(ErrorCode::TopicAuthorizationFailed)
+                    } else if twice.contains(&(topic.name.clone(), asked.partition_index)) {
                         Err(ErrorCode::InvalidRequest)
                     } else {
-                        one(cx, &image, &topic.name, asked, reader, version)
+                        one(cx, known, asked, reader, version)
                     };
                     to_response(asked.partition_index, found)
                 })
@@ -111,22 +114,17 @@ fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode>
 
 fn one(
     cx: &Context,
-    image: &MetadataImage,
-    topic: &str,
+    topic: Result<Allowed<&TopicImage>, NotServed>,
     asked: &ListOffsetsPartition,
     reader: Reader,
     version: i16,
 ) -> Result<Option<FoundOffset>, ErrorCode> {
     let query = query(asked.timestamp, version)?;
-    let topic = leaders::topic(image, topic, TopicId::ZERO, false)?;
-    if !cx.may(Operation::Describe, Resource::Topic(&topic.name)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
-    let hosted = leaders::replica(cx, topic, asked.partition_index)?;
+    let hosted = leaders::replica(cx, topic?, asked.partition_index)?;
     let epoch =
         (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
-    cx.replicas
-        .with(&hosted, |partition, fx| {
+    hosted
+        .with(|partition, fx| {
             // A query that can find nothing is still checked for leader and epoch.
             let checked = query.unwrap_or(OffsetQuery::Earliest);
             let found = partition.list_offset(checked, epoch, reader, fx);

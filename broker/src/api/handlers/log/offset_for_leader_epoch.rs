@@ -9,7 +9,7 @@ use kuorum_protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition, OffsetForLeaderTopicResult,
 };
-use kuorum_protocol::{LeaderEpoch, Offset, TopicId};
+use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::leaders;
 use crate::api::authorizer::{Operation, Resource};
@@ -46,15 +46,14 @@ fn one(
     topic: &str,
     asked: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
-    let topic = leaders::topic(image, topic, TopicId::ZERO, false)?;
-    if !cx.may(Operation::Describe, Resource::Topic(&topic.name)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
+    let resource = Resource::topic(topic);
+    let allowed = cx.authorize_unless(Operation::ClusterAction, Operation::Describe, resource)?;
+    let topic = leaders::find(image, allowed.with(topic))?;
     let hosted = leaders::replica(cx, topic, asked.partition)?;
     let current =
         (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
-    cx.replicas
-        .with(&hosted, |partition, _| {
+    hosted
+        .with(|partition, _| {
             partition.end_offset_for_epoch(current, LeaderEpoch(asked.leader_epoch))
         })
         .map_err(|error| (&error).into())

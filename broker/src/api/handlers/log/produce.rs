@@ -27,8 +27,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::leaders::{self, Endpoints, NotServed};
-use crate::api::authorizer::{Operation, Resource};
-use crate::api::context::Context;
+use crate::api::authorizer::Operation;
+use crate::api::context::{Allowed, Context};
 use crate::api::pending_writes;
 use crate::api::reply::Reply;
 use crate::replicas::disk_threads::run_blocking;
@@ -75,12 +75,15 @@ pub async fn produce(
     };
     let transactional_id = request.transactional_id.clone();
     let mut outcome = Progress::new(request, cx.clock.instant(options.deadline));
-    if outcome.is_transactional() && !may_write_as(cx, transactional_id.as_deref()) {
+    let transaction = (transactional_id.as_deref())
+        .filter(|_| outcome.is_transactional())
+        .and_then(|id| cx.transaction(Operation::Write, id).ok());
+    if transaction.is_none() && outcome.is_transactional() {
         outcome.refuse_transaction();
     }
     outcome.append(cx, options, RunOn::RequestThread);
-    if let Some(id) = transactional_id.filter(|_| outcome.is_to_verify()) {
-        outcome.verify(cx, &id, options).await;
+    if let Some(transaction) = transaction.filter(|_| outcome.is_to_verify()) {
+        outcome.verify(cx, &transaction, options).await;
         outcome.append(cx, options, RunOn::RequestThread);
     }
     if outcome.is_to_do() {
@@ -108,14 +111,12 @@ pub async fn produce(
     }
 }
 
-fn may_write_as(cx: &Context, transactional_id: Option<&str>) -> bool {
-    transactional_id.is_some_and(|id| cx.may(Operation::Write, Resource::TransactionalId(id)))
-}
-
 /// A topic of the request, with the state of each partition.
 struct PerTopic<S> {
     name: String,
     id: TopicId,
+    /// The topic's id, once it is authorized and found.
+    allowed: Option<Allowed<TopicId>>,
     partitions: Vec<(PartitionIndex, S)>,
 }
 
@@ -150,7 +151,6 @@ type Parked = oneshot::Receiver<Result<(), ProduceError>>;
 /// Why a partition did not take its batch.
 enum PartitionError {
     Acks,
-    Denied,
     /// The topic is internal.
     Internal,
     NotServed(NotServed),
@@ -184,14 +184,11 @@ enum RunOn {
 fn append_one(
     cx: &Context,
     image: &MetadataImage,
-    (topic, index): (&TopicImage, PartitionIndex),
+    (topic, index): (Allowed<&TopicImage>, PartitionIndex),
     (records, guard): (Bytes, Option<VerificationGuard>),
     options: AppendOptions,
     (run_on, budget): (RunOn, &mut usize),
 ) -> Result<State, PartitionError> {
-    if !cx.may(Operation::Write, Resource::Topic(&topic.name)) {
-        return Err(PartitionError::Denied);
-    }
     if is_internal_topic(&topic.name) && cx.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(PartitionError::Internal);
     }
@@ -199,8 +196,8 @@ fn append_one(
     let acks = options.acks.ok_or(PartitionError::Acks)?;
     let now = cx.clock.now();
     // Check admission first, so that a non-leader skips validation.
-    cx.replicas
-        .with(&hosted, |partition, _| partition.admit(acks))
+    hosted
+        .with(|partition, _| partition.admit(acks))
         .map_err(PartitionError::Partition)?;
     let to_verify = match guard {
         None => verification::to_verify(cx, &hosted, &records, options),
@@ -214,7 +211,7 @@ fn append_one(
             topic: Arc::clone(&hosted.topic),
         }));
     }
-    let limits = cx.topic_limits.of(image, topic, options.version, now.wall);
+    let limits = cx.topic_limits.of(image, *topic, options.version, now.wall);
     let is_heavy = |batch: &BatchView<'_>, size: usize| {
         let works = batch.compression() != Codec::None || limits.recompresses(batch).is_some();
         run_on == RunOn::RequestThread && works && size > MAX_INLINE_BATCH_BYTES
@@ -253,7 +250,7 @@ fn append_one(
     let (sender, receiver) = oneshot::channel();
     let flush_deadline = now.monotonic + pending_writes::MAX_WAIT;
     let mut awaits_flush = false;
-    let appended = cx.replicas.with(&hosted, |partition, fx| {
+    let appended = hosted.with(|partition, fx| {
         // Check again: the lock was released, so the epoch may have changed.
         partition.admit(acks)?;
         let appended = partition.append_verified(&mut batch, guard, now, fx);
@@ -292,7 +289,8 @@ fn append_one(
     cx.metrics.messages_in.inc_by(count);
     hosted.traffic.produced(size, count);
     if awaits_flush {
-        cx.pending_writes.add(topic.id, index, appended.until);
+        cx.pending_writes
+            .add(topic.with(topic.id), index, appended.until);
     }
     Ok(match acks {
         Acks::Leader if awaits_flush => {
@@ -315,6 +313,7 @@ impl Progress {
         let topics = request.topic_data.into_iter().map(|topic| PerTopic {
             name: topic.name,
             id: TopicId(topic.topic_id),
+            allowed: None,
             partitions: topic
                 .partition_data
                 .into_iter()
@@ -338,19 +337,22 @@ impl Progress {
             RunOn::BlockingThread => MAX_DECOMPRESS_BYTES,
         };
         for topic in &mut self.topics {
-            let found = leaders::topic(
-                &image,
-                &topic.name,
-                topic.id,
-                options.version >= TOPIC_IDS_SINCE,
-            );
+            let mut states = topic.partitions.iter();
+            if !states.any(|(_, state)| matches!(state, State::ToDo(..))) {
+                continue;
+            }
+            let found = match options.version >= TOPIC_IDS_SINCE {
+                true => leaders::topic_by_id(cx, Operation::Write, &image, topic.id),
+                false => leaders::topic(cx, Operation::Write, &image, &topic.name),
+            };
+            topic.allowed = found.ok().map(|found| found.with(found.id));
             for (index, state) in &mut topic.partitions {
                 let State::ToDo(records, guard) = state else {
                     continue;
                 };
                 let records = (std::mem::take(records), *guard);
                 let appended = found.map_err(PartitionError::NotServed).and_then(|topic| {
-                    let at = (topic.as_ref(), *index);
+                    let at = (topic, *index);
                     append_one(cx, &image, at, records, options, (run_on, &mut budget))
                 });
                 *state = appended.unwrap_or_else(|error| State::Done(Err(error)));
@@ -396,6 +398,7 @@ impl Progress {
             topics.push(PerTopic {
                 name: topic.name,
                 id: topic.id,
+                allowed: topic.allowed,
                 partitions,
             });
         }
@@ -411,6 +414,7 @@ impl Progress {
         let topics = self.topics.into_iter().map(|topic| PerTopic {
             name: topic.name,
             id: topic.id,
+            allowed: topic.allowed,
             partitions: topic
                 .partitions
                 .into_iter()
@@ -473,8 +477,9 @@ impl Settled {
                             failed += 1;
                             let mut response =
                                 error.to_response(index, &image, &cx.listener, &mut endpoints);
-                            if error.reports_log_start() {
-                                let id = image.topic(&topic.name).map_or(topic.id, |it| it.id);
+                            if let Some(id) = topic.allowed
+                                && error.reports_log_start()
+                            {
                                 response.log_start_offset = log_start(cx, id, index);
                             }
                             response
@@ -501,10 +506,9 @@ impl Settled {
     }
 }
 
-fn log_start(cx: &Context, topic: TopicId, index: PartitionIndex) -> i64 {
-    cx.replicas.get(topic, index).map_or(-1, |hosted| {
-        cx.replicas
-            .with(&hosted, |partition, _| partition.log().start_offset().0)
+fn log_start(cx: &Context, topic: Allowed<TopicId>, index: PartitionIndex) -> i64 {
+    cx.replica(topic, index).map_or(-1, |hosted| {
+        hosted.with(|partition, _| partition.log().start_offset().0)
     })
 }
 
@@ -523,7 +527,7 @@ impl PartitionError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::Acks => ErrorCode::InvalidRequiredAcks,
-            Self::Denied => ErrorCode::TopicAuthorizationFailed,
+
             Self::Internal => ErrorCode::InvalidTopicException,
             Self::NotServed(elsewhere) => (*elsewhere).into(),
             Self::Batch(invalid) => invalid.into(),
@@ -611,7 +615,7 @@ impl std::fmt::Display for PartitionError {
             Self::Unverified(ErrorCode::NotEnoughReplicas) => {
                 f.write_str("the transaction coordinator is not available")
             }
-            Self::Denied | Self::NotServed(_) | Self::NoTransactionalId | Self::Unverified(_) => {
+            Self::NotServed(_) | Self::NoTransactionalId | Self::Unverified(_) => {
                 f.write_str(self.code().name())
             }
         }

@@ -760,7 +760,7 @@ async fn beyond_the_end_is_out_of_range_once_the_leader_is_confirmed() {
     let cx = broker.client();
     let mut asking = std::pin::pin!(fetch(&cx, fetch_request("orders", 0, 1), FETCH));
     assert!(futures_util::FutureExt::now_or_never(&mut asking).is_none());
-    let hosted = cx.replicas.get(topic_id("orders"), 0).unwrap();
+    let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
     let (number, partition_epoch) = hosted.with(|partition, _| {
         let leader = partition.leader().unwrap();
         (leader.next_proposal() - 1, leader.partition_epoch())

@@ -14,13 +14,14 @@ use kuorum_protocol::messages::write_txn_markers::{
     WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use kuorum_protocol::record::TransactionEnd;
-use kuorum_protocol::{Monotonic, PartitionIndex, ProducerEpoch, ProducerId, TopicId};
+use kuorum_protocol::{Monotonic, PartitionIndex, ProducerEpoch, ProducerId};
 use kuorum_replication::acks::Acks;
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
 use super::leaders;
-use crate::api::context::Context;
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::{Allowed, Context};
 use crate::api::reply::Reply;
 use kuorum_partition::ProduceError;
 
@@ -36,11 +37,17 @@ pub async fn write_txn_markers(
     request: WriteTxnMarkersRequest,
     _version: i16,
 ) -> Reply<WriteTxnMarkersResponse> {
+    // Alter lets an operator abort a hanging transaction.
+    let allowed = cx.authorize_unless(
+        Operation::Alter,
+        Operation::ClusterAction,
+        Resource::CLUSTER,
+    );
     let image = cx.metadata.image();
     let deadline = cx.clock.now().monotonic + REPLICATION_TIMEOUT;
     let markers = request.markers.into_iter();
     let endings: Vec<_> = markers
-        .map(|marker| each_partition(cx, &image, marker, deadline).boxed())
+        .map(|marker| each_partition(cx, allowed, &image, marker, deadline).boxed())
         .collect();
     Reply::Later(Box::pin(async move {
         WriteTxnMarkersResponse {
@@ -51,6 +58,7 @@ pub async fn write_txn_markers(
 
 fn each_partition(
     cx: &Context,
+    allowed: Result<Allowed, ErrorCode>,
     image: &MetadataImage,
     marker: WritableTxnMarker,
     deadline: Monotonic,
@@ -64,7 +72,16 @@ fn each_partition(
     };
     let topics = marker.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.into_iter().map(|index| {
-            let ending = end_one(cx, image, (&topic.name, index), &end, deadline);
+            let ending = match allowed {
+                Ok(allowed) => end_one(
+                    cx,
+                    image,
+                    (allowed.with(topic.name.as_str()), index),
+                    &end,
+                    deadline,
+                ),
+                Err(error) => ready(Err(error)).boxed(),
+            };
             ending.map(move |ended| WritableTxnMarkerPartitionResult {
                 partition_index: index,
                 error_code: ended.err().unwrap_or(ErrorCode::None).code(),
@@ -91,24 +108,23 @@ fn each_partition(
 fn end_one(
     cx: &Context,
     image: &MetadataImage,
-    (topic, index): (&str, PartitionIndex),
+    (topic, index): (Allowed<&str>, PartitionIndex),
     end: &TransactionEnd,
     deadline: Monotonic,
 ) -> PendingMarker {
-    let hosted = leaders::topic(image, topic, TopicId::ZERO, false)
-        .and_then(|topic| leaders::replica(cx, topic, index));
+    let hosted = leaders::find(image, topic).and_then(|topic| leaders::replica(cx, topic, index));
     let hosted = match hosted {
         Ok(hosted) => hosted,
         Err(elsewhere) => return ready(Err(elsewhere.into())).boxed(),
     };
-    if topic == CONSUMER_OFFSETS {
+    if *topic == CONSUMER_OFFSETS {
         // What was committed for groups counts when their coordinator knows of the marker.
-        let (cx, end) = (cx.clone(), *end);
-        return async move { cx.coordinators.end_transaction(index, &end).await }.boxed();
+        let (cx, index, end) = (cx.clone(), topic.with(index), *end);
+        return async move { cx.end_offsets_transaction(index, &end).await }.boxed();
     }
     let now = cx.clock.now();
     let (sender, parked) = oneshot::channel();
-    let appended = cx.replicas.with(&hosted, |partition, fx| {
+    let appended = hosted.with(|partition, fx| {
         partition.admit(Acks::All)?;
         let appended = partition.end_transaction(end, now, fx)?;
         partition.park(appended.until, deadline, sender, fx);

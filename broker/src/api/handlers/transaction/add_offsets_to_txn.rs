@@ -8,8 +8,8 @@ use kuorum_protocol::messages::add_offsets_to_txn::{
 };
 use kuorum_protocol::{ProducerEpoch, ProducerId};
 
-use super::{allowed, error_for_version};
-use crate::api::authorizer::{Operation, Resource};
+use super::error_for_version;
+use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::api::handlers::group::txn_offset_commit::offsets_partition;
 
@@ -34,18 +34,16 @@ pub async fn add_offsets_to_txn(
 
 async fn add(cx: &Context, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
     let (id, group) = (&request.transactional_id, &request.group_id);
-    allowed(cx, Operation::Write, id)?;
-    if !cx.may(Operation::Read, Resource::Group(group)) {
-        return Err(ErrorCode::GroupAuthorizationFailed);
-    }
+    let transaction = cx.transaction(Operation::Write, id)?;
+    let group = cx.group(Operation::Read, group)?;
     let add = Request::Add(Add {
         producer: Producer {
             id: ProducerId(request.producer_id),
             epoch: ProducerEpoch(request.producer_epoch),
         },
-        partitions: offsets_partition(cx, group).await?,
+        partitions: offsets_partition(cx, &group).await?,
         version: 0,
     });
-    let added = cx.transactions.take(id, add, &cx.producer_ids).await;
+    let added = transaction.request(add).await;
     added.map(drop)
 }

@@ -12,7 +12,7 @@ use kuorum_protocol::messages::add_partitions_to_txn::{
 };
 use kuorum_protocol::{PartitionIndex, ProducerEpoch, ProducerId};
 
-use super::{allowed, error_for_version};
+use super::error_for_version;
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode, each, same_for_all};
@@ -42,9 +42,9 @@ pub async fn add_partitions_to_txn(
             ..AddPartitionsToTxnResponse::default()
         };
     }
-    if !cx.is_node || !cx.may(Operation::ClusterAction, Resource::Cluster) {
+    if let Err(error) = cx.authorize_node() {
         return AddPartitionsToTxnResponse {
-            error_code: ErrorCode::ClusterAuthorizationFailed.code(),
+            error_code: error.code(),
             ..AddPartitionsToTxnResponse::default()
         };
     }
@@ -59,9 +59,10 @@ pub async fn add_partitions_to_txn(
 async fn for_client(cx: &Context, request: &AddPartitionsToTxnRequest) -> Verdicts {
     let id = &request.v3_and_below_transactional_id;
     let partitions = partitions_of(&request.v3_and_below_topics);
-    if let Err(error) = allowed(cx, Operation::Write, id) {
-        return same_for_all(&partitions, Err(error));
-    }
+    let transaction = match cx.transaction(Operation::Write, id) {
+        Ok(transaction) => transaction,
+        Err(error) => return same_for_all(&partitions, Err(error)),
+    };
     if let Some(refused) = refused(cx, &partitions) {
         return refused;
     }
@@ -73,7 +74,7 @@ async fn for_client(cx: &Context, request: &AddPartitionsToTxnRequest) -> Verdic
         partitions: partitions.clone(),
         version: 0,
     });
-    let added = cx.transactions.take(id, add, &cx.producer_ids).await;
+    let added = transaction.request(add).await;
     same_for_all(&partitions, added.map(drop))
 }
 
@@ -88,9 +89,13 @@ async fn for_leader(cx: &Context, of: AddPartitionsToTxnTransaction) -> AddParti
         false => VerifyMode::Add,
     };
     let id = of.transactional_id;
-    let verdicts = match refused(cx, &partitions) {
-        Some(refused) => refused,
-        None => cx.verifier.ask_here(&id, producer, partitions, mode).await,
+    let verdicts = match (
+        cx.transaction(Operation::Write, &id),
+        refused(cx, &partitions),
+    ) {
+        (Err(error), _) => same_for_all(&partitions, Err(error)),
+        (_, Some(refused)) => refused,
+        (Ok(transaction), None) => transaction.verify_here(producer, partitions, mode).await,
     };
     AddPartitionsToTxnResult {
         transactional_id: id,
@@ -111,14 +116,11 @@ fn partitions_of(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
 fn refused(cx: &Context, partitions: &Partitions) -> Option<Verdicts> {
     let image = cx.metadata.image();
     let check = |topic: &str, index: PartitionIndex| {
-        let known = image.topic(topic);
-        if !cx.may(Operation::Write, Resource::Topic(topic)) {
-            Err(ErrorCode::TopicAuthorizationFailed)
-        } else if known.is_none_or(|topic| topic.partition(index).is_none()) {
-            Err(ErrorCode::UnknownTopicOrPartition)
-        } else {
-            Ok(())
-        }
+        cx.authorize(Operation::Write, Resource::topic(topic))
+            .and_then(|_| {
+                let known = image.topic(topic).and_then(|topic| topic.partition(index));
+                known.map(drop).ok_or(ErrorCode::UnknownTopicOrPartition)
+            })
     };
     let mut verdicts = each(partitions, check);
     if verdicts.values().all(Result::is_ok) {

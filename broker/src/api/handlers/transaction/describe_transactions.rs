@@ -6,8 +6,7 @@ use kuorum_protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
 };
 
-use super::allowed;
-use crate::api::authorizer::Operation;
+use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// Describes each id that is asked for.
@@ -32,14 +31,17 @@ pub async fn describe_transactions(
 }
 
 fn find(cx: &Context, id: &str) -> Result<Transaction, ErrorCode> {
-    allowed(cx, Operation::Describe, id)?;
+    let transaction = cx.transaction(Operation::Describe, id)?;
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
-    let known = cx
-        .transactions
-        .act(id, |shard, _, _| shard.get(id).cloned())?;
-    known.ok_or(ErrorCode::TransactionalIdNotFound)
+    let mut known = transaction
+        .get()?
+        .ok_or(ErrorCode::TransactionalIdNotFound)?;
+    known
+        .partitions
+        .retain(|topic, _| cx.may(Operation::Describe, Resource::topic(topic)));
+    Ok(known)
 }
 
 fn describe(id: String, known: Transaction) -> TransactionState {

@@ -6,7 +6,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::end_txn::{EndTxnRequest, EndTxnResponse};
 use kuorum_protocol::{ProducerEpoch, ProducerId};
 
-use super::{allowed, error_for_version};
+use super::error_for_version;
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::coordinators::transactions::producer_of;
@@ -33,7 +33,7 @@ pub async fn end_txn(cx: &Context, request: EndTxnRequest, version: i16) -> EndT
 
 async fn end(cx: &Context, request: &EndTxnRequest, version: i16) -> Result<Producer, ErrorCode> {
     let id = &request.transactional_id;
-    allowed(cx, Operation::Write, id)?;
+    let transaction = cx.transaction(Operation::Write, id)?;
     let end = Request::End(End {
         producer: Producer {
             id: ProducerId(request.producer_id),
@@ -46,5 +46,5 @@ async fn end(cx: &Context, request: &EndTxnRequest, version: i16) -> Result<Prod
         },
         fresh: None,
     });
-    producer_of(cx.transactions.take(id, end, &cx.producer_ids).await?)
+    producer_of(transaction.request(end).await?)
 }

@@ -7,7 +7,7 @@ use kuorum_protocol::messages::init_producer_id::{InitProducerIdRequest, InitPro
 use kuorum_protocol::{ProducerEpoch, ProducerId};
 use tracing::warn;
 
-use super::{allowed, error_for_version};
+use super::error_for_version;
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::coordinators::transactions::producer_of;
@@ -41,7 +41,7 @@ pub async fn init_producer_id(
 }
 
 async fn new(cx: &Context) -> Result<Producer, ErrorCode> {
-    let id = cx.producer_ids.next().await.map_err(|error| {
+    let id = cx.producer_ids()?.next().await.map_err(|error| {
         warn!(cause = %error, "a producer id could not be allocated");
         // Clients ask again; they would give up on most other codes.
         ErrorCode::CoordinatorLoadInProgress
@@ -55,7 +55,7 @@ async fn take_over(
     id: &str,
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
-    allowed(cx, Operation::Write, id)?;
+    let transaction = cx.transaction(Operation::Write, id)?;
     let expected = match (request.producer_id, request.producer_epoch) {
         (-1, -1) => None,
         (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
@@ -69,5 +69,5 @@ async fn take_over(
         expected,
         fresh: None,
     });
-    producer_of(cx.transactions.take(id, init, &cx.producer_ids).await?)
+    producer_of(transaction.request(init).await?)
 }

@@ -10,7 +10,6 @@ use kuorum_protocol::messages::list_transactions::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionState,
 };
 
-use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
 /// States that Kafka's coordinators have for a moment, and these never.
@@ -65,16 +64,14 @@ pub async fn list_transactions(
 fn list(cx: &Context, filter: &Filter) -> Result<Vec<TransactionState>, ErrorCode> {
     let now = cx.clock.now().wall;
     let mut found = Vec::new();
-    cx.transactions.for_each(|shard| {
-        let wanted = shard.iter().filter(|(id, known)| {
-            let may_see = cx.may(Operation::Describe, Resource::TransactionalId(id));
-            may_see && filter.matches(id, known, now)
-        });
-        found.extend(wanted.map(|(id, known)| TransactionState {
-            transactional_id: id.to_owned(),
-            producer_id: known.producer.id.0,
-            transaction_state: known.state.name().to_owned(),
-        }));
+    cx.for_each_transaction(|id, known| {
+        if filter.matches(id, known, now) {
+            found.push(TransactionState {
+                transactional_id: id.to_owned(),
+                producer_id: known.producer.id.0,
+                transaction_state: known.state.name().to_owned(),
+            });
+        }
     })?;
     Ok(found)
 }

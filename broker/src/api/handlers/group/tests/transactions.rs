@@ -51,8 +51,7 @@ impl Fixture {
         while self.committed().await.0 != 0 {
             tokio::task::yield_now().await;
         }
-        let cx = self.client();
-        let groups = &cx.coordinators;
+        let groups = &self.broker.services.coordinators;
         groups
             .commit_in_transaction(GROUP, &nobody, producer, commits.to_vec(), is_open)
             .await
@@ -67,7 +66,11 @@ impl Fixture {
             coordinator_epoch: coordinator,
             transaction_version: 2,
         };
-        self.client().coordinators.end_transaction(0, &end).await
+        self.broker
+            .services
+            .coordinators
+            .end_transaction(0, &end)
+            .await
     }
 
     /// Returns the results of OffsetFetch without and with `require_stable`.
@@ -215,6 +218,11 @@ async fn a_marker_for_a_partition_that_is_not_led_here_is_sent_elsewhere() {
         coordinator_epoch: 0,
         transaction_version: 2,
     };
-    let asked = fixture.client().coordinators.end_transaction(1, &end).await;
+    let asked = fixture
+        .broker
+        .services
+        .coordinators
+        .end_transaction(1, &end)
+        .await;
     assert_eq!(asked, Err(ErrorCode::NotLeaderOrFollower));
 }

@@ -93,10 +93,8 @@ fn count_consumed(cx: &Context, image: &MetadataImage, wanted: &Wanted, outcome:
         TopicKey::Name(name) => image.topic(name).map(|topic| topic.id),
         TopicKey::Id(id) => Some(*id),
     };
-    if let Some(hosted) = topic_id.and_then(|id| cx.replicas.get(id, *index)) {
-        hosted
-            .traffic
-            .consumed(outcome.size(), outcome.record_count());
+    if let Some(id) = topic_id {
+        cx.count_consumed(id, *index, outcome.size(), outcome.record_count());
     }
 }
 
@@ -152,7 +150,6 @@ fn found(index: i32, outcome: ReadOutcome, requester: &Requester) -> PartitionDa
 impl FetchError {
     fn code(&self) -> ErrorCode {
         match self {
-            Self::Denied => ErrorCode::TopicAuthorizationFailed,
             Self::NotServed(elsewhere) => (*elsewhere).into(),
             Self::Partition(error) => error.into(),
         }
@@ -195,7 +192,9 @@ impl FetchError {
         // Kafka sends an empty list, not null, where it has not looked for the replica.
         let is_unknown = matches!(
             self,
-            Self::Denied | Self::NotServed(NotServed::UnknownPartition | NotServed::UnknownTopicId)
+            Self::NotServed(
+                NotServed::Denied | NotServed::UnknownPartition | NotServed::UnknownTopicId
+            )
         );
         PartitionData {
             partition_index: index,
@@ -210,8 +209,12 @@ impl FetchError {
     }
 }
 
-/// Returns `error` for every requested partition and at the top level.
-pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> Reply<FetchResponse> {
+/// Returns a response without records, with one error at the top level and one for all partitions.
+pub(super) fn refused(
+    request: &FetchRequest,
+    error: ErrorCode,
+    partition_error: ErrorCode,
+) -> Reply<FetchResponse> {
     let responses = request
         .topics
         .iter()
@@ -223,7 +226,7 @@ pub(super) fn refused(request: &FetchRequest, error: ErrorCode) -> Reply<FetchRe
                 .iter()
                 .map(|partition| PartitionData {
                     partition_index: partition.partition,
-                    error_code: error.code(),
+                    error_code: partition_error.code(),
                     high_watermark: -1,
                     records: Some(Bytes::new()),
                     ..PartitionData::default()

@@ -9,13 +9,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kuorum_metadata::image::MetadataImage;
-use kuorum_protocol::{LeaderEpoch, Offset, TopicId};
+use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_storage::{AnyDir, ReadPlan};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Limits, Requester};
-use crate::api::authorizer::{Operation, Resource};
+use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::api::fetch_session::{FetchSummary, SentOffsets, TopicKey, Wanted};
 use crate::api::handlers::log::leaders::{self, NotServed};
@@ -65,7 +65,6 @@ enum FirstRead {
 
 #[derive(Debug)]
 pub(super) enum FetchError {
-    Denied,
     NotServed(NotServed),
     Partition(ReadError),
 }
@@ -99,7 +98,7 @@ impl<'a> Reading<'a> {
         parked: Arc<ParkedFetch>,
     ) -> Self {
         let newer_fetch = match requester.reader {
-            Reader::Replica { broker, .. } => Some(cx.replicas.fetch_begins(broker)),
+            Reader::Replica { broker, .. } => Some(cx.follower_fetch_begins(broker)),
             Reader::Consumer { .. } => None,
         };
         Self {
@@ -238,7 +237,7 @@ async fn read_from_disk(
         };
         let finish =
             |partition: &mut Partition<_>, fx: &mut _| partition.finish_read(&planned, read, fx);
-        match cx.replicas.with(&hosted, finish) {
+        match hosted.with(finish) {
             Ok(Some(outcome)) => {
                 bytes += requester.counted_bytes(&outcome);
                 charge(cx, &hosted, requester, &outcome);
@@ -280,7 +279,7 @@ fn read_one(
     let hears_leader = || {
         let partition = image.partition(hosted.topic_id, hosted.index);
         let leader = partition.and_then(|partition| partition.leader);
-        leader.is_some_and(|leader| cx.replicas.responded_within(leader, timeout))
+        leader.is_some_and(|leader| cx.responded_within(leader, timeout))
     };
     let spec = ReadSpec {
         from_follower: is_near && hears_leader(),
@@ -314,11 +313,8 @@ fn read_one(
         let Some(read) = plan.read_at_once() else {
             return Ok(FirstRead::Later(OnDisk { hosted, planned }));
         };
-        let finished = cx
-            .replicas
-            .with(&hosted, |partition, fx| {
-                partition.finish_read(&planned, read, fx)
-            })
+        let finished = hosted
+            .with(|partition, fx| partition.finish_read(&planned, read, fx))
             .map_err(FetchError::Partition)?;
         if let Some(outcome) = finished {
             charge(cx, &hosted, requester, &outcome);
@@ -340,6 +336,7 @@ fn charge(cx: &Context, hosted: &Arc<Hosted>, requester: &Requester, outcome: &R
     }
 }
 
+/// Checks Read on every pass, so that a fetch session does not outlive the permission.
 pub(super) fn find(
     cx: &Context,
     image: &MetadataImage,
@@ -347,13 +344,11 @@ pub(super) fn find(
 ) -> Result<Arc<Hosted>, FetchError> {
     let (topic, index) = &wanted.key;
     let topic = match topic {
-        TopicKey::Name(name) => leaders::topic(image, name, TopicId::ZERO, false),
-        TopicKey::Id(id) => leaders::topic(image, "", *id, true),
+        TopicKey::Name(name) => leaders::topic(cx, Operation::Read, image, name),
+        TopicKey::Id(id) => leaders::topic_by_id(cx, Operation::Read, image, *id),
     }
     .map_err(FetchError::NotServed)?;
-    if !cx.may(Operation::Read, Resource::Topic(&topic.name)) {
-        return Err(FetchError::Denied);
-    }
+
     leaders::replica(cx, topic, *index).map_err(FetchError::NotServed)
 }
 

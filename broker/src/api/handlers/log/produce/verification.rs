@@ -13,7 +13,7 @@ use kuorum_protocol::record::BatchView;
 use super::{
     ABORTABLE_ERROR_SINCE, AppendOptions, IMPLICIT_ADD_SINCE, PartitionError, Progress, State,
 };
-use crate::api::context::Context;
+use crate::api::context::{Context, TransactionAccess};
 use crate::api::handlers::transaction::is_verified;
 use crate::coordinators::transactions::verifier::VerifyMode;
 use crate::replicas::hosted::Hosted;
@@ -35,11 +35,12 @@ pub(super) fn to_verify(
     options: AppendOptions,
 ) -> Option<(VerificationGuard, Producer)> {
     let batch = BatchView::parse(records).ok()?;
-    if !batch.is_transactional() || !batch.crc_is_valid() {
+    // Validation rejects a control batch, so it must not add a partition to a transaction.
+    if !batch.is_transactional() || batch.is_control() || !batch.crc_is_valid() {
         return None;
     }
     let (has_own_epoch, now) = (options.version >= IMPLICIT_ADD_SINCE, cx.clock.now());
-    let guard = cx.replicas.with(hosted, |partition, _| {
+    let guard = hosted.with(|partition, _| {
         let guard = partition.to_verify(&batch, has_own_epoch, now);
         guard.or_else(|| partition.to_verify_before_refusal(&batch))
     });
@@ -99,7 +100,12 @@ impl Progress {
     }
 
     /// Asks the coordinator about every partition that the transaction begins to write to.
-    pub(super) async fn verify(&mut self, cx: &Context, id: &str, options: AppendOptions) {
+    pub(super) async fn verify(
+        &mut self,
+        cx: &Context,
+        transaction: &TransactionAccess<'_>,
+        options: AppendOptions,
+    ) {
         let mut producer = None;
         let mut partitions = Partitions::new();
         for (index, state) in self.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -119,7 +125,7 @@ impl Progress {
         };
         let verdicts = match mode == VerifyMode::Verify && !is_verified(cx) {
             true => None,
-            false => Some(cx.verifier.ask(id, producer, partitions, mode).await),
+            false => Some(transaction.verify(producer, partitions, mode).await),
         };
         for (index, state) in self
             .topics

@@ -26,7 +26,11 @@ async fn erased() -> TestBroker {
         assert_eq!(produced(&cx, "orders", batch.build()).await.error_code, 0);
     }
     produced(&cx, "bills", batch(&["a"])).await;
-    let hosted = cx.replicas.get(topic_id("orders"), 0).expect("a replica");
+    let hosted = broker
+        .services
+        .replicas
+        .get(topic_id("orders"), 0)
+        .expect("a replica");
     let later = now + Duration::from_secs(3_600);
     hosted.with(|partition, fx| {
         partition.roll_for_compaction(later, fx);

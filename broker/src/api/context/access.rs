@@ -1,0 +1,280 @@
+//! The only way from a handler to partitions, groups, transactional ids and the controllers.
+//!
+//! Invariant: a method that reaches one of them checks a permission or takes an [`Allowed`]. The
+//! others expose no client's data.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_coordinator::transaction::{self, Partitions, Producer, Transaction};
+use kuorum_coordinator::{Commit, Committer, EffectsOf, Response, Settings, Shard};
+use kuorum_metadata::control::command::{Command, CommandReply};
+use kuorum_metadata::record::Actor;
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, TopicId};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::{Allowed, Context};
+use crate::api::authorizer::{Operation, Resource};
+use crate::api::services::BrokerServices;
+use crate::cluster::ControllerError;
+use crate::cluster::producer_ids::ProducerIds;
+use crate::coordinators::Token;
+use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode};
+use crate::replicas::hosted::Hosted;
+
+type GroupShard = Shard<Token>;
+
+/// The context of a caller that holds a permission on the cluster.
+#[derive(Debug)]
+pub struct ClusterAccess<'a> {
+    cx: &'a Context,
+    allowed: Allowed,
+}
+
+/// A group that the caller is authorized for.
+#[derive(Debug)]
+pub struct GroupAccess<'a> {
+    services: &'a BrokerServices,
+    pub id: Allowed<&'a str>,
+}
+
+/// A transactional id that the caller is authorized for.
+#[derive(Debug)]
+pub struct TransactionAccess<'a> {
+    services: &'a BrokerServices,
+    id: &'a str,
+}
+
+impl Context {
+    pub fn cluster(&self, operation: Operation) -> Result<ClusterAccess<'_>, ErrorCode> {
+        let allowed = self.authorize(operation, Resource::CLUSTER)?;
+        Ok(ClusterAccess { cx: self, allowed })
+    }
+
+    pub fn group<'a>(
+        &'a self,
+        operation: Operation,
+        id: &'a str,
+    ) -> Result<GroupAccess<'a>, ErrorCode> {
+        Ok(GroupAccess {
+            services: &self.services,
+            id: self.authorize(operation, Resource::group(id))?.with(id),
+        })
+    }
+
+    pub fn transaction<'a>(
+        &'a self,
+        operation: Operation,
+        id: &'a str,
+    ) -> Result<TransactionAccess<'a>, ErrorCode> {
+        let allowed = self.authorize(operation, Resource::transactional_id(id));
+        allowed.map(|_| TransactionAccess {
+            services: &self.services,
+            id,
+        })
+    }
+
+    /// Returns this broker's replica of a partition.
+    pub fn replica(&self, topic: Allowed<TopicId>, index: PartitionIndex) -> Option<Arc<Hosted>> {
+        self.services.replicas.get(*topic, index)
+    }
+
+    /// Sends a command to the active controller on behalf of the caller.
+    pub async fn send_command(
+        &self,
+        command: Allowed<&Command>,
+        timeout: Duration,
+    ) -> Result<CommandReply, ControllerError> {
+        let request_id = Uuid::from_u128(self.clock.random_u128());
+        let actor = Actor {
+            principal: self.principal.as_str().to_owned(),
+            address: self.address,
+        };
+        let controllers = &self.services.controllers;
+        controllers
+            .command(*command, request_id, actor, timeout)
+            .await
+    }
+
+    /// Returns the source of producer ids, if the caller may produce idempotently.
+    pub fn producer_ids(&self) -> Result<&ProducerIds, ErrorCode> {
+        let allowed = self.authorize_idempotent_write();
+        allowed.map(|_| &*self.services.producer_ids)
+    }
+
+    /// Ends a transaction in a partition of `__consumer_offsets`.
+    pub async fn end_offsets_transaction(
+        &self,
+        index: Allowed<PartitionIndex>,
+        end: &kuorum_protocol::record::TransactionEnd,
+    ) -> Result<(), ErrorCode> {
+        self.services
+            .coordinators
+            .end_transaction(*index, end)
+            .await
+    }
+
+    /// Visits the groups on this broker that the caller may describe. Describe on the cluster
+    /// covers all of them.
+    pub fn for_each_group(
+        &self,
+        mut visit: impl FnMut(kuorum_coordinator::ListedGroup),
+    ) -> Result<(), ErrorCode> {
+        let may_describe = |resource: Resource<'_>| self.may(Operation::Describe, resource);
+        let sees_all = may_describe(Resource::CLUSTER);
+        self.services.coordinators.for_each(|shard| {
+            (shard.list())
+                .filter(|it| sees_all || may_describe(Resource::group(&it.group)))
+                .for_each(&mut visit);
+        })
+    }
+
+    /// Visits the transactional ids on this broker that the caller may describe.
+    pub fn for_each_transaction(
+        &self,
+        mut visit: impl FnMut(&str, &Transaction),
+    ) -> Result<(), ErrorCode> {
+        self.services.transactions.for_each(|shard| {
+            for (id, known) in shard.iter() {
+                if self.may(Operation::Describe, Resource::transactional_id(id)) {
+                    visit(id, known);
+                }
+            }
+        })
+    }
+
+    /// Advances the log start offsets of replicas that [`Self::replica`] returned.
+    pub async fn delete_records(
+        &self,
+        replicas: Vec<(Arc<Hosted>, Option<Offset>)>,
+        deadline: Instant,
+    ) -> Vec<Result<Offset, ErrorCode>> {
+        self.services
+            .replicas
+            .delete_records(replicas, deadline)
+            .await
+    }
+
+    /// Adds a consumer's fetch to a replica's traffic metrics.
+    pub fn count_consumed(&self, topic: TopicId, index: PartitionIndex, bytes: usize, count: u64) {
+        if let Some(hosted) = self.services.replicas.get(topic, index) {
+            hosted.traffic.consumed(bytes, count);
+        }
+    }
+
+    /// Registers a follower's fetch. The result is notified when that follower sends a newer one.
+    pub fn follower_fetch_begins(&self, follower: BrokerId) -> Arc<Notify> {
+        self.services.replicas.fetch_begins(follower)
+    }
+
+    /// Whether this broker's fetcher has had a response from `leader` within that time.
+    pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
+        self.services.replicas.responded_within(leader, within)
+    }
+
+    /// The leaders that this broker has just lost contact with, and when.
+    pub fn unreachable_leaders(&self) -> Vec<(BrokerId, Instant)> {
+        self.services.replicas.recently_unreachable()
+    }
+
+    /// The group coordinator's settings.
+    pub fn group_settings(&self) -> &Settings {
+        &self.services.coordinators.what().settings
+    }
+}
+
+impl ClusterAccess<'_> {
+    /// Marks a command, or another value, as covered by the permission on the cluster.
+    pub fn allow<T>(&self, value: T) -> Allowed<T> {
+        self.allowed.with(value)
+    }
+
+    pub fn services(&self) -> &BrokerServices {
+        &self.cx.services
+    }
+}
+
+impl Deref for ClusterAccess<'_> {
+    type Target = Context;
+
+    fn deref(&self) -> &Context {
+        self.cx
+    }
+}
+
+impl GroupAccess<'_> {
+    /// Runs `act` on the group's shard.
+    pub fn act<R>(
+        &self,
+        act: impl FnOnce(&mut GroupShard, Now, &mut EffectsOf<GroupShard>) -> R,
+    ) -> Result<R, ErrorCode> {
+        self.services.coordinators.act(*self.id, act)
+    }
+
+    /// Runs `act` on the group's shard, and waits for the response to its token.
+    pub async fn request(
+        &self,
+        timeout: Option<Duration>,
+        act: impl FnOnce(&mut GroupShard, Token, Now, &mut EffectsOf<GroupShard>),
+    ) -> Result<Response, ErrorCode> {
+        self.services.coordinators.ask(*self.id, timeout, act).await
+    }
+
+    /// Adds offsets to a transaction, once `is_open` has confirmed it.
+    pub async fn commit_in_transaction(
+        &self,
+        who: &Committer,
+        producer: Producer,
+        commits: Vec<Commit>,
+        is_open: impl Future<Output = Result<(), ErrorCode>>,
+    ) -> Result<(), ErrorCode> {
+        (self.services.coordinators)
+            .commit_in_transaction(*self.id, who, producer, commits, is_open)
+            .await
+    }
+}
+
+impl TransactionAccess<'_> {
+    /// Returns the id's current state.
+    pub fn get(&self) -> Result<Option<Transaction>, ErrorCode> {
+        let transactions = &self.services.transactions;
+        transactions.act(self.id, |shard, _, _| shard.get(self.id).cloned())
+    }
+
+    /// Passes a request to the coordinator on this broker.
+    pub async fn request(
+        &self,
+        request: transaction::Request,
+    ) -> Result<transaction::Response, ErrorCode> {
+        let services = self.services;
+        (services.transactions)
+            .take(self.id, request, &services.producer_ids)
+            .await
+    }
+
+    /// Verifies or adds partitions at the id's coordinator, on whichever broker that is.
+    pub async fn verify(
+        &self,
+        producer: Producer,
+        partitions: Partitions,
+        mode: VerifyMode,
+    ) -> Verdicts {
+        let verifier = &self.services.verifier;
+        verifier.ask(self.id, producer, partitions, mode).await
+    }
+
+    /// Like [`Self::verify`], but only at the coordinator on this broker.
+    pub async fn verify_here(
+        &self,
+        producer: Producer,
+        partitions: Partitions,
+        mode: VerifyMode,
+    ) -> Verdicts {
+        let verifier = &self.services.verifier;
+        verifier.ask_here(self.id, producer, partitions, mode).await
+    }
+}

@@ -1,0 +1,178 @@
+//! Permission checks for the caller of a request, and the proof that they return.
+//!
+//! Invariant: only a check in this file creates an [`Allowed`] from nothing. Without an authorizer,
+//! and for nodes, a check is one branch.
+
+use std::ops::Deref;
+
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_security::audit::{Entry, Event, Outcome};
+
+use super::Context;
+use crate::api::authorizer::{Operation, Resource, ResourceType};
+
+/// The audited operation of a request that only nodes may send. No ACL grants it.
+const NODE_OPERATION: &str = "NODE";
+
+/// A value that the caller is authorized to act on.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct Allowed<T = ()>(T);
+
+impl<T> Allowed<T> {
+    /// Extends the proof to a value that is derived from the checked resource.
+    pub fn with<U>(&self, value: U) -> Allowed<U> {
+        Allowed(value)
+    }
+
+    /// Like [`Self::with`], for a value that is built from this one.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Allowed<U> {
+        Allowed(convert(self.0))
+    }
+
+    /// Joins proofs. Returns `None` if there are none, since that proves nothing.
+    pub fn all(items: impl IntoIterator<Item = Self>) -> Option<Allowed<Vec<T>>> {
+        let items: Vec<T> = items.into_iter().map(|item| item.0).collect();
+        (!items.is_empty()).then_some(Allowed(items))
+    }
+}
+
+impl<T> Deref for Allowed<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}
+
+impl Context {
+    /// Checks a permission that the request needs. A denial is audited and counted, and the error
+    /// is the resource type's.
+    pub fn authorize(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<Allowed, ErrorCode> {
+        if self.bypasses_acls() {
+            return Ok(Allowed(()));
+        }
+        let reason = self.authorizer.with_acls(|acls| {
+            let result = acls.authorize(self.principal.as_str(), self.address, operation, resource);
+            (!result.is_allowed()).then(|| result.to_string())
+        });
+        let Some(reason) = reason else {
+            return Ok(Allowed(()));
+        };
+        if self.authorizer.is_enforcing() {
+            self.record_denial(Outcome::Denied, operation.name(), resource, reason);
+            return Err(resource.resource_type.authorization_error());
+        }
+        self.record_denial(Outcome::WouldDeny, operation.name(), resource, reason);
+        Ok(Allowed(()))
+    }
+
+    /// Checks a permission on the cluster that can replace the one that a request normally needs.
+    /// Its absence is not audited. Audit mode does not grant it, so that the normal permission is
+    /// checked and recorded.
+    pub fn cluster_grant(&self, operation: Operation) -> Option<Allowed> {
+        let (principal, cluster) = (self.principal.as_str(), Resource::CLUSTER);
+        let is_granted = self.bypasses_acls()
+            || (self.authorizer)
+                .with_acls(|acls| acls.allows(principal, self.address, operation, cluster));
+        is_granted.then_some(Allowed(()))
+    }
+
+    /// Checks `operation` on `resource`, unless the caller has `on_cluster` on the cluster.
+    pub fn authorize_unless(
+        &self,
+        on_cluster: Operation,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<Allowed, ErrorCode> {
+        self.cluster_grant(on_cluster)
+            .map_or_else(|| self.authorize(operation, resource), Ok)
+    }
+
+    /// Checks that the caller may write to some topic, or has IdempotentWrite on the cluster.
+    pub fn authorize_idempotent_write(&self) -> Result<Allowed, ErrorCode> {
+        let principal = self.principal.as_str();
+        let may_write = self.bypasses_acls()
+            || self.authorizer.with_acls(|acls| {
+                acls.allows_any(
+                    principal,
+                    self.address,
+                    Operation::Write,
+                    ResourceType::Topic,
+                )
+            });
+        match may_write {
+            true => Ok(Allowed(())),
+            false => self.authorize(Operation::IdempotentWrite, Resource::CLUSTER),
+        }
+    }
+
+    /// Checks that the caller is a node. Neither an ACL nor audit mode replaces that.
+    pub fn authorize_node(&self) -> Result<Allowed, ErrorCode> {
+        if self.is_node {
+            return Ok(Allowed(()));
+        }
+        if self.authorizer.is_enabled() {
+            let reason = "only the cluster's nodes may send this request".to_owned();
+            self.record_denial(Outcome::Denied, NODE_OPERATION, Resource::CLUSTER, reason);
+        }
+        Err(ErrorCode::ClusterAuthorizationFailed)
+    }
+
+    /// Whether a response may include the resource. Omitting it is not a denial, so nothing is
+    /// audited.
+    pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.is_node || (self.authorizer).allows(&self.principal, self.address, operation, resource)
+    }
+
+    /// The value of a response's authorized operations field: one bit per operation code.
+    pub fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
+        let operations = resource.resource_type.operations().iter();
+        operations
+            .filter(|operation| self.may(**operation, resource))
+            .fold(0, |bits, operation| bits | (1 << operation.code()))
+    }
+
+    /// Like [`Self::authorized_operations`] for the cluster, but empty without Describe, as in
+    /// Kafka.
+    pub fn cluster_authorized_operations(&self) -> i32 {
+        match self.may(Operation::Describe, Resource::CLUSTER) {
+            true => self.authorized_operations(Resource::CLUSTER),
+            false => 0,
+        }
+    }
+
+    fn bypasses_acls(&self) -> bool {
+        self.is_node || !self.authorizer.is_enabled()
+    }
+
+    fn record_denial(
+        &self,
+        outcome: Outcome,
+        operation: &str,
+        resource: Resource<'_>,
+        reason: String,
+    ) {
+        match outcome {
+            Outcome::WouldDeny => self.metrics.authorization_would_deny.inc(),
+            _ => self.metrics.authorization_denied.inc(),
+        };
+        self.audit.record(Entry {
+            event: Event::Access {
+                request: self.api.map_or("", |api| api.name()).to_owned(),
+                operation: operation.to_owned(),
+                resource_type: resource.resource_type.name().to_owned(),
+                resource_name: resource.name.to_owned(),
+            },
+            outcome,
+            principal: Some(self.principal.clone()),
+            address: Some(self.address),
+            listener: Some(self.listener.to_string()),
+            reason: Some(reason),
+        });
+    }
+}
