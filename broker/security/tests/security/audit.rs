@@ -1,0 +1,54 @@
+use kuorum_security::audit::{AuditRecord, Entry, Event, Folder};
+
+pub const LINE: &str = concat!(
+    r#"{"time_ms":5,"count":1,"event":"access","request":"Produce","operation":"WRITE","#,
+    r#""resource_type":"TOPIC","resource_name":"a\nb","outcome":"would_deny","#,
+    r#""principal":"User:app","address":"127.0.0.1","listener":"OUT"}"#,
+    "\n"
+);
+
+#[test]
+fn the_line_format_is_stable() {
+    let record = AuditRecord::from_line(LINE).unwrap();
+    assert_eq!(record.to_line(), LINE);
+    assert_eq!(
+        AuditRecord::from_line(&LINE.replace('{', r#"{"new":1,"#)).unwrap(),
+        record
+    );
+}
+
+#[test]
+fn repeats_are_counted_and_a_flood_of_logins_hides_nothing_else() {
+    let access = AuditRecord::from_line(LINE).unwrap().entry;
+    let mut folder = Folder::new(2);
+    let written = (0..100).filter_map(|n| {
+        let event = Event::Login {
+            mechanism: format!("{n}{}", "é".repeat(9_000)),
+        };
+        folder.record(
+            Entry {
+                event,
+                ..access.clone()
+            },
+            n,
+        )
+    });
+    assert_eq!(
+        written
+            .filter(|record| record.to_line().len() < 1_000)
+            .count(),
+        2
+    );
+    let written = [1, 2, 3].map(|now| folder.record(access.clone(), now).is_some());
+    assert_eq!(written, [true, false, false]);
+    let flushed: Vec<_> = folder
+        .flush()
+        .into_iter()
+        .map(|r| (r.entry.event, r.count, r.time_ms))
+        .collect();
+    assert_eq!(
+        flushed,
+        [(access.event.clone(), 2, 3), (Event::Overflow, 98, 99)]
+    );
+    assert!(folder.flush().is_empty() && folder.record(access, 4).is_some());
+}

@@ -1,0 +1,9 @@
+//! The crate's rules, through its public interface.
+#![allow(clippy::unwrap_used)]
+
+mod audit;
+mod fuzz;
+mod quota;
+mod sasl;
+mod settings;
+mod tokens;
