@@ -434,6 +434,36 @@ impl Connection {
     }
 }
 
+/// Applications reach a connection through `Dialing`, so these released names must keep working.
+impl Connection {
+    /// The same as [`Self::limit_responses`].
+    pub fn limit_answers(&self, bytes: usize) {
+        self.limit_responses(bytes);
+    }
+
+    /// The same as [`Self::call_with_read_timeout`].
+    pub async fn call_while_heard<Q: RequestMessage>(
+        &self,
+        version: i16,
+        request: &Q,
+        deadline: Instant,
+        read_timeout: Duration,
+    ) -> Result<Q::Response, CallError> {
+        self.call_with_read_timeout(version, request, deadline, read_timeout)
+            .await
+    }
+
+    /// The same as [`Self::send`].
+    pub async fn tell<Q: RequestMessage>(
+        &self,
+        version: i16,
+        request: &Q,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
+        self.send(version, request, deadline).await
+    }
+}
+
 impl Waiting {
     fn take_correlation_id(&mut self) -> i32 {
         let id = self.next_correlation_id;

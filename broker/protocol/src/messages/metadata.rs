@@ -28,6 +28,9 @@ pub fn decode_request(version: i16, body: Bytes) -> Result<MetadataRequest, Wire
 /// The value of an authorized operations field that was not requested.
 pub const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 
+/// The same as [`AUTHORIZED_OPERATIONS_OMITTED`], under the name that released clients use.
+pub const OPERATIONS_NOT_ASKED: i32 = AUTHORIZED_OPERATIONS_OMITTED;
+
 message! {
     /// A Metadata request.
     MetadataRequest (Metadata) {

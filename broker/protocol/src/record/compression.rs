@@ -37,6 +37,11 @@ pub enum Codec {
 }
 
 impl Codec {
+    /// The same as [`Self::from_attributes`], under the name that released clients use.
+    pub fn of_attributes(attributes: i16) -> Self {
+        Self::from_attributes(attributes)
+    }
+
     /// Returns the codec selected by a batch's attributes.
     pub fn from_attributes(attributes: i16) -> Self {
         match attributes & CODEC_MASK {
