@@ -171,13 +171,23 @@ impl Controller {
             (
                 "controller.listener",
                 rpc_listener,
-                serve_options(&config.controller, certificates.controller, RPC_CONNECTIONS),
+                serve_options(
+                    &config,
+                    &config.controller,
+                    certificates.controller,
+                    RPC_CONNECTIONS,
+                ),
                 node_check.protect(rpc_router),
             ),
             (
                 "admin.listener",
                 admin_listener,
-                serve_options(&config.admin, certificates.admin, ADMIN_CONNECTIONS),
+                serve_options(
+                    &config,
+                    &config.admin,
+                    certificates.admin,
+                    ADMIN_CONNECTIONS,
+                ),
                 admin::router(admin),
             ),
         ] {
@@ -270,6 +280,7 @@ fn load_security(
 }
 
 fn serve_options(
+    config: &ControllerConfig,
     listener: &ListenerConfig,
     tls: Option<Acceptor>,
     max_connections: usize,
@@ -277,6 +288,7 @@ fn serve_options(
     http::ServeOptions {
         tls,
         plaintext_allowed: listener.plaintext_allowed,
+        header_timeout: config.security.http_header_timeout,
         ..http::ServeOptions::new(&listener.name, max_connections)
     }
 }

@@ -74,7 +74,7 @@ pub(crate) fn start<L: Accepting>(
             login_timeout: listener.login_timeout,
             ..shared.clone()
         };
-        warn_if_unprotected(listener);
+        warn_if_unencrypted(listener);
         if listener.security.tls.is_some() || listener.security.sasl.is_some() {
             services.metrics.logins.opened(&listener.name);
         }
@@ -93,23 +93,13 @@ pub(crate) fn start<L: Accepting>(
     tasks
 }
 
-fn warn_if_unprotected(config: &ListenerConfig) {
-    let (listener, address, security) = (&config.name, &config.address, &config.security);
-    let is_encrypted = security.tls.is_some() && !config.plaintext_allowed;
-    let problem = if config.inter_broker && !is_encrypted {
-        "anyone who can reach it can act as a broker, and read and write every topic; map it to SSL in \
-         listener.security.protocol.map, without plaintext.allowed"
-    } else if config.is_open() {
-        "it accepts clients without authentication; map it to SASL_SSL in listener.security.protocol.map, or \
-         to SSL with ssl.client.auth=required, without plaintext.allowed"
-    } else if !is_encrypted {
-        "it sends records, and with PLAIN or OAUTHBEARER also credentials, unencrypted; map it to SASL_SSL in \
-         listener.security.protocol.map"
-    } else {
-        return;
-    };
-    if !address.is_loopback() {
-        tracing::warn!(listener, %address, "this listener is not protected: {problem}");
+fn warn_if_unencrypted(listener: &ListenerConfig) {
+    let security = &listener.security;
+    if security.sasl.is_some() && security.tls.is_none() && !listener.address.is_loopback() {
+        tracing::warn!(
+            listener = listener.name,
+            "SASL_PLAINTEXT sends records, PLAIN passwords and OAUTHBEARER tokens unencrypted; use SASL_SSL"
+        );
     }
 }
 

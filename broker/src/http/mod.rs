@@ -20,8 +20,9 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
 use kuorum_metadata::rpc::internal::{
     EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_EPOCHS, PATH_LISTENERS, PATH_PARTITIONS,
-    PATH_STRAYS, PartitionReport, PartitionsQuery, ReplicaReport, StrayLog,
+    PATH_SECURITY, PATH_STRAYS, PartitionReport, PartitionsQuery, ReplicaReport, StrayLog,
 };
+use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_storage::DirtyBytes;
 use kuorum_transport::http::client::Client;
 use kuorum_transport::http::{self, ReadyQuery, ServeOptions};
@@ -66,17 +67,13 @@ pub(crate) fn start<L: Accepting>(
         group_watch,
     });
     let listener = &services.config.http;
-    if (tls.is_none() || listener.plaintext_allowed) && !listener.address.is_loopback() {
-        tracing::warn!(
-            listener = listener.name,
-            address = %listener.address,
-            "this listener is not protected: anyone who can reach it can read salvaged records and describe \
-             groups; map it to SSL in listener.security.protocol.map, without plaintext.allowed"
-        );
+    for warning in security_report(&services).warnings(services.clock.wall()) {
+        tracing::warn!("{warning}");
     }
     let options = ServeOptions {
         tls,
         plaintext_allowed: listener.plaintext_allowed,
+        header_timeout: services.config.security.http_header_timeout,
         ..ServeOptions::new(&listener.name, MAX_CONNECTIONS)
     };
     let shutdown = shutdown.clone();
@@ -95,6 +92,7 @@ fn router(services: &Arc<HttpServices>) -> Router {
         .route(PATH_LISTENERS, get(listeners))
         .route(PATH_STRAYS, get(strays))
         .route(PATH_AUDIT, get(audit))
+        .route(PATH_SECURITY, get(security))
         .merge(salvage::routes())
         .merge(group_watch::http::routes())
         .merge(transaction_watch::routes())
@@ -171,6 +169,24 @@ async fn audit(State(services): WeakServices) -> Response {
         Some(services) => Json(services.audit.recent_refusals()).into_response(),
         None => shutting_down(),
     }
+}
+
+/// The open listeners and the state of the certificates, for the controllers' health check.
+async fn security(State(services): WeakServices) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(security_report(&services)).into_response(),
+        None => shutting_down(),
+    }
+}
+
+fn security_report(services: &BrokerServices) -> SecurityReport {
+    let config = &services.config;
+    let listeners = config.listeners.iter().chain([&config.http]);
+    SecurityReport::new(
+        listeners,
+        &config.security,
+        services.metrics.listeners.certificates(),
+    )
 }
 
 /// Reads the directories each time, so that a stray is no longer reported once it is removed.

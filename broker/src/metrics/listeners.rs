@@ -1,9 +1,8 @@
 //! Each listener's open connections, their limit and its certificate, for metrics and for the controllers' health
 //! check.
 
-use std::time::UNIX_EPOCH;
-
 use kuorum_metadata::rpc::internal::ListenerReport;
+use kuorum_metadata::rpc::security::CertificateReport;
 use kuorum_transport::tls::Stores;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
@@ -12,12 +11,14 @@ use prometheus_client::registry::Registry;
 
 use crate::connection_limit::ConnectionLimit;
 
+type ByListener = Family<[(&'static str, String); 1], Gauge>;
+
 /// The listeners that accept connections.
 #[derive(Debug, Default)]
 pub struct Listeners {
     limits: Mutex<Vec<(String, ConnectionLimit)>>,
     certificates: Mutex<Vec<(String, Stores)>>,
-    open_gauges: Family<[(&'static str, String); 1], Gauge>,
+    open_gauges: ByListener,
     limit_gauges: Family<[(&'static str, String); 2], Gauge>,
 }
 
@@ -33,22 +34,34 @@ impl Listeners {
             "How many connections a listener serves at once; further clients wait",
             self.limit_gauges.clone(),
         );
-        let expiry = Family::<[(&str, String); 1], Gauge>::default();
-        for (name, stores) in &*self.certificates.lock() {
-            if let Some(time) = stores.status().earliest_expiry {
-                let seconds = time
-                    .duration_since(UNIX_EPOCH)
-                    .unwrap_or_default()
-                    .as_secs();
-                let labels = [("listener", name.clone())];
-                expiry.get_or_create(&labels).set(seconds.cast_signed());
+        let [expiry, failed]: [ByListener; 2] = Default::default();
+        for certificate in self.certificates() {
+            let labels = [("listener", certificate.name)];
+            if let Some(time) = certificate.expires_at {
+                expiry.get_or_create(&labels).set(time.0 / 1000);
             }
+            failed
+                .get_or_create(&labels)
+                .set(certificate.reload_error.is_some().into());
         }
         registry.register(
             "kuorum_certificate_expiry_timestamp_seconds",
-            "When a listener's certificate, or the first of its issuers, expires",
+            "When the certificate or one of its issuers expires, in epoch seconds",
             expiry,
         );
+        registry.register(
+            "kuorum_certificate_reload_failed",
+            "1 if a changed key store or trust store is invalid, so that the previous one is in use",
+            failed,
+        );
+    }
+
+    pub(crate) fn certificates(&self) -> Vec<CertificateReport> {
+        let report = |(name, stores): &(String, Stores)| {
+            let status = stores.status();
+            CertificateReport::new(name, status.earliest_expiry, status.reload_error)
+        };
+        self.certificates.lock().iter().map(report).collect()
     }
 
     /// Sets the certificates to report, by listener name.

@@ -1,7 +1,7 @@
 //! The HTTP server for controllers and brokers, protected against connection floods.
 //!
 //! Invariant: the number of connections is limited. A connection is closed if a request's headers
-//! take more than ten seconds, or if it transfers nothing for a minute. The routers limit body
+//! take too long, or if it transfers nothing for a minute. The routers limit body
 //! sizes and request durations.
 
 pub mod client;
@@ -37,8 +37,6 @@ use crate::tls::{Acceptor, Stream};
 
 /// The idle timeout of a connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a request's headers may take. For the first request, this includes the TLS handshake.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long in-flight requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 /// The paths that a TLS listener always serves in plaintext too: probes have no trust store.
@@ -55,6 +53,9 @@ pub struct ServeOptions {
     pub tls: Option<Acceptor>,
     /// Whether a TLS listener also serves every path in plaintext (`plaintext.allowed`).
     pub plaintext_allowed: bool,
+    /// How long a request's headers may take. For the first request, this includes the TLS
+    /// handshake.
+    pub header_timeout: Duration,
 }
 
 impl ServeOptions {
@@ -65,6 +66,7 @@ impl ServeOptions {
             max_connections,
             tls: None,
             plaintext_allowed: false,
+            header_timeout: Duration::from_secs(10),
         }
     }
 }
@@ -140,7 +142,10 @@ async fn serve_connection<S>(shared: &Shared, stream: S, address: SocketAddr, nu
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (options, deadline) = (&shared.options, Instant::now() + HEADER_TIMEOUT);
+    let (options, deadline) = (
+        &shared.options,
+        Instant::now() + shared.options.header_timeout,
+    );
     let (stream, subject) = match &options.tls {
         None => (Stream::plaintext(stream), None),
         Some(tls) => {
@@ -172,6 +177,7 @@ where
     let stream = TimedStream {
         stream,
         phase: Arc::clone(&phase),
+        header_timeout: options.header_timeout,
         last_transfer: Instant::now(),
         timer: Box::pin(sleep_until(deadline)),
     };
@@ -257,6 +263,7 @@ fn lock(phase: &Mutex<Phase>) -> MutexGuard<'_, Phase> {
 struct TimedStream<S> {
     stream: S,
     phase: Arc<Mutex<Phase>>,
+    header_timeout: Duration,
     last_transfer: Instant,
     timer: Pin<Box<Sleep>>,
 }
@@ -294,7 +301,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
             self.last_transfer = Instant::now();
             let mut phase = lock(&self.phase);
             if *phase == Phase::Idle {
-                *phase = Phase::Headers(self.last_transfer + HEADER_TIMEOUT);
+                *phase = Phase::Headers(self.last_transfer + self.header_timeout);
             }
         }
         self.timed(cx, polled)
