@@ -10,6 +10,15 @@ use crate::frame::decode_body;
 use crate::message::{Message, RequestMessage};
 use crate::wire::{Encoder, WireError};
 
+/// Decodes a request that librdkafka ends with its empty list of tagged fields twice. Kafka ignores
+/// the extra byte.
+fn decode_with_repeated_tags<M: Message>(version: i16, body: Bytes) -> Result<M, WireError> {
+    match decode_body(version, body.clone()) {
+        Err(WireError::TrailingBytes(1)) => decode_body(version, body.slice(..body.len() - 1)),
+        result => result,
+    }
+}
+
 #[cfg(test)]
 pub(crate) mod sample;
 #[cfg(test)]
@@ -31,12 +40,18 @@ macro_rules! apis {
         impl Request {
             #[allow(unreachable_patterns)] // the apis that are read in their own way stand before their rows
             /// Decodes a request body. Trailing bytes are an error, except those that
-            /// [`metadata::decode_request`] tolerates.
+            /// librdkafka sends.
             pub fn decode(api: ApiKey, version: i16, body: Bytes) -> Result<Self, WireError> {
                 match api {
                     ApiKey::Metadata => metadata::decode_request(version, body).map(Self::Metadata),
                     ApiKey::ApiVersions => {
                         api_versions::decode_request(version, body).map(Self::ApiVersions)
+                    }
+                    ApiKey::AlterUserScramCredentials => {
+                        decode_with_repeated_tags(version, body).map(Self::AlterUserScramCredentials)
+                    }
+                    ApiKey::DescribeUserScramCredentials => {
+                        decode_with_repeated_tags(version, body).map(Self::DescribeUserScramCredentials)
                     }
                     $(ApiKey::$api => decode_body(version, body).map(Self::$api),)+
                 }

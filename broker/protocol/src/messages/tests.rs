@@ -547,3 +547,18 @@ fn clients_throttle_themselves_from_the_versions_of_kip_219() {
         assert!(!api.client_throttles(first - 1), "{api}");
     }
 }
+
+#[test]
+fn librdkafkas_repeated_tags_are_ignored_in_scram_requests() {
+    for (api, length) in [
+        (ApiKey::AlterUserScramCredentials, 3),
+        (ApiKey::DescribeUserScramCredentials, 2),
+    ] {
+        for (extra, is_valid) in [(0, true), (1, true), (2, false)] {
+            // Empty arrays, then empty tagged fields.
+            let body = [vec![1; length - 1], vec![0; 1 + extra]].concat();
+            let decoded = super::Request::decode(api, 0, body.into());
+            assert_eq!(decoded.is_ok(), is_valid, "{api} {extra}");
+        }
+    }
+}
