@@ -61,7 +61,7 @@ pub(super) async fn may_describe_cluster(
     let Some(is_allowed) = services.upgrade().map(|services| {
         services.authorizer.allows(
             &principal,
-            peer.address.ip(),
+            peer.address.ip().to_canonical(),
             Operation::Describe,
             Resource::CLUSTER,
         )

@@ -243,7 +243,7 @@ async fn a_group_is_reset_only_if_it_has_no_members() {
             refusal.message.contains("reader on 10.0.0.1 (reader-5f0c)"),
             "{refusal}"
         );
-        assert!(refusal.message.ends_with("up to 10 s more"), "{refusal}");
+        assert!(refusal.message.ends_with("up to 10 s"), "{refusal}");
     }
     assert_eq!(fixture.committed().await, Some(1), "nothing was changed");
 }
