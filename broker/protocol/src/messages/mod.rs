@@ -50,9 +50,6 @@ macro_rules! apis {
                     ApiKey::AlterUserScramCredentials => {
                         decode_with_repeated_tags(version, body).map(Self::AlterUserScramCredentials)
                     }
-                    ApiKey::DescribeUserScramCredentials => {
-                        decode_with_repeated_tags(version, body).map(Self::DescribeUserScramCredentials)
-                    }
                     $(ApiKey::$api => decode_body(version, body).map(Self::$api),)+
                 }
             }

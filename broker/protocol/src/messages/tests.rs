@@ -549,16 +549,11 @@ fn clients_throttle_themselves_from_the_versions_of_kip_219() {
 }
 
 #[test]
-fn librdkafkas_repeated_tags_are_ignored_in_scram_requests() {
-    for (api, length) in [
-        (ApiKey::AlterUserScramCredentials, 3),
-        (ApiKey::DescribeUserScramCredentials, 2),
-    ] {
-        for (extra, is_valid) in [(0, true), (1, true), (2, false)] {
-            // Empty arrays, then empty tagged fields.
-            let body = [vec![1; length - 1], vec![0; 1 + extra]].concat();
-            let decoded = super::Request::decode(api, 0, body.into());
-            assert_eq!(decoded.is_ok(), is_valid, "{api} {extra}");
-        }
+fn librdkafkas_extra_byte_in_alter_user_scram_credentials_is_ignored() {
+    for (extra, is_valid) in [(0, true), (1, true), (2, false)] {
+        // Two empty arrays, and no tagged fields.
+        let body = [vec![1, 1, 0], vec![0; extra]].concat();
+        let decoded = Request::decode(ApiKey::AlterUserScramCredentials, 0, body.into());
+        assert_eq!(decoded.is_ok(), is_valid, "{extra}");
     }
 }
