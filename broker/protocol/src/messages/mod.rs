@@ -10,15 +10,6 @@ use crate::frame::decode_body;
 use crate::message::{Message, RequestMessage};
 use crate::wire::{Encoder, WireError};
 
-/// Decodes a request that librdkafka ends with its empty list of tagged fields twice. Kafka ignores
-/// the extra byte.
-fn decode_with_repeated_tags<M: Message>(version: i16, body: Bytes) -> Result<M, WireError> {
-    match decode_body(version, body.clone()) {
-        Err(WireError::TrailingBytes(1)) => decode_body(version, body.slice(..body.len() - 1)),
-        result => result,
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod sample;
 #[cfg(test)]
@@ -230,4 +221,13 @@ apis! {
     DescribeTopicPartitions: describe_topic_partitions::{
         DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse
     },
+}
+
+/// Decodes a request that librdkafka ends with its empty list of tagged fields twice. Kafka ignores
+/// the extra byte.
+fn decode_with_repeated_tags<M: Message>(version: i16, body: Bytes) -> Result<M, WireError> {
+    match decode_body(version, body.clone()) {
+        Err(WireError::TrailingBytes(1)) => decode_body(version, body.slice(..body.len() - 1)),
+        result => result,
+    }
 }
