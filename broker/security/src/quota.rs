@@ -5,7 +5,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 
-/// `quota.window.size.seconds` and `quota.window.num`.
+/// The defaults of Kafka's `quota.window.size.seconds` and `quota.window.num`.
 pub const WINDOW_MS: i64 = 1_000;
 const WINDOWS: i64 = 11;
 
@@ -60,11 +60,16 @@ impl Rate {
         self.throttle_ms(quota, now)
     }
 
-    /// Takes back what was just recorded, when a throttled fetch is answered empty.
-    pub fn unrecord(&mut self, amount: f64) {
-        if let Some(sample) = self.samples.back_mut() {
-            sample.total = (sample.total - amount).max(0.0);
+    /// Adds usage unless the quota is exceeded already, in which case it returns the throttle time.
+    ///
+    /// Kafka includes `amount` in the test for a fetch. A consumer with large fetches then gets as
+    /// little as half its quota, and never gets a batch that exceeds ten seconds of it.
+    pub fn try_record(&mut self, amount: f64, quota: f64, now: i64) -> i32 {
+        let throttle_ms = self.throttle_ms(quota, now);
+        if throttle_ms == 0 {
+            self.record(amount, quota, now);
         }
+        throttle_ms
     }
 
     /// Adds handling time against `request_percentage`. The throttle is at most one window.
@@ -73,19 +78,14 @@ impl Rate {
             .min(WINDOW_MS as i32)
     }
 
-    /// Counts a connection and returns how long to hold it, which is at most one window. For a
-    /// quota per address, then ask [`Self::admit_held_connection`].
+    /// Counts a connection. One that exceeds the quota is not counted, and is to be held for the
+    /// returned time, at most one window, and then closed.
     pub fn record_connection(&mut self, quota: f64, now: i64) -> i32 {
-        self.record(1.0, quota, now).min(WINDOW_MS as i32)
-    }
-
-    /// Whether a connection that was held may proceed. One that may not is no longer counted.
-    pub fn admit_held_connection(&mut self, quota: f64, now: i64) -> bool {
-        let admitted = self.throttle_ms(quota, now) == 0;
-        if !admitted && let Some(sample) = self.samples.iter_mut().rfind(|s| s.total >= 1.0) {
+        let throttle_ms = self.record(1.0, quota, now);
+        if let Some(sample) = self.samples.back_mut().filter(|_| throttle_ms > 0) {
             sample.total -= 1.0;
         }
-        admitted
+        throttle_ms.min(WINDOW_MS as i32)
     }
 
     /// How long usage must pause for the rate to fall to `quota`.
@@ -100,7 +100,7 @@ impl Rate {
         total * 1000.0 / span_ms as f64
     }
 
-    /// The most that one fetch may return. A larger one would be throttled every time.
+    /// The size limit of one fetch, which bounds how far it can overshoot the quota.
     pub fn max_burst(quota: f64) -> f64 {
         quota * ((WINDOWS - 1) * WINDOW_MS / 1000) as f64
     }

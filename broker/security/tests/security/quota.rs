@@ -7,8 +7,8 @@ fn the_throttle_brings_the_rate_back_to_the_quota() {
     assert_eq!(rate.record(500.0, 100.0, 0), 5_000);
     assert_eq!(rate.throttle_ms(100.0, 500), 4_500);
     assert_eq!(rate.throttle_ms(100.0, 11_000), 0);
-    rate.unrecord(500.0);
-    assert_eq!(rate.per_second(0), 100.0);
+    assert_eq!(rate.try_record(500.0, 100.0, 0), 5_000);
+    assert_eq!(rate.per_second(0), 150.0);
     assert_eq!(
         rate.record(1.0, 100.0, -3_600_000),
         0,
@@ -45,9 +45,8 @@ fn request_time_and_connections_wait_a_second_at_most() {
     let mut rate = Rate::default();
     let holds: Vec<i32> = (0..12).map(|_| rate.record_connection(1.0, 0)).collect();
     assert_eq!(holds[9..], [0, 1_000, 1_000]);
-    assert!(!rate.admit_held_connection(1.0, 1_000));
-    assert_eq!(rate.per_second(1_000), 1.1);
-    assert!(rate.admit_held_connection(2.0, 1_000));
+    assert_eq!(rate.per_second(1_000), 1.0);
+    assert_eq!(rate.record_connection(2.0, 1_000), 0);
 }
 
 #[test]
