@@ -2,7 +2,10 @@
 //!
 //! Invariant: a full budget cannot deadlock. It may be full of incomplete frames, none of which
 //! would ever be released, so the frame that has waited longest may exceed it. Usage is therefore
-//! at most the limit, one large request, and the small requests.
+//! at most the limit, one ordinary and one large request, and the small requests.
+//!
+//! Large frames are read only while half of the budget is free. Otherwise a few clients that stall
+//! in the middle of large requests would block all producers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,14 +15,24 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 /// Frames smaller than this are read even when the budget is full, so that heartbeats get through.
 const SMALL_FRAME: usize = 16 * 1024;
 
+/// Frames of at least this size are large. Clients limit a request to about 1 MiB by default.
+const LARGE_FRAME: usize = 4 * 1024 * 1024;
+
 /// A limit on the bytes of requests that have been received but not yet handled. Clones share it.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    limit: usize,
     used: AtomicUsize,
+    ordinary: Lane,
+    large: Lane,
+}
+
+/// The frames of one size class, which wait while the budget's usage is at `limit`.
+#[derive(Debug)]
+struct Lane {
+    limit: usize,
     available: Notify,
     /// The right to exceed the limit. It has one permit, granted in order of arrival.
     overdraft: Arc<Semaphore>,
@@ -28,11 +41,15 @@ struct Inner {
 impl MemoryBudget {
     /// Creates a budget of `limit` bytes.
     pub fn new(limit: usize) -> Self {
-        Self(Arc::new(Inner {
+        let lane = |limit| Lane {
             limit,
-            used: AtomicUsize::new(0),
             available: Notify::new(),
             overdraft: Arc::new(Semaphore::new(1)),
+        };
+        Self(Arc::new(Inner {
+            used: AtomicUsize::new(0),
+            ordinary: lane(limit),
+            large: lane(limit / 2),
         }))
     }
 
@@ -70,17 +87,20 @@ impl Reservation {
 
     /// Waits until more of a frame of `frame_bytes` may be read. Cancel safe.
     pub(crate) async fn ready(&mut self, frame_bytes: usize) {
-        let inner = &self.budget.0;
+        let lane = match frame_bytes {
+            ..LARGE_FRAME => &self.budget.0.ordinary,
+            _ => &self.budget.0.large,
+        };
         while frame_bytes >= SMALL_FRAME && self.overdraft.is_none() {
             // Created before the check, so that a release in between is not missed.
-            let available = inner.available.notified();
-            if self.budget.used() < inner.limit {
+            let available = lane.available.notified();
+            if self.budget.used() < lane.limit {
                 return;
             }
             tokio::select! {
                 biased;
                 () = available => {}
-                permit = Arc::clone(&inner.overdraft).acquire_owned() => self.overdraft = permit.ok(),
+                permit = Arc::clone(&lane.overdraft).acquire_owned() => self.overdraft = permit.ok(),
             }
         }
     }
@@ -90,8 +110,10 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         let inner = &self.budget.0;
         let before = inner.used.fetch_sub(self.bytes, Ordering::SeqCst);
-        if before >= inner.limit && before - self.bytes < inner.limit {
-            inner.available.notify_waiters();
+        for lane in [&inner.ordinary, &inner.large] {
+            if before >= lane.limit && before - self.bytes < lane.limit {
+                lane.available.notify_waiters();
+            }
         }
     }
 }
@@ -109,7 +131,24 @@ mod tests {
     }
 
     #[test]
-    fn a_full_budget_admits_small_frames_and_one_large_frame_at_a_time() {
+    fn stalled_large_frames_leave_room_for_ordinary_ones() {
+        let budget = MemoryBudget::new(100);
+        let [mut half, mut first, mut second] = [(); 3].map(|()| budget.reservation());
+        half.grow_to(50);
+        assert!(is_ready(pin!(first.ready(LARGE_FRAME))));
+        let mut second = pin!(second.ready(LARGE_FRAME));
+        assert!(!is_ready(second.as_mut()));
+
+        let mut ordinary = [(); 3].map(|()| budget.reservation());
+        for frame in &mut ordinary {
+            assert!(is_ready(pin!(frame.ready(LARGE_FRAME - 1))));
+        }
+        drop(half);
+        assert!(is_ready(second));
+    }
+
+    #[test]
+    fn a_full_budget_admits_small_frames_and_one_other_frame_at_a_time() {
         let budget = MemoryBudget::new(100);
         let [mut full, mut first, mut second, mut third] = [(); 4].map(|()| budget.reservation());
         full.grow_to(100);

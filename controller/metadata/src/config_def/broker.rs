@@ -47,7 +47,8 @@ settings! {
         /// The maximum number of new connections per second. Further connections are delayed.
         max_connection_creation_rate: u32 = "max.connection.creation.rate", int(0), "5000", dynamic();
         /// The memory for received requests, above which the broker pauses reading; -1 for no limit.
-        /// It is raised to twice `socket.request.max.bytes` if that is more.
+        /// It is raised to twice `socket.request.max.bytes` if that is more. Requests of 4 MiB or
+        /// more pause at half of it, so that they cannot block smaller ones.
         request_memory: Option<i64> = "queued.max.request.bytes", long(-1), "536870912";
         /// The memory for the requests of all connections that have not authenticated yet. Kuorum
         /// only.
