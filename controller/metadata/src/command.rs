@@ -70,6 +70,30 @@ pub enum CommandReply {
     AlterQuotas(Vec<Outcome>),
 }
 
+/// A command that counts against a client's `controller_mutation_rate`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeteredCommand {
+    pub command: Command,
+    pub client: QuotaClient,
+}
+
+/// The client whose quota a command counts against.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaClient {
+    /// The principal's name, without its type.
+    pub user: String,
+    pub client_id: String,
+    /// Whether the client understands THROTTLING_QUOTA_EXCEEDED. Others are only throttled.
+    pub strict: bool,
+}
+
+/// The response to a [`MeteredCommand`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeteredReply {
+    pub reply: CommandReply,
+    pub throttle_time_ms: i32,
+}
+
 /// The result of one item of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {

@@ -68,6 +68,9 @@ pub const PATH_REPORT_EVENTS: &str = "/rpc/v1/brokers/events";
 /// POST, `control::Command` → `control::CommandReply`: forwards a client's admin request to the
 /// controller. The query string is a [`CommandQuery`].
 pub const PATH_COMMAND: &str = "/rpc/v1/command";
+/// POST, `MeteredCommand` → `MeteredReply`: as [`PATH_COMMAND`], for a client that has a
+/// `controller_mutation_rate`. No quota can be set until every controller serves this path.
+pub const PATH_METERED_COMMAND: &str = "/rpc/v1/command/metered";
 /// POST, `()` → `QuorumReply`: the quorum as the active controller sees it.
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
 /// GET `?from=OFFSET` → an unbounded stream of `FeedLine` lines. Any controller serves it.

@@ -1,6 +1,7 @@
 //! Handles administrative requests to the active controller: commands, replays and quorum status.
 
 use kuorum_metadata::MetadataRecord;
+use kuorum_metadata::command::{MeteredReply, QuotaClient};
 use kuorum_metadata::control::features::{self, ControllerFeatures};
 use kuorum_metadata::control::{self, Command, CommandReply, Decision};
 use kuorum_metadata::image::{SalvageReplayImage, SalvageReplayedImage};
@@ -153,6 +154,23 @@ impl Active {
         request_id: Option<Uuid>,
         actor: Option<Actor>,
     ) -> Result<(CommandReply, Option<i64>), RpcError> {
+        let (metered, offset) = self
+            .metered_command(command, request_id, actor, None)
+            .await?;
+        Ok((metered.reply, offset))
+    }
+
+    /// As [`Active::command_once`], within the `controller_mutation_rate` of `client`.
+    ///
+    /// # Errors
+    /// NOT_CONTROLLER, busy, or no majority.
+    pub async fn metered_command(
+        &self,
+        command: Command,
+        request_id: Option<Uuid>,
+        actor: Option<Actor>,
+        client: Option<&QuotaClient>,
+    ) -> Result<(MeteredReply, Option<i64>), RpcError> {
         let now = self.inner.clock.now().monotonic;
         self.inner.demand.observe(&command, now);
         let quorum = &self.inner.quorum;
@@ -161,23 +179,29 @@ impl Active {
             Command::UpdateFeatures(_) => return Err(self.not_controller()),
             _ => ControllerFeatures::new(),
         };
+        let unchanged = |reply| {
+            Decision::unchanged(MeteredReply {
+                reply,
+                throttle_time_ms: 0,
+            })
+        };
         let decided = self.decide_with(|state, now, random| {
             if let Some(reply) = request_id.and_then(|id| self.earlier_reply(state, id)) {
-                return Ok(Decision::unchanged(reply));
+                return Ok(unchanged(reply));
             }
             if let Command::UpdateFeatures(update) = &command
                 && let Err(refusal) =
                     features::check_controllers(&state.projected, update, &controllers)
             {
-                return Ok(Decision::unchanged(CommandReply::UpdateFeatures(
-                    refusal.into(),
-                )));
+                return Ok(unchanged(CommandReply::UpdateFeatures(refusal.into())));
             }
-            let mut decision =
-                control::decide(&state.projected, &state.heartbeats, &command, now, random)
-                    .by(actor);
+            let (image, quotas) = (&state.projected, &mut state.mutation_quotas);
+            let decide = |it: &Command| control::decide(image, &state.heartbeats, it, now, random);
+            let mut decision = quotas
+                .decide(image, client, &command, now.monotonic, decide)
+                .by(actor);
             if let Some(request_id) = request_id.filter(|_| !decision.is_unchanged()) {
-                let reply = decision.response.clone();
+                let reply = decision.response.reply.clone();
                 decision
                     .records
                     .push(MetadataRecord::CommandDecided { request_id, reply });

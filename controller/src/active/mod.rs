@@ -247,6 +247,7 @@ impl Active {
                 epoch,
                 projected: MetadataImage::clone(&image),
                 heartbeats,
+                mutation_quotas: Default::default(),
                 in_flight: VecDeque::new(),
                 queued: VecDeque::new(),
                 next_offset: offset + 1,

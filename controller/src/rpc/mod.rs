@@ -19,13 +19,13 @@ use axum::http::{StatusCode, header};
 use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use kuorum_metadata::control::Command;
+use kuorum_metadata::command::{Command, MeteredCommand};
 use kuorum_metadata::rpc::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AssignDirectoriesRequest, CommandQuery,
     HeartbeatRequest, PATH_ALTER_PARTITION, PATH_ASSIGN_DIRECTORIES, PATH_COMMAND, PATH_FEED,
-    PATH_GOODBYE, PATH_HEARTBEAT, PATH_PRODUCER_IDS, PATH_QUORUM, PATH_REGISTER,
-    PATH_REPORT_EVENTS, PATH_SESSION, RegisterRequest, Reply, ReportEventsRequest, RpcError,
-    SessionRequest,
+    PATH_GOODBYE, PATH_HEARTBEAT, PATH_METERED_COMMAND, PATH_PRODUCER_IDS, PATH_QUORUM,
+    PATH_REGISTER, PATH_REPORT_EVENTS, PATH_SESSION, RegisterRequest, Reply, ReportEventsRequest,
+    RpcError, SessionRequest,
 };
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_transport::Clock;
@@ -69,6 +69,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
         .route(PATH_REPORT_EVENTS, post(report_events))
         .route(PATH_PRODUCER_IDS, post(allocate_producer_ids))
         .route(PATH_COMMAND, post(command))
+        .route(PATH_METERED_COMMAND, post(metered_command))
         .route(PATH_QUORUM, post(quorum))
         .layer(DefaultBodyLimit::max(BODY_BYTES));
     let raft = Router::new()
@@ -195,6 +196,17 @@ async fn command(
         .command_once(request, query.request_id, query.actor())
         .await;
     reply(decided.map(|(answer, _)| answer))
+}
+
+async fn metered_command(
+    State(rpc): State<Rpc>,
+    Query(query): Query<CommandQuery>,
+    Payload(MeteredCommand { command, client }): Payload<MeteredCommand>,
+) -> Response {
+    let decided =
+        rpc.active
+            .metered_command(command, query.request_id, query.actor(), Some(&client));
+    reply(decided.await.map(|(metered, _)| metered))
 }
 
 async fn quorum(State(rpc): State<Rpc>) -> Response {

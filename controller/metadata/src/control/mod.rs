@@ -12,6 +12,7 @@ pub mod features;
 pub mod heartbeats;
 pub mod isr;
 pub mod leaders;
+pub mod mutation_quota;
 pub mod partitions;
 pub mod placement;
 pub mod producer_ids;

@@ -1,7 +1,11 @@
 //! Validation, precedence and filters of client quotas.
 
 use kuorum_metadata::Refusal;
-use kuorum_metadata::command::{AlterQuotas, Command, CommandReply};
+use kuorum_metadata::command::{
+    AlterQuotas, Command, CommandReply, CreatePartitions, CreateTopics, DeleteTopics,
+    NewPartitions, NewTopic, QuotaClient, TopicSelector,
+};
+use kuorum_metadata::control::{self, mutation_quota::MutationQuotas};
 use kuorum_metadata::quota::{QuotaAlteration, QuotaFilter, QuotaKey};
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -197,5 +201,93 @@ fn filter_rows() {
         });
         let found = found.as_deref().map_err(|refusal| i16::from(refusal.code));
         assert_eq!(found, expected, "{components:?} {strict}");
+    }
+}
+
+/// Parses `create a:3 b:1`, `validate a:3`, `grow a:5` or `delete a b`.
+fn mutation(text: &str) -> Command {
+    let (verb, topics) = text.split_once(' ').unwrap();
+    let topics = topics.split(' ').map(|topic| {
+        let (name, count) = topic.split_once(':').unwrap_or((topic, "0"));
+        (name.to_owned(), count.parse().unwrap())
+    });
+    let new_topic = |(name, num_partitions)| NewTopic {
+        name,
+        num_partitions,
+        replication_factor: 1,
+        assignments: Vec::new(),
+        configs: Vec::new(),
+    };
+    let new_partitions = |(name, count)| NewPartitions {
+        name,
+        count,
+        assignments: None,
+    };
+    match verb {
+        "delete" => Command::DeleteTopics(DeleteTopics {
+            topics: topics.map(|(name, _)| TopicSelector::Name(name)).collect(),
+        }),
+        "grow" => Command::CreatePartitions(CreatePartitions {
+            topics: topics.map(new_partitions).collect(),
+            validate_only: false,
+        }),
+        _ => Command::CreateTopics(CreateTopics {
+            topics: topics.map(new_topic).collect(),
+            validate_only: verb == "validate",
+        }),
+    }
+}
+
+#[test]
+fn mutations_are_admitted_until_the_bucket_is_in_debt() {
+    let mut world = World::with_brokers(1);
+    set(
+        &mut world,
+        "user=alice",
+        "controller_mutation_rate",
+        Some(1.0),
+    );
+    let mut quotas = MutationQuotas::default();
+    // Milliseconds passed, user, strict, command, errors, throttle time, topics afterwards.
+    #[rustfmt::skip]
+    let rows = [
+        (0, "alice", true, "validate a:99", &[0_i16][..], 0, ""),
+        (0, "alice", true, "create a:9 x:0 b:4 c:1 y:1 y:1", &[0, 37, 0, 89, 42, 42], 2000, "a:9 b:4"),
+        (0, "bob", true, "create c:20", &[0], 0, "a:9 b:4 c:20"),
+        (500, "alice", true, "delete x a", &[3, 89], 1500, "a:9 b:4 c:20"),
+        (0, "alice", true, "grow a:10", &[89], 1500, "a:9 b:4 c:20"),
+        (1500, "alice", true, "grow a:10 b:5", &[0, 89], 1000, "a:10 b:4 c:20"),
+        (0, "alice", false, "delete a b", &[0, 0], 15_000, "c:20"),
+        (15_000, "alice", true, "delete c", &[0], 0, ""),
+        (0, "alice", true, "create a:1", &[89], 20_000, ""),
+    ];
+    for (passed, user, strict, text, errors, throttle_time_ms, topics) in rows {
+        world.pass(passed);
+        let client = QuotaClient {
+            user: user.to_owned(),
+            client_id: "tool".to_owned(),
+            strict,
+        };
+        let (image, now) = (&world.image, world.now);
+        let decide = |it: &Command| control::decide(image, &world.soft, it, now, &mut world.random);
+        let decision = quotas.decide(image, Some(&client), &mutation(text), now.monotonic, decide);
+        let metered = world.commit(decision);
+        let found: Vec<i16> = match metered.reply {
+            CommandReply::CreateTopics(all) => all.iter().map(|it| it.outcome.error).collect(),
+            CommandReply::DeleteTopics(all) => all.iter().map(|it| it.outcome.error).collect(),
+            CommandReply::CreatePartitions(all) => all.iter().map(|it| it.outcome.error).collect(),
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(
+            (&found[..], metered.throttle_time_ms),
+            (errors, throttle_time_ms),
+            "{text}"
+        );
+        let left = ["a", "b", "c", "x", "y"].map(|name| world.image.topic(name));
+        let left = left
+            .iter()
+            .flatten()
+            .map(|it| format!("{}:{}", it.name, it.partitions.len()));
+        assert_eq!(left.collect::<Vec<_>>().join(" "), topics, "{text}");
     }
 }
