@@ -143,7 +143,7 @@ ifneq ($(and $(filter bench bench-peer,$(MAKECMDGOALS)),$(filter-out kafka,$(PEE
 $(error PEER=$(PEER) is unknown: the only peer is PEER=kafka)
 endif
 
-.PHONY: bench-peer bench-long bench-fencing
+.PHONY: bench-peer bench-long bench-fencing bench-limits
 bench-peer: build ## throughput, CPU, latency and memory beside Apache Kafka: BEFORE=directory of older programs, ARGS=--help
 	chaos-tests/bench/peer/comparison.py $(PEER_ARGS)
 
@@ -152,6 +152,9 @@ bench-long: build ## writes at 60 % of the disk's speed; a gap over 100 ms or gr
 
 bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error: MINUTES=60, ARGS=--help
 	chaos-tests/bench/peer/fencing.py $(addprefix --minutes ,$(MINUTES)) $(ARGS)
+
+bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.max.request.bytes, is an error: ARGS=--help
+	chaos-tests/bench/peer/limits.py $(ARGS)
 
 bench-client: build ## the last part of bench alone: our client beside librdkafka, ordered workers, dedup
 	chaos-tests/bench/client.sh

@@ -8,6 +8,7 @@
  *     read    -d SECONDS                                the whole topic, again and again
  *
  * The result is the last line, in JSON. Before it, a stream prints a line for each gap.
+ * With -p, any verb also prints its count of records ten times a second.
  * Law: latency counts from when a record was due, so a stall cannot hide by slowing the sender. */
 #include <librdkafka/rdkafka.h>
 #include <math.h>
@@ -27,7 +28,7 @@ static const double BUCKET_STEP = 1.005;
 static struct {
     const char *topic;
     char *configs[CONFIGS_MAX];
-    int partitions, config_count;
+    int partitions, config_count, prints_progress;
     long size, records;
     double seconds, rate, gap_ms;
 } asked;
@@ -247,7 +248,9 @@ static void read_all(void) {
             if (rd_kafka_consume_start_queue(topic, i, 0, queue))
                 check("read", rd_kafka_last_error());
         for (double end = now() + PATIENCE_S; seen.records < wanted;) {
+            long before = seen.records;
             rd_kafka_consume_callback_queue(queue, 100, consumed, NULL);
+            if (seen.records > before) end = now() + PATIENCE_S;
             if (now() > end) die("read", "records are missing");
         }
         for (int i = 0; i < asked.partitions; i++) rd_kafka_consume_stop(topic, i);
@@ -269,8 +272,9 @@ static rd_kafka_conf_t *parse(int argc, char **argv) {
     asked.topic = argv[3];
     asked.partitions = atoi(argv[4]);
     optind = 5;
-    for (int option; (option = getopt(argc, argv, "s:n:d:r:g:X:C:")) != -1;) {
+    for (int option; (option = getopt(argc, argv, "ps:n:d:r:g:X:C:")) != -1;) {
         switch (option) {
+        case 'p': asked.prints_progress = 1; break;
         case 's': asked.size = atol(optarg); break;
         case 'n': asked.records = atol(optarg); break;
         case 'd': asked.seconds = atof(optarg); break;
@@ -287,6 +291,14 @@ static rd_kafka_conf_t *parse(int argc, char **argv) {
     return conf;
 }
 
+static void *print_progress(void *unused) {
+    for (double began = now();; usleep(100000)) {
+        printf("{\"at_s\": %.3f, \"records\": %ld}\n", now() - began, (long)seen.records);
+        fflush(stdout);
+    }
+    return unused;
+}
+
 int main(int argc, char **argv) {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     rd_kafka_conf_t *conf = parse(argc, argv);
@@ -297,6 +309,9 @@ int main(int argc, char **argv) {
     if (!client) die("client", why);
     topic = rd_kafka_topic_new(client, asked.topic, NULL);
 
+    pthread_t printer;
+    if (asked.prints_progress && pthread_create(&printer, NULL, print_progress, NULL))
+        die("printer", "no thread");
     if (reads) read_all();
     else if (!strcmp(verb, "create")) create();
     else if (!strcmp(verb, "delete")) delete();
