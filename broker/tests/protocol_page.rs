@@ -41,8 +41,6 @@ Some requests have an answer of their own here:
 - **DescribeAcls, CreateAcls, DeleteAcls**: SECURITY_DISABLED unless `authorizer.class.name` is set.
 - **SaslHandshake, SaslAuthenticate** (ILLEGAL_SASL_STATE) and **delegation tokens** (DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
   are refused as on a PLAINTEXT listener of Kafka.
-- **Client quotas, SCRAM credentials**: none exist. Setting a quota gets INVALID_REQUEST, and setting a credential
-  UNSUPPORTED_SASL_MECHANISM.
 
 A client's name for itself and for its software may hold any bytes: those that are not UTF-8 are replaced. In the name of
 a topic or of a setting they are an error.

@@ -14,6 +14,7 @@ use kuorum_protocol::api_key::ApiKey;
 use kuorum_security::Principal;
 
 use crate::api::pending_writes::PendingWrites;
+use crate::api::quotas::Meter;
 use crate::api::services::{BrokerServices, SharedServices};
 use crate::config::INTERNAL;
 
@@ -42,6 +43,8 @@ pub struct Context {
     pub connection: u64,
     /// Writes made on this connection that may not be visible to it yet.
     pub pending_writes: Arc<PendingWrites>,
+    /// Counts this request against the caller's quotas, if any is set.
+    pub meter: Option<Arc<Meter>>,
 }
 
 impl Context {
@@ -65,6 +68,7 @@ impl Context {
             client_host,
             connection: 0,
             pending_writes: Arc::default(),
+            meter: None,
         }
     }
 

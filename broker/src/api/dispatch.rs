@@ -24,6 +24,7 @@ use crate::api::context::Context;
 use crate::api::handlers::{self, Row};
 use crate::api::identity::is_node_client_id;
 use crate::api::pending_writes::PendingWrites;
+use crate::api::quotas::{Meter, Pause, timed};
 use crate::api::services::BrokerServices;
 use crate::metrics::clients::Counted;
 
@@ -53,6 +54,7 @@ pub struct Session {
     host: Arc<str>,
     connection: u64,
     pending_writes: Arc<PendingWrites>,
+    pause: Pause,
     client_id: Option<Arc<str>>,
     /// Whether AddOffsetsToTxn was received with no EndTxn since.
     has_offsets: bool,
@@ -162,6 +164,18 @@ struct DecodedRequest {
 impl Service for Dispatch {
     type Session = Session;
 
+    fn throttle_connection(&self, listener: &str, address: IpAddr) -> Option<Duration> {
+        // Nodes are exempt, and only the listener can tell them apart before the TLS handshake.
+        let services = &self.services;
+        let mut listeners = services.config.listeners.iter();
+        if listeners.any(|it| it.inter_broker && it.name == listener) {
+            return None;
+        }
+        services
+            .quotas
+            .throttle_connection(&services.metadata.image(), address)
+    }
+
     fn handshake_failed(&self, listener: &str, address: IpAddr, reason: &str) {
         Attempt::certificate(listener, address.to_canonical(), Err(reason))
             .record(&self.services.metrics, &self.services.audit);
@@ -185,6 +199,7 @@ impl Service for Dispatch {
             host: format!("/{}", peer.address.ip()).into(),
             connection: peer.number,
             pending_writes: Arc::default(),
+            pause: Pause::default(),
             client_id: None,
             has_offsets: false,
             admin_client: AdminClient::new(self.services.metadata.departures()),
@@ -231,9 +246,13 @@ impl Service for Dispatch {
         let (version, correlation_id) = (header.api_version, header.correlation_id);
         let mut cx = self.context(session, header.client_id);
         cx.api = Some(row.api);
+        if !self.limits(session).awaiting_login {
+            cx.meter = Meter::start(&cx, &session.pause, (&request, version), size, began);
+        }
         // Boxed, so that an idle connection does not reserve memory for the largest handler's
         // future.
-        let outcome = Box::pin(handlers::call(&cx, request, version, correlation_id)).await;
+        let call = Box::pin(handlers::call(&cx, request, version, correlation_id));
+        let outcome = timed(cx.meter.as_deref(), call).await;
         match outcome {
             Outcome::Later(pending) => Outcome::Later(Box::pin(async move {
                 let outcome = pending.await;
@@ -249,6 +268,7 @@ impl Service for Dispatch {
 
     fn limits(&self, session: &Session) -> SessionLimits {
         SessionLimits {
+            paused_until: session.pause.until(),
             is_node: session.is_node,
             ..session.login.limits()
         }

@@ -199,6 +199,17 @@ impl FetchSessions {
         }
     }
 
+    /// Ends a fetch whose results are discarded, and returns the session id for its empty response.
+    /// An established session stays as it is. A new one is closed, because its client still needs a
+    /// full response.
+    pub fn discard(&self, plan: &FetchPlan) -> i32 {
+        if let Kind::First(id) = plan.kind {
+            self.state.lock().sessions.remove(&id);
+            return NO_SESSION;
+        }
+        plan.session_id()
+    }
+
     /// Updates the session with `findings`, given in plan order, and returns whether to include
     /// each partition in the response. Partitions that returned records move to the end of the
     /// fetch order.

@@ -11,6 +11,7 @@ pub mod handlers;
 mod identity;
 pub(crate) mod listeners;
 pub mod pending_writes;
+pub mod quotas;
 pub mod reply;
 pub mod services;
 pub mod topic_limits;

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::frame;
@@ -11,6 +12,7 @@ use kuorum_protocol::message::Message;
 use kuorum_storage::FileRange;
 use kuorum_transport::{FilePart, Outcome, Response};
 
+use crate::api::quotas::{Meter, timed};
 use crate::metrics::ErrorCounts;
 use crate::replicas::disk_threads::run_briefly_blocking;
 
@@ -64,6 +66,27 @@ impl<M: Message + Send + 'static> IntoReply for Reply<M> {
     fn into_reply(self) -> Self {
         self
     }
+}
+
+/// Applies `request_percentage` and puts the throttle time into a handler's response.
+pub fn throttled<A: IntoReply>(meter: Option<&Arc<Meter>>, reply: A) -> Reply<A::Response> {
+    let mut reply = reply.into_reply();
+    let Some(meter) = meter else {
+        return reply;
+    };
+    meter.check_time();
+    if let Reply::Now(response) | Reply::WithRanges(response, _) = &mut reply {
+        response.set_throttle_time_ms(meter.throttle_time_ms());
+    }
+    let Reply::Later(pending) = reply else {
+        return reply;
+    };
+    let meter = Arc::clone(meter);
+    Reply::Later(Box::pin(async move {
+        let mut response = timed(Some(&meter), pending).await;
+        response.set_throttle_time_ms(meter.throttle_time_ms());
+        response
+    }))
 }
 
 /// Encodes a handler's response and counts the error codes in it.

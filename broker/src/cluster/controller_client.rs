@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::http::{Method, Response, header};
-use kuorum_metadata::control::{Command, CommandReply};
+use kuorum_metadata::command::{Command, CommandReply, MeteredCommand, MeteredReply};
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
@@ -190,6 +190,19 @@ impl ControllerClient {
         let query = rpc::CommandQuery::new(request_id, Some(actor)).to_query_string();
         let path = format!("{}?{query}", rpc::PATH_COMMAND);
         self.call(&path, command, patience).await
+    }
+
+    /// As [`Self::command`], for a client that has a `controller_mutation_rate`.
+    pub async fn metered_command(
+        &self,
+        command: &MeteredCommand,
+        request_id: Uuid,
+        actor: Actor,
+        timeout: Duration,
+    ) -> Result<MeteredReply, ControllerError> {
+        let query = rpc::CommandQuery::new(request_id, Some(actor)).to_query_string();
+        let path = format!("{}?{query}", rpc::PATH_METERED_COMMAND);
+        self.call(&path, command, timeout).await
     }
 
     /// Registers this broker process.

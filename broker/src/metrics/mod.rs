@@ -8,6 +8,7 @@
 pub mod clients;
 pub mod listeners;
 pub mod logins;
+pub mod quotas;
 pub mod traffic;
 
 use std::ops::Deref;
@@ -26,6 +27,7 @@ use prometheus_client::registry::Registry;
 use clients::Clients;
 use listeners::Listeners;
 use logins::Logins;
+use quotas::Throttles;
 use traffic::Topics;
 
 /// Declares a struct of metrics and its `register` method. Each row has the field, its type, the
@@ -186,6 +188,8 @@ pub struct Metrics {
     pub listeners: Listeners,
     /// Logins by listener.
     pub logins: Logins,
+    /// Throttling by quota.
+    pub throttles: Throttles,
     /// Client traffic by topic, served at `/metrics/partitions`.
     pub topics: Topics,
     /// Exported as a gauge, because Kafka's name has no `_total` suffix.
@@ -216,6 +220,7 @@ impl Default for Metrics {
             clients: Arc::default(),
             listeners: Listeners::default(),
             logins: Logins::default(),
+            throttles: Throttles::default(),
             topics: Topics::default(),
             rebalances: Counter::default(),
         }
@@ -238,6 +243,7 @@ impl Metrics {
         self.request_families.register(registry);
         self.counters.register(registry);
         self.clients.register(registry);
+        self.throttles.register(registry);
         self.listeners.register(registry);
         self.logins.add_to(registry);
     }

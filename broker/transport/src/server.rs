@@ -256,7 +256,10 @@ async fn serve<S: Service, L: Accepting>(
     shutdown: &CancellationToken,
 ) {
     let config = &shared.config;
-    if let Some(delay) = shared.service.throttle_connection(address.ip()) {
+    if let Some(delay) = shared
+        .service
+        .throttle_connection(&config.listener, address.ip())
+    {
         shared.log_closed(
             address,
             "this address exceeds its connection_creation_rate quota",

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kuorum_coordinator::transaction::{self, Partitions, Producer, Transaction};
 use kuorum_coordinator::{Commit, Committer, EffectsOf, Response, Settings, Shard};
-use kuorum_metadata::control::command::{Command, CommandReply};
+use kuorum_metadata::control::command::{Command, CommandReply, MeteredCommand};
 use kuorum_metadata::record::Actor;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, TopicId};
@@ -95,6 +95,19 @@ impl Context {
             address: self.address,
         };
         let controllers = &self.services.controllers;
+        if let Some(meter) = &self.meter
+            && let Some(client) = meter.mutation_client()
+        {
+            let command = MeteredCommand {
+                command: Command::clone(*command),
+                client: client.clone(),
+            };
+            let metered = controllers
+                .metered_command(&command, request_id, actor, timeout)
+                .await?;
+            meter.throttle_mutations(metered.throttle_time_ms);
+            return Ok(metered.reply);
+        }
         controllers
             .command(*command, request_id, actor, timeout)
             .await

@@ -485,7 +485,7 @@ async fn records_from_files_and_from_memory_arrive_in_their_places() {
     }
 }
 
-/// Apart from setting a quota or a credential, these are the answers of a PLAINTEXT Kafka.
+/// Apart from setting a credential, these are the answers of a PLAINTEXT Kafka.
 #[tokio::test]
 async fn security_apis_are_answered_and_keep_the_connection_open() {
     use ErrorCode::{
@@ -584,7 +584,7 @@ async fn security_apis_are_answered_and_keep_the_connection_open() {
         &[ResourceNotFound, DuplicateResource],
     )
     .await;
-    expect(stream, alter_quota(true), &[]).await;
+    expect(stream, alter_quota(true), &[InvalidRequest]).await;
     expect(stream, alter_quota(false), &[InvalidRequest]).await;
     expect(
         stream,

@@ -23,7 +23,7 @@ use kuorum_transport::Outcome;
 
 use crate::api::authorizer::{Needs, Operation};
 use crate::api::context::Context;
-use crate::api::reply::{IntoReply, Reply, encode};
+use crate::api::reply::{IntoReply, Reply, encode, throttled};
 use denied::Denied;
 
 /// An API that this broker serves, in all the versions listed in `kuorum_protocol::api_key`.
@@ -63,6 +63,7 @@ macro_rules! api_table {
             match request {
                 $(Request::$api(request) => {
                     let reply = call_handler!($kind $(($operation))?, $handler, cx, request, version);
+                    let reply = throttled(cx.meter.as_ref(), reply);
                     let errors = cx.metrics.errors(ApiKey::$api);
                     encode(ApiKey::$api, version, correlation_id, errors, reply)
                 })+

@@ -18,7 +18,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Applies the connection creation quota of `address`, before any TLS handshake. If it is
     /// exceeded, returns how long to hold the connection before closing it, at most a second.
-    fn throttle_connection(&self, _address: IpAddr) -> Option<Duration> {
+    fn throttle_connection(&self, _listener: &str, _address: IpAddr) -> Option<Duration> {
         None
     }
 

@@ -115,7 +115,7 @@ impl Service for Scripted {
         0
     }
 
-    fn throttle_connection(&self, _address: IpAddr) -> Option<Duration> {
+    fn throttle_connection(&self, _listener: &str, _address: IpAddr) -> Option<Duration> {
         self.state.lock().expect("state").throttle
     }
 

@@ -100,6 +100,11 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
     let Some((mut reads, share)) = read_until(&reading, &plan).await else {
         return build_response(cx, session_id, [], None, &requester);
     };
+    if let Some(meter) = &cx.meter
+        && !meter.admit_fetch(reads.iter().map(Read::size).sum())
+    {
+        return build_response(cx, cx.sessions.discard(&plan), [], None, &requester);
+    }
     if !requester.is_replica() {
         out_of_range::confirm(cx, &plan.wanted, &mut reads).await;
     }
@@ -191,9 +196,11 @@ impl Limits {
         let max_bytes = usize::try_from(request.max_bytes)
             .unwrap_or(0)
             .min(cx.config.fetch_max());
+        let quota = cx.meter.as_ref().and_then(|meter| meter.max_fetch_bytes());
+        let quota = quota.unwrap_or(usize::MAX);
         Self {
-            min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
-            max_bytes,
+            min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(quota),
+            max_bytes: max_bytes.min(quota),
             max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0))
                 .min(MAX_WAIT),
         }

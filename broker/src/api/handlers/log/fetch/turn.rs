@@ -363,6 +363,14 @@ impl From<ReadOutcome> for Read {
 }
 
 impl Read {
+    /// The bytes of its records.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Found(outcome) => outcome.size(),
+            Self::Failed(_) => 0,
+        }
+    }
+
     /// Whether the result must be returned without waiting.
     fn is_urgent(&self) -> bool {
         match self {

@@ -1,0 +1,178 @@
+//! Counts one request against its client's quotas.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kuorum_metadata::command::QuotaClient;
+use kuorum_metadata::quota::QuotaKey;
+use kuorum_protocol::messages::Request;
+use kuorum_security::quota::Rate;
+use kuorum_transport::Instant;
+use parking_lot::Mutex;
+
+use super::{Limit, Pause, Quotas};
+use crate::api::context::Context;
+
+/// The quotas that apply to one request.
+#[derive(Debug)]
+pub struct Meter {
+    quotas: Arc<Quotas>,
+    pause: Pause,
+    fetched_bytes: Option<Limit>,
+    request_time: Option<Limit>,
+    mutations: Option<QuotaClient>,
+    is_metadata: bool,
+    /// The start of the handling time that has not been recorded yet.
+    running_since: Mutex<Instant>,
+    is_time_checked: AtomicBool,
+}
+
+impl Meter {
+    /// Starts to meter a request of `size` bytes whose decoding started at `began`. Returns `None`
+    /// for a node, and if no quota is set.
+    pub fn start(
+        cx: &Context,
+        pause: &Pause,
+        (request, version): (&Request, i16),
+        size: usize,
+        began: Instant,
+    ) -> Option<Arc<Self>> {
+        let image = cx.metadata.image();
+        if cx.is_node || image.quotas().is_empty() {
+            return None;
+        }
+        let (user, client_id) = (cx.principal.name(), cx.client_id.as_deref().unwrap_or(""));
+        let limit = |key| {
+            let quota = image.quotas().client_quota(key, user, client_id)?;
+            Some(
+                cx.quotas
+                    .limit(key, (quota.user, quota.client_id), quota.limit),
+            )
+        };
+        let mutations = |strict| {
+            limit(QuotaKey::ControllerMutationRate).map(|_| QuotaClient {
+                user: user.to_owned(),
+                client_id: client_id.to_owned(),
+                strict,
+            })
+        };
+        let meter = Self {
+            quotas: Arc::clone(&cx.quotas),
+            pause: pause.clone(),
+            fetched_bytes: match request {
+                Request::Fetch(_) => limit(QuotaKey::ConsumerByteRate),
+                _ => None,
+            },
+            request_time: match request {
+                // Kafka exempts these too.
+                Request::Produce(produce) if produce.acks == 0 => None,
+                _ => limit(QuotaKey::RequestPercentage),
+            },
+            mutations: match request {
+                Request::CreateTopics(_) => mutations(version >= 6),
+                Request::DeleteTopics(_) => mutations(version >= 5),
+                Request::CreatePartitions(_) => mutations(version >= 3),
+                // A topic that cannot be auto-created is reported as unknown, which clients retry.
+                Request::Metadata(_) => mutations(true),
+                _ => None,
+            },
+            is_metadata: matches!(request, Request::Metadata(_)),
+            running_since: Mutex::new(began),
+            is_time_checked: AtomicBool::new(false),
+        };
+        // The bytes count on arrival. Otherwise, more requests would be read while this one waits
+        // for replication.
+        if matches!(request, Request::Produce(_))
+            && let Some(limit) = limit(QuotaKey::ProducerByteRate)
+        {
+            let record = |rate: &mut Rate, now| rate.record(size as f64, limit.per_second, now);
+            meter.throttle(limit.key, meter.quotas.update(limit, record));
+        }
+        meter.record_time();
+        Some(Arc::new(meter))
+    }
+
+    /// Returns the size limit that the quota puts on a fetch.
+    pub fn max_fetch_bytes(&self) -> Option<usize> {
+        Some(Rate::max_burst(self.fetched_bytes?.per_second) as usize)
+    }
+
+    /// Counts the records that a fetch has read. If the client is throttled, it counts nothing and
+    /// returns false, and the response must be empty.
+    pub fn admit_fetch(&self, bytes: usize) -> bool {
+        self.check_time();
+        let is_throttled = self.throttle_time_ms() > 0;
+        let Some(limit) = self.fetched_bytes else {
+            return !is_throttled;
+        };
+        let bytes = if is_throttled { 0.0 } else { bytes as f64 };
+        let record = |rate: &mut Rate, now| rate.try_record(bytes, limit.per_second, now);
+        let throttle_ms = self.quotas.update(limit, record);
+        self.throttle(limit.key, throttle_ms);
+        !is_throttled && throttle_ms == 0
+    }
+
+    /// Returns the client that the controller must charge, if it has a mutation quota.
+    pub fn mutation_client(&self) -> Option<&QuotaClient> {
+        self.mutations.as_ref()
+    }
+
+    /// Applies the throttle time that the controller returned. Metadata requests are not paused
+    /// for a topic that they could not auto-create, because the client needs the other topics.
+    pub fn throttle_mutations(&self, throttle_ms: i32) {
+        if !self.is_metadata {
+            self.throttle(QuotaKey::ControllerMutationRate, throttle_ms);
+        }
+    }
+
+    /// Pauses the connection because `key` is exceeded. Does nothing if `throttle_ms` is zero.
+    fn throttle(&self, key: QuotaKey, throttle_ms: i32) {
+        if let Some(time) = self.quotas.impose(key, throttle_ms) {
+            self.pause.extend(time);
+        }
+    }
+
+    /// Applies `request_percentage`, once per request. Time spent later delays the next request.
+    pub fn check_time(&self) {
+        if !self.is_time_checked.swap(true, Ordering::Relaxed) {
+            self.throttle(QuotaKey::RequestPercentage, self.record_time());
+        }
+    }
+
+    /// Returns the throttle time for a response that is sent now.
+    pub fn throttle_time_ms(&self) -> i32 {
+        i32::try_from(self.pause.remaining().as_micros().div_ceil(1000)).unwrap_or(i32::MAX)
+    }
+
+    /// Records the handling time since the last call, and returns the throttle time.
+    fn record_time(&self) -> i32 {
+        let Some(limit) = self.request_time else {
+            return 0;
+        };
+        let end = Instant::now();
+        let start = std::mem::replace(&mut *self.running_since.lock(), end);
+        let nanos = (end - start).as_nanos() as u64;
+        self.quotas.update(limit, |rate, now| {
+            rate.record_request_time(nanos, limit.per_second, now)
+        })
+    }
+}
+
+/// Runs `future` and counts the time of its polls as handling time. That includes decompression,
+/// which blocks in place, and excludes all waiting.
+pub async fn timed<F: Future>(meter: Option<&Meter>, future: F) -> F::Output {
+    let meter = meter.filter(|meter| meter.request_time.is_some());
+    let mut future = pin!(future);
+    poll_fn(|context| {
+        let Some(meter) = meter else {
+            return future.as_mut().poll(context);
+        };
+        *meter.running_since.lock() = Instant::now();
+        let poll = future.as_mut().poll(context);
+        meter.record_time();
+        poll
+    })
+    .await
+}
