@@ -30,7 +30,7 @@ use tokio_util::task::TaskTracker;
 use self::limits::AddressPermit;
 pub use self::limits::ConnectionLimits;
 pub use self::memory::MemoryBudget;
-use self::memory::Reservation;
+use self::memory::{LARGE_FRAME, Reservation};
 use self::queue::ResponseQueue;
 pub use self::service::{Outcome, Peer, Pending, Service, SessionLimits};
 use crate::framed::{FrameError, FrameReader};
@@ -438,14 +438,22 @@ async fn read_request(
         error => End::Rejected(error.to_string()),
     };
     loop {
-        memory.grow_to(reader.buffered().min(reader.expected()));
+        // A large frame is charged for its whole buffer. One read can fill megabytes of it, and
+        // huge pages make unused parts resident.
+        let occupied = match reader.expected() {
+            ..LARGE_FRAME => reader.buffered(),
+            _ => reader.capacity(),
+        };
+        memory.grow_to(occupied.min(reader.expected()));
         if let Some(frame) = reader.take_frame().map_err(failed)? {
             return Ok(frame);
         }
         let read = if reader.buffered() == 0 {
             reader.fill(from).await
         } else {
-            memory.ready(reader.expected()).await;
+            if reader.buffered() >= memory.bytes() {
+                memory.ready(reader.expected()).await;
+            }
             let limit = config.request_read_timeout;
             let stalled = |_| End::Rejected(format!("a request stalled for {limit:?}"));
             timeout(limit, reader.fill(from)).await.map_err(stalled)?

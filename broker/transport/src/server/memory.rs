@@ -16,7 +16,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 const SMALL_FRAME: usize = 16 * 1024;
 
 /// Frames of at least this size are large. Clients limit a request to about 1 MiB by default.
-const LARGE_FRAME: usize = 4 * 1024 * 1024;
+pub(crate) const LARGE_FRAME: usize = 4 * 1024 * 1024;
 
 /// A limit on the bytes of requests that have been received but not yet handled. Clones share it.
 #[derive(Clone, Debug)]
@@ -76,7 +76,12 @@ pub(crate) struct Reservation {
 }
 
 impl Reservation {
-    /// Records that `bytes` of the request have been received in total.
+    /// Returns the number of bytes reserved.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Records that the request occupies `bytes` in total.
     pub(crate) fn grow_to(&mut self, bytes: usize) {
         if bytes > self.bytes {
             let used = &self.budget.0.used;
