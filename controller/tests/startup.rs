@@ -182,3 +182,43 @@ fn essential_tasks() {
         complains(&output, &[what]);
     }
 }
+
+#[test]
+fn format_stores_users_without_their_passwords() {
+    let directory = MetadataDir::new();
+    let config = directory.file(&[]);
+    let format_with = |arguments: &[&str]| {
+        let output = controller(
+            &[&["format", "--cluster-id", "one"], arguments].concat(),
+            &config,
+        );
+        assert!(!format!("{output:?}").contains("hunter2"), "{output:?}");
+        output
+    };
+    let user = "SCRAM-SHA-512=[name=admin,password=hunter2]";
+    let misspelt = "SCRAM-SHA-512=[name=admin,pasword=hunter2]";
+    complains(
+        &format_with(&["--add-scram", misspelt]),
+        &["--add-scram", "expected"],
+    );
+    complains(
+        &format_with(&["--add-scram", user, "--add-scram", user]),
+        &["admin", "twice"],
+    );
+    assert!(!directory.data().exists());
+
+    let file = directory.dir.path().join("users");
+    fs::write(
+        &file,
+        "\u{feff}# Users\r\nSCRAM-SHA-256=[name=bob,password=hunter2]\r\n\r\n",
+    )
+    .expect("written");
+    let file = file.to_str().expect("a plain path");
+    assert!(
+        format_with(&["--add-scram", user, "--add-scram-file", file])
+            .status
+            .success()
+    );
+    let stored = fs::read_to_string(directory.data().join("initial-users")).expect("stored");
+    assert!(stored.contains("admin") && stored.contains("bob") && !stored.contains("hunter2"));
+}

@@ -183,7 +183,7 @@ async fn a_handshake_outlives_the_deadline_of_its_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn open_listeners_and_audit_mode_are_notes_that_leave_the_cluster_healthy() {
+async fn open_listeners_and_audit_mode_are_only_notes() {
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let extra = [
         ("authorizer.class.name", authorizer),
@@ -205,7 +205,8 @@ async fn open_listeners_and_audit_mode_are_notes_that_leave_the_cluster_healthy(
         .json()
         .await
         .unwrap();
-    assert!(health.healthy, "{health:?}");
+    let reasons: Vec<_> = health.reasons.iter().map(|it| it.code.as_str()).collect();
+    assert_eq!(reasons, ["NO_ACTIVE_BROKER"]);
     let notes: Vec<_> = health
         .notes
         .iter()
