@@ -217,7 +217,11 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
     let end = cluster.running[&second].quorum().published().applied_end() - 1;
     cluster.caught_up(end).await;
     for id in 1..=3 {
-        assert_eq!(all(&cluster, id).await, seen, "controller {id}");
+        // Nothing listens at the brokers' addresses, so they may have been fenced since.
+        let listed = all(&cluster, id).await;
+        assert!(listed.starts_with(&seen), "controller {id}: {listed:?}");
+        let reports = listed.iter().filter(|it| it.kind == "replica_truncated");
+        assert_eq!(reports.count(), 1, "controller {id}");
     }
     // And the one that was started again knows it by itself.
     let mut again = Follow::open(&cluster, first, "?after=0", None).await;
