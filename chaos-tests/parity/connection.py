@@ -34,7 +34,21 @@ class Connection:
         }
         flexible = codec.layout(api + "Request", version).flexible
         frame = codec.encode("RequestHeader", 2 if flexible else 1, header)
-        frame += codec.encode(api + "Request", version, body)
+        self._write(frame + codec.encode(api + "Request", version, body))
+
+    def call(self, api: str, version: int, body: Message) -> Message:
+        self.send(api, version, body)
+        return self.receive()
+
+    def exchange_token(self, token: bytes) -> Message:
+        """After version 0 of SaslHandshake, tokens travel without a header."""
+        self._write(token)
+        try:
+            return {"AuthBytes": self._read(int.from_bytes(self._read(4)))}
+        except ConnectionError:
+            return CLOSED
+
+    def _write(self, frame: bytes) -> None:
         # `receive` reports a closed connection.
         with suppress(ConnectionError):
             self.socket.sendall(len(frame).to_bytes(4) + frame)

@@ -6,6 +6,7 @@ import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import codec
@@ -14,7 +15,7 @@ import recording
 from codec import Message
 from compare import Comparison, Difference, compare, intended
 from procedures import prepare, run
-from session import Session
+from session import Server, Session
 from shrink import shrink
 from step import Step
 
@@ -30,10 +31,15 @@ class Case:
     kafka: list[Message]
 
 
-def uncovered(port: int) -> list[str]:
-    """The versions that Kuorum advertises and no seed sends."""
-    sent = {(s.api, s.version) for seed in COVERING_SEEDS for s in generators.sequence(seed)}
-    with Session(port) as session:
+def uncovered(suite: str, server: Server) -> list[str]:
+    """The versions that Kuorum advertises and no seed sends; in the secure suite, as a user."""
+    sent = {
+        (step.api, step.version)
+        for seed in COVERING_SEEDS
+        for step in generators.sequence(suite, seed)
+        if step.user or not server.secure
+    }
+    with Session(server) as session:
         advertised = session.ask(
             "ApiVersions", 3, ClientSoftwareName="a", ClientSoftwareVersion="1"
         )
@@ -84,7 +90,7 @@ def explain(args: argparse.Namespace, found: list[tuple[Case, Difference]], shor
         steps = steps[-1:]
     lines += [f"    {step}" for step in steps]
     again = f"make parity SEED={case.name}" if case.name.isdigit() else "make parity-replay"
-    return "\n".join([*lines, f"  replay: {again}\n"])
+    return "\n".join([*lines, f"  replay: {again} SUITE={args.suite}\n"])
 
 
 def report(args: argparse.Namespace, pool: ThreadPoolExecutor, cases: list[Case]) -> int:
@@ -97,7 +103,7 @@ def report(args: argparse.Namespace, pool: ThreadPoolExecutor, cases: list[Case]
     texts = [pool.submit(explain, args, kinds[k], n < limit) for n, k in enumerate(sorted(kinds))]
     for text in texts:
         print(text.result(), flush=True)
-    if len(cases) >= len(COVERING_SEEDS):
+    if len(cases) >= len(COVERING_SEEDS) and args.suite == "open":
         used = {row for case in cases for row in case.comparison.used}
         for row in (row for row in intended() if row not in used):
             print(f"no sequence needed this row of intended.md: {row.api} {row.path}")
@@ -107,10 +113,11 @@ def report(args: argparse.Namespace, pool: ThreadPoolExecutor, cases: list[Case]
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
+    add("--suite", choices=generators.SUITES, default="open", help="how the servers are set up")
     add("--jars", type=Path, required=True, help="the directory of the kafka-clients jar")
     add("--kuorum", type=int, required=True, help="Kuorum's port on 127.0.0.1")
     add("--kafka", type=int, help="Kafka's port; without it, the recordings are replayed")
-    add("--seeds", type=int, default=500, help="run the seeds from 1 to this")
+    add("--seeds", type=int, default=500, help="run the seeds from 1 to this; secure: a fifth")
     add("--seed", type=int, nargs="+", help="run these seeds instead")
     add("--record", action="store_true", help="record --seed, or else renew all recordings")
     add("--shrink", type=int, default=10, help="how many kinds of difference to shrink")
@@ -122,6 +129,11 @@ def arguments() -> argparse.Namespace:
         parser.error("--record needs --kafka")
     if args.seeds < 1:
         parser.error("--seeds must be at least 1")
+    secure = args.suite == "secure"
+    if secure:
+        # Its sequences are longer, and each scenario must still have its turn.
+        args.seeds = max(args.seeds // 5, len(generators.SECURE))
+    args.kuorum, args.kafka = (port and Server(port, secure) for port in (args.kuorum, args.kafka))
     return args
 
 
@@ -132,23 +144,25 @@ def main() -> int:
         sys.exit(f"there is no kafka-clients jar in {args.jars}")
     codec.load_schemas(jar)
     args.out.mkdir(parents=True, exist_ok=True)
-    for port in filter(None, (args.kuorum, args.kafka)):
-        prepare(port)
-    recorded = sorted(recording.DIRECTORY.glob("*.jsonl"))
+    for server in filter(None, (args.kuorum, args.kafka)):
+        prepare(server)
+    directory, sequence = (
+        recording.DIRECTORIES[args.suite],
+        partial(generators.sequence, args.suite),
+    )
+    recorded = sorted(directory.glob("*.jsonl"))
     if args.record:
-        new = {
-            recording.DIRECTORY / f"seed-{s}.jsonl": generators.sequence(s) for s in args.seed or []
-        }
+        new = {directory / f"seed-{seed}.jsonl": sequence(seed) for seed in args.seed or []}
         for path, steps in (new or {p: recording.read(p)[0] for p in recorded}).items():
             recording.write(path, steps, run(args.kafka, steps))
         return 0
-    if missing := uncovered(args.kuorum):
+    if missing := uncovered(args.suite, args.kuorum):
         print(f"Kuorum advertises what no generator sends: {', '.join(missing)}\n")
     pool = ThreadPoolExecutor(args.jobs)
     try:
         if args.kafka:
             seeds = args.seed or range(1, args.seeds + 1)
-            cases = list(pool.map(lambda s: check(args, str(s), generators.sequence(s)), seeds))
+            cases = list(pool.map(lambda s: check(args, str(s), sequence(s)), seeds))
         else:
             cases = list(pool.map(lambda path: replay(args, path), recorded))
         kinds = report(args, pool, cases)
@@ -156,7 +170,7 @@ def main() -> int:
         pool.shutdown(cancel_futures=True)
     compared, total = sum(c.comparison.steps for c in cases), sum(len(c.steps) for c in cases)
     print(
-        f"{len(cases)} sequences, {compared} of {total} steps compared, "
+        f"{args.suite}: {len(cases)} sequences, {compared} of {total} steps compared, "
         f"{kinds} kind(s) of unlisted difference, {time.monotonic() - start:.0f} s"
     )
     return 1 if kinds or missing or not cases else 0

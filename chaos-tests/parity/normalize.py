@@ -31,6 +31,7 @@ KEYS = (
     "Name", "Topic", "TopicName", "TopicId", "GroupId", "TransactionalId", "ResourceName",
     "MemberId", "PartitionIndex", "Partition", "PartitionId", "Index", "BaseOffset", "Offset",
     "FirstOffset", "ProducerId", "Key", "Feature", "ApiKey", "NodeId", "ReplicaId", "BatchIndex",
+    "User",
 )  # fmt: skip
 EMBEDDED = {
     "Metadata": "ConsumerProtocolSubscription",
@@ -43,6 +44,7 @@ LISTINGS = {
     "Metadata": "Topics",
     "DescribeTopicPartitions": "Topics",
     "DescribeLogDirs": "Topics",
+    "DescribeUserScramCredentials": "Results",
     "ListGroups": "Groups",
     "ListTransactions": "TransactionStates",
     "ListConfigResources": "ConfigResources",
@@ -77,6 +79,8 @@ class Normalizer:
     def _bytes(self, name: str, data: bytes) -> Any:
         if name == "Records":
             return self._array("Batches", batches.decode(data))
+        if name == "AuthBytes":
+            return "<set>" if data else ""
         if name in EMBEDDED and data[:1] == b"\0":
             version = int.from_bytes(data[:2])
             message = codec.decode(EMBEDDED[name], version, BytesIO(data[2:]))

@@ -4,15 +4,17 @@ A procedure returns only when the server has finished all that the request start
 """
 
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from io import BytesIO
 
 import batches
 import codec
+import sasl
 from codec import Message
 from connection import CLOSED, Connection
 from normalize import normalize
-from session import BROKER, TOPIC, Session, polling
+from session import BROKER, TOPIC, Server, Session, polling
 from step import Step
 
 UNKNOWN_TOPIC, LEADER_NOT_AVAILABLE = 3, 5
@@ -54,8 +56,8 @@ def produce(session: Session, step: Step) -> Message:
     if step.body["Acks"] != 0:
         return transactional(session, step)
     # There is no response. The next one shows whether the connection has survived.
-    session.send(session.connection, step)
-    if session.call(Step("ApiVersions", 0, {})) is CLOSED:
+    session.send(session.connection(step.user), step)
+    if session.call(Step("ApiVersions", 0, {}, user=step.user)) is CLOSED:
         return CLOSED
     return {"Connection": "open"}
 
@@ -91,7 +93,7 @@ def join_group(session: Session, step: Step) -> Message:
     result: Message = {}
 
     def start(join: Step, member_id: str) -> None:
-        connection = session.connect()
+        connection = session.connect(join.user)
         pending[connection] = replace(join, body=join.body | {"MemberId": member_id})
         session.send(connection, pending[connection])
 
@@ -140,7 +142,7 @@ def sync_group(session: Session, step: Step) -> Message:
         or _classic_group(session, step)["GroupState"] != "CompletingRebalance"
     ):
         return session.call(step)
-    follower = session.connect()
+    follower = session.connect(step.user)
     session.send(follower, step)
     leader = session.ask(
         "SyncGroup",
@@ -255,10 +257,24 @@ def error_only(session: Session, step: Step) -> Message:
     return {"ErrorCode": session.call(step).get("ErrorCode")}
 
 
+def login(session: Session, step: Step) -> Message:
+    """Sends `Requests` on a new connection, and then one that needs a login."""
+    probe = {"Api": "ListGroups", "Version": 4}
+    result: Message = {}
+    with closing(Connection(session.server.port)) as connection:
+        for number, request in enumerate([*session.state.resolve(step.body["Requests"]), probe]):
+            response = sasl.send(connection, request, step.version)
+            if request["Api"] in ("ApiVersions", "ListGroups") and response is not CLOSED:
+                response = {"ErrorCode": response["ErrorCode"]}
+            result[f"{number + 1} {request['Api']}"] = response
+    return result
+
+
 PROCEDURES: dict[str, Callable[[Session, Step], Message]] = {
     "read to end": read_to_end,
     "compact": compact,
     "error only": error_only,
+    "login": login,
     "Metadata": metadata,
     "Produce": produce,
     "JoinGroup": join_group,
@@ -270,6 +286,10 @@ PROCEDURES: dict[str, Callable[[Session, Step], Message]] = {
     "DeleteTopics": change_metadata,
     "AlterConfigs": change_metadata,
     "IncrementalAlterConfigs": change_metadata,
+    "CreateAcls": change_metadata,
+    "DeleteAcls": change_metadata,
+    "AlterUserScramCredentials": change_metadata,
+    "AlterClientQuotas": change_metadata,
     "InitProducerId": transactional,
     "AddPartitionsToTxn": transactional,
     "AddOffsetsToTxn": transactional,
@@ -278,10 +298,10 @@ PROCEDURES: dict[str, Callable[[Session, Step], Message]] = {
 }
 
 
-def run(port: int, steps: list[Step]) -> list[Message]:
+def run(server: Server, steps: list[Step]) -> list[Message]:
     """The normalized result of each step. A step that cannot be completed is the last."""
     results = []
-    with Session(port) as session:
+    with Session(server) as session:
         for step in steps:
             procedure = PROCEDURES.get(step.procedure or step.api, Session.call)
             try:
@@ -294,9 +314,9 @@ def run(port: int, steps: list[Step]) -> list[Message]:
     return results
 
 
-def prepare(port: int) -> None:
+def prepare(server: Server) -> None:
     """Has the server create and load its internal topics, and obtain its first producer ids."""
-    with Session(port) as session:
+    with Session(server) as session:
         # A new Kafka cluster has this as a cluster-wide setting.
         configs = [{"Name": "min.insync.replicas", "Value": "1"}]
         default = {"ResourceType": BROKER, "ResourceName": "", "Configs": configs}

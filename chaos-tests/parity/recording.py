@@ -7,7 +7,8 @@ from pathlib import Path
 from codec import Message
 from step import Step
 
-DIRECTORY = Path(__file__).with_name("recorded")
+_ROOT = Path(__file__).with_name("recorded")
+DIRECTORIES = {"open": _ROOT, "secure": _ROOT / "secure"}
 
 
 def write(path: Path, steps: list[Step], results: list[Message]) -> None:

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Starts the servers, compares them and removes them. The options are those of main.py.
+# SUITE=open or SUITE=secure runs one of the two suites.
 # usage: run.sh live|replay [OPTION…]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -14,10 +15,10 @@ case ${1:-} in
 esac
 shift
 
-servers() { # up|clean
+servers() { # up|clean [suite]
     local name
     for name in "${!ports[@]}"; do
-        "$here/servers.sh" "$name" "$1" "$work/$name" "${ports[$name]}" >/dev/null
+        "$here/servers.sh" "$name" "$1" "$work/$name" "${ports[$name]}" "${2:-}" >/dev/null
     done
 }
 
@@ -26,7 +27,9 @@ mkdir -p "$work"
 exec 8<"$work"
 flock -n 8 || { echo "another run uses $work: set PARITY_DIR and PARITY_PORT" >&2; exit 1; }
 trap 'cp "$work/kuorum/broker-1/log" "$work/broker.log" 2>/dev/null || true; servers clean' EXIT
-servers clean
-servers up 8<&-
-python3 -B "$here/main.py" --jars "$jars" --out "$work" --kuorum "$port" \
-    ${ports[kafka]:+--kafka "${ports[kafka]}"} "$@"
+for suite in ${SUITE:-open secure}; do
+    servers clean
+    servers up "$suite" 8<&-
+    python3 -B "$here/main.py" --suite "$suite" --jars "$jars" --out "$work" --kuorum "$port" \
+        ${ports[kafka]:+--kafka "${ports[kafka]}"} "$@"
+done

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Starts or removes the two servers under comparison, each a single node, with equal settings.
-# usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT
+# usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT [open|secure]
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 
@@ -21,15 +21,34 @@ both=(
 # The cleaner clears its whole buffer for each log, and the coordinators delay each write.
 kafka=(log.cleaner.dedupe.buffer.size=2097152 group.coordinator.append.linger.ms=0)
 kuorum=(default.replication.factor=1 min.insync.replicas=1)
+# A run is too short for the optimising compiler to earn its cost.
+java_options=-XX:TieredStopAtLevel=1
+
+if [ "${5:-}" = secure ]; then
+    jaas=$root/chaos-tests/parity/jaas.conf
+    both+=(
+        authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+        'sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512'
+        connections.max.reauth.ms=3600000
+        'listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT'
+    )
+    # Kafka's own requests come unauthenticated through INTERNAL and CONTROLLER.
+    listeners=CLIENT://127.0.0.1:$4,INTERNAL://127.0.0.1:$(($4 + 10))
+    kafka+=(
+        "listeners=$listeners,CONTROLLER://127.0.0.1:$(($4 + 30))"
+        inter.broker.listener.name=INTERNAL 'super.users=User:admin;User:ANONYMOUS'
+    )
+    java_options+=" -Djava.security.auth.login.config=$jaas"
+    kuorum+=("sasl.jaas.file=$jaas" super.users=User:admin)
+fi
 
 case "${1:-} ${2:-}" in
     'kuorum up' | 'kuorum clean')
-        CLUSTER_DIR=$3 PORT_BASE=$4 SINGLE_NODE=1 SET="${both[*]} ${kuorum[*]}" \
+        CLUSTER_DIR=$3 PORT_BASE=$4 SINGLE_NODE=1 SECURE='' SET="${both[*]} ${kuorum[*]}" \
             "$root/deploy/cluster.sh" "$2" ;;
     'kafka up')
-        # A run is too short for the optimising compiler to earn its cost.
-        JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1 SET="${both[*]} ${kafka[*]}" \
+        JAVA_TOOL_OPTIONS=$java_options SET="${both[*]} ${kafka[*]}" \
             "$root/chaos-tests/bench/peer/kafka.sh" single "$3" "$4" ;;
     'kafka clean') "$root/chaos-tests/bench/peer/kafka.sh" clean "$3" ;;
-    *) echo "usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT" >&2; exit 2 ;;
+    *) echo "usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT [open|secure]" >&2; exit 2 ;;
 esac

@@ -5,8 +5,10 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from dataclasses import dataclass
 
 import codec
+import sasl
 from codec import Message
 from connection import CLOSED, TIMEOUT_SECONDS, Connection
 from state import NAMESPACE, State
@@ -28,31 +30,47 @@ def polling(condition: str) -> Iterator[None]:
     raise TimeoutError(f"waited in vain until {condition}")
 
 
+@dataclass(frozen=True)
+class Server:
+    port: int
+    # Whether it asks for a login and enforces ACLs.
+    secure: bool
+
+
 class Session(ExitStack):
-    def __init__(self, port: int) -> None:
+    def __init__(self, server: Server) -> None:
         super().__init__()
-        self.port = port
+        self.server = server
         self.state = State()
-        self.connection = self.connect()
+        self.connections: dict[str, Connection] = {}
         # The last accepted JoinGroup of each member id, and the last result in each group.
         self.joins: dict[str, Step] = {}
         self.generations: dict[str, Message] = {}
 
-    def connect(self) -> Connection:
-        return self.enter_context(closing(Connection(self.port)))
+    def connect(self, user: str) -> Connection:
+        connection = self.enter_context(closing(Connection(self.server.port)))
+        if self.server.secure:
+            sasl.log_in(connection, self.state.resolve(user))
+        return connection
+
+    def connection(self, user: str) -> Connection:
+        if user not in self.connections:
+            self.connections[user] = self.connect(user)
+        return self.connections[user]
 
     def reconnect(self) -> None:
-        self.connection.close()
-        self.connection = self.connect()
+        while self.connections:
+            self.connections.popitem()[1].close()
 
     def send(self, connection: Connection, step: Step) -> None:
         body = self.state.resolve(step.body)
         connection.send(step.api, step.version, body, step.actor or "parity")
 
     def call(self, step: Step) -> Message:
+        connection = self.connection(step.user)
         for _ in polling(f"{step.api} needs no retry"):
-            self.send(self.connection, step)
-            response = self.connection.receive()
+            self.send(connection, step)
+            response = connection.receive()
             if not codec.error_codes(response) & RETRIED:
                 break
         if response is CLOSED:

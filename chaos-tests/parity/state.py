@@ -10,6 +10,7 @@ from uuid import NAMESPACE_OID, UUID, uuid5
 
 import batches
 import codec
+import sasl
 from codec import Message
 from step import Step
 
@@ -44,8 +45,8 @@ class State:
 
         `@t0` is a name with this run's prefix, and `$t0.id` is that topic's id. `$m0.id` and
         `$p0.epoch-1` are what an actor remembers. `$time.base+5` is a record timestamp, and
-        `$text.length+9` a string of that length. A dict with `Batches` becomes record batches, and
-        one with `Schema` a consumer protocol message.
+        `$text.length+9` a string of that length. A dict with `Batches` becomes record batches, one
+        with `Schema` a consumer protocol message, and one with `Salted` a salted password.
         """
         if isinstance(value, list):
             return [self.resolve(element) for element in value]
@@ -53,6 +54,8 @@ class State:
             value = {name: self.resolve(member) for name, member in value.items()}
             if "Batches" in value:
                 return b"".join(self._batch(batch) for batch in value["Batches"])
+            if "Salted" in value:
+                return sasl.salted(value["Mechanism"], value["Salted"], sasl.SALT.encode())
             if "Schema" in value:
                 version: int = value["Version"]
                 return version.to_bytes(2) + codec.encode(value["Schema"], version, value)

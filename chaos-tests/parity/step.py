@@ -20,8 +20,11 @@ class Step:
     actor: str = ""
     # A procedure in `procedures.py` that sends the request, if not the API's usual one.
     procedure: str = ""
+    # Who has logged in on the connection that sends it, if not the super user.
+    user: str = ""
 
     def __str__(self) -> str:
         actor = f"{self.actor}: " if self.actor else ""
         procedure = f" ({self.procedure})" if self.procedure else ""
-        return f"{actor}{self.api} v{self.version}{procedure} {json.dumps(self.body)}"
+        user = f"as {self.user}: " if self.user else ""
+        return f"{user}{actor}{self.api} v{self.version}{procedure} {json.dumps(self.body)}"

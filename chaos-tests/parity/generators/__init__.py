@@ -1,11 +1,24 @@
 """Turns a seed into a sequence of steps."""
 
-from generators import cluster, groups, logs, settings, topics, transactions
+from collections.abc import Callable
+from functools import partial
+
+from generators import (
+    cluster,
+    groups,
+    logins,
+    logs,
+    rights,
+    security,
+    settings,
+    topics,
+    transactions,
+)
 from generators.script import Script
 from step import Step
 
-# A seed's remainder chooses its scenario.
-SCENARIOS = (
+Scenarios = tuple[Callable[[Script], None], ...]
+OPEN: Scenarios = (
     topics.topics,
     logs.plain_log,
     groups.classic_group,
@@ -20,9 +33,18 @@ SCENARIOS = (
     transactions.timeouts,
     groups.consumer_group,
 )
+SECURE: Scenarios = (
+    logins.logins,
+    security.acls,
+    security.credentials,
+    security.quotas,
+    *(partial(rights.every_api, rules=rules) for rules in rights.RULES),
+)
+SUITES = {"open": OPEN, "secure": SECURE}
 
 
-def sequence(seed: int) -> list[Step]:
-    script = Script(seed)
-    SCENARIOS[seed % len(SCENARIOS)](script)
+def sequence(suite: str, seed: int) -> list[Step]:
+    """The seed's remainder chooses its scenario."""
+    script, scenarios = Script(seed), SUITES[suite]
+    scenarios[seed % len(scenarios)](script)
     return script.steps

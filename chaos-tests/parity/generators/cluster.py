@@ -106,4 +106,4 @@ def quotas(s: Script) -> None:
 
 def old_produce(s: Script) -> None:
     """Both servers advertise versions 0 to 2 for old clients' sake, and serve none of them."""
-    s.steps.append(Step("Produce", s.pick(0, 1, 2), {"Acks": 1, "TopicData": []}))
+    s.steps.append(Step("Produce", s.pick(0, 1, 2), {"Acks": 1, "TopicData": []}, user=s.user))

@@ -42,6 +42,8 @@ class Script:
         self.random = random.Random(seed)
         self.steps: list[Step] = []
         self.topics: list[str] = []
+        # Who sends the steps that are added from now on, if not the super user.
+        self.user = ""
 
     def add(
         self,
@@ -56,7 +58,7 @@ class Script:
         """Adds a request in a random version from `low` to `high`."""
         first, last = VERSIONS[api]
         version = self.random.randint(max(first, low), min(last, high))
-        self.steps.append(Step(api, version, body, actor, procedure))
+        self.steps.append(Step(api, version, body, actor, procedure, self.user))
 
     def chance(self, probability: float) -> bool:
         return self.random.random() < probability
