@@ -37,9 +37,9 @@ go_program() { # name list
 }
 for client in "$@"; do
     case $client in
-        librdkafka | kafka-python) venv python python/requirements.txt ;;
+        librdkafka | kafka-python | logins) venv python python/requirements.txt ;;
         older-librdkafka | older-kafka-python) venv older-python python/older.txt ;;
-        java | tools) jars jars pom.xml ;;
+        java | tools | security-tools) jars jars pom.xml ;;
         older-java) jars older-jars older.xml ;;
         admin-api) venv admin admin/requirements.txt ;;
         truncation | compaction | mixed-group | sticky-group | consumer-group)

@@ -7,40 +7,75 @@
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
 # `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
+# `CLIENT:LOGIN` runs a story on a secure cluster, with one of the logins of security/setup.py. `logins` and
+# `security-tools` try every login, and wrong ones; the latter also manages users, ACLs and quotas.
 # What kills a broker, adds one or changes settings is done to a cluster of this script's own only.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
 work=$(realpath -m "${CONFORMANCE_DIR:-$root/.conformance}")
-clients=${CLIENTS:-librdkafka kafka-python java tools franz-go kafkajs rust
-    older-librdkafka older-kafka-python older-java older-franz-go older-kafkajs matrix
-    mixed-group sticky-group consumer-group connect streams compaction truncation admin-api}
+families=(librdkafka kafka-python java franz-go kafkajs rust)
+old_versions=(older-{librdkafka,kafka-python,java,franz-go,kafkajs})
+open=("${old_versions[@]}" tools matrix mixed-group sticky-group consumer-group compaction truncation admin-api)
+secure=(logins:scram security-tools:scram connect:connect streams:streams)
+if [ "${MATRIX:-}" = sample ]; then
+    # Each story runs once: the newest clients on the secure cluster, the others on the open one.
+    secure+=({librdkafka,kafka-python,franz-go,kafkajs,rust}:scram java:jks)
+else
+    open=("${families[@]}" "${open[@]}" connect streams)
+    secure+=("${families[@]/%/:scram}" "${old_versions[@]/%/:scram}" {librdkafka,java,rust}:{plain,oauth}
+        {librdkafka,rust}:pem java:{jks,pkcs12})
+fi
+clients=${CLIENTS:-${open[*]} ${secure[*]}}
 mkdir -p "$work"
 export CLUSTER_DIR="$work/cluster" PORT_BASE=${CONFORMANCE_PORT_BASE:-19092} BIN_DIR
 # Some clients run in folders of their own.
 BIN_DIR=$(realpath -m "${BIN_DIR:-${CARGO_TARGET_DIR:-$root/target}/release}")
 cluster() { "$root/deploy/cluster.sh" "$@"; }
 
-# shellcheck disable=SC2086 # a list of names
-CONFORMANCE_DIR=$work "$here/install.sh" $clients || exit 1
-
-if [ -z "${KUORUM_BOOTSTRAP:-}" ]; then
-    trap 'cluster clean' EXIT
-    cluster clean
-    SET="log.cleaner.backoff.ms=500" cluster up >/dev/null || exit 1
-    eval "$(cluster env)"
-    export DATA_DIRS="$work/cluster/broker-1/data" CLUSTER="$root/deploy/cluster.sh"
+if [ -n "${KUORUM_BOOTSTRAP:-}" ]; then
+    running=given
+    clients=$(tr ' ' '\n' <<<"$clients" | grep -vE ':|^(truncation|compaction|admin-api|mirror)$')
 else
-    clients=${clients/truncation/} clients=${clients/compaction/} clients=${clients/admin-api/} clients=${clients/mirror/}
+    running='' issuer=''
+    trap 'cluster clean; [ -z "$issuer" ] || kill "$issuer"' EXIT
+    export DATA_DIRS="$work/cluster/broker-1/data"
 fi
-export KUORUM_BOOTSTRAP KUORUM_ADMIN LIBS="$work/jars" KUORUM="$BIN_DIR/kuorum"
+# shellcheck disable=SC2046 # a list of names
+CONFORMANCE_DIR=$work "$here/install.sh" $(sed 's/:[a-z0-9-]*/ logins/g' <<<"$clients") || exit 1
+export KUORUM_BOOTSTRAP KUORUM_ADMIN LIBS="$work/jars" KUORUM="$BIN_DIR/kuorum" LOGINS="$work/logins"
+
+# Replaces this script's cluster if it is of the other kind.
+use_cluster() { # open|secure
+    local settings=log.cleaner.backoff.ms=500 secure=
+    [ "$running" != given ] && [ "$running" != "$1" ] || return 0
+    cluster clean
+    unset KUORUM_COMMAND_CONFIG
+    if [ "$1" = secure ]; then
+        secure=1
+        settings+=" $("$work/python/bin/python" -B "$here/security/setup.py" files)" || return 1
+        if [ -z "$issuer" ]; then
+            python3 -B "$here/security/issuer.py" "$LOGINS" $((PORT_BASE + 80)) &
+            issuer=$!
+        fi
+    fi
+    SECURE=$secure SET=$settings cluster up >/dev/null || return 1
+    eval "$(cluster env)"
+    export CLUSTER="$root/deploy/cluster.sh"
+    running=$1
+    [ -z "$secure" ] || "$work/python/bin/python" -B "$here/security/setup.py" users
+}
 
 passed=0 failed=0 broken=""
-for client in $clients; do
-    echo "== $client"
-    log="$work/$client.out"
+for story in $clients; do
+    client=${story%:*} login=
+    case $story in *:*) login=${story#*:} kind=secure ;; *) kind=open ;; esac
+    use_cluster $kind || exit 1
+    echo "== $story"
+    log="$work/${story/:/-}.out"
     # An older version runs the same story, from folders of its own.
     older=; case $client in older-*) older=older- ;; esac
+    { [ -z "$login" ] || . "$LOGINS/$login.env" || exit 1
     case ${client#older-} in
         librdkafka) (cd "$here/python" && "$work/${older}python/bin/python" -B librdkafka.py) ;;
         kafka-python) (cd "$here/python" && "$work/${older}python/bin/python" -B kafka_python.py) ;;
@@ -63,11 +98,13 @@ for client in $clients; do
         truncation) (cd "$here/python" && JAVA_READER="$here/java/Truncation.java" "$work/python/bin/python" -B truncation.py) ;;
         matrix) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/matrix/matrix.py" ;;
         admin-api) "$work/admin/bin/python" -B "$here/admin/contract.py" ;;
-    esac 2>&1 | tee "$log"
+        logins) PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/security/logins.py" ;;
+        security-tools) "$here/tools/security.sh" ;;
+    esac } 2>&1 | tee "$log"
     line=$(grep -E '^[0-9]+ passed, [0-9]+ failed$' "$log" | tail -1)
-    if [ -z "$line" ]; then broken+=" $client"; failed=$((failed + 1)); continue; fi
+    if [ -z "$line" ]; then broken+=" $story"; failed=$((failed + 1)); continue; fi
     passed=$((passed + ${line%% *})); rest=${line#*, }; failed=$((failed + ${rest%% *}))
-    [ "${rest%% *}" = 0 ] || broken+=" $client"
+    [ "${rest%% *}" = 0 ] || broken+=" $story"
 done
 [ -z "$broken" ] || echo "not conforming:$broken"
 echo "conformance: $passed passed, $failed failed"

@@ -16,7 +16,10 @@ BOOTSTRAP = os.environ["KUORUM_BOOTSTRAP"]
 PORT = int(os.environ["CONNECT_PORT"])
 JARS = os.environ["JARS"]
 WORK = pathlib.Path(os.environ["WORK"])
-NAME = f"files-{int(time.time())}"
+NAME = os.environ.get("NAME", f"files-{int(time.time())}")
+# The worker and each kind of client that it creates have their own security settings.
+LOGIN = pathlib.Path(os.environ.get("CLIENT_PROPERTIES", os.devnull)).read_text().splitlines()
+SECURITY = "\n".join(prefix + line for prefix in ("", "producer.", "consumer.", "admin.") for line in LOGIN)
 PATIENCE = 90
 folder = tempfile.TemporaryDirectory(dir=WORK)
 FROM, TO = pathlib.Path(folder.name, "from.txt"), pathlib.Path(folder.name, "to.txt")
@@ -59,6 +62,7 @@ offset.flush.interval.ms=1000
 scheduled.rebalance.max.delay.ms=1000
 exactly.once.source.support=enabled
 plugin.discovery=service_load
+{SECURITY}
 """
         )
         program = ["-cp", f"{JARS}/*", "org.apache.kafka.connect.cli.ConnectDistributed", file]

@@ -38,8 +38,12 @@ func check(name string, story func(ctx context.Context) error) {
 	fmt.Printf("  ok    %s\n", name)
 }
 
+func options(opts ...kgo.Opt) []kgo.Opt {
+	return slices.Concat([]kgo.Opt{kgo.SeedBrokers(seeds...)}, security(), opts)
+}
+
 func client(opts ...kgo.Opt) *kgo.Client {
-	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(seeds...)}, opts...)...)
+	c, err := kgo.NewClient(options(opts...)...)
 	if err != nil {
 		panic(err)
 	}

@@ -98,10 +98,10 @@ func checkTransactions(admin *kadm.Client, rf int16) {
 		if _, err := admin.CreateTopic(ctx, 3, rf, nil, topic+"-booked"); err != nil {
 			return err
 		}
-		session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(seeds...), kgo.TransactionalID(topic+"-bookkeeper"),
+		session, err := kgo.NewGroupTransactSession(options(kgo.TransactionalID(topic+"-bookkeeper"),
 			kgo.ConsumerGroup(topic+"-bookkeepers"), kgo.ConsumeTopics(topic+"-ledger"),
 			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-			kgo.RequireStableFetchOffsets())
+			kgo.RequireStableFetchOffsets())...)
 		if err != nil {
 			return err
 		}

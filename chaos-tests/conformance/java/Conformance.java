@@ -1,3 +1,6 @@
+import java.io.FileInputStream;
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -53,6 +56,11 @@ public class Conformance {
 
     static Properties properties(Object... pairs) {
         Properties properties = new Properties();
+        try (var login = new FileInputStream(System.getenv().getOrDefault("CLIENT_PROPERTIES", "/dev/null"))) {
+            properties.load(login);
+        } catch (IOException problem) {
+            throw new UncheckedIOException(problem);
+        }
         properties.put("bootstrap.servers", BOOTSTRAP);
         for (int i = 0; i < pairs.length; i += 2) properties.put(pairs[i], pairs[i + 1]);
         return properties;

@@ -1,3 +1,5 @@
+import java.io.FileInputStream;
+import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -30,7 +32,7 @@ public class Streams {
     interface Story { void run() throws Exception; }
 
     static final String BOOTSTRAP = System.getenv("KUORUM_BOOTSTRAP");
-    static final String NAME = "books-" + System.currentTimeMillis();
+    static final String NAME = System.getenv().getOrDefault("NAME", "books-" + System.currentTimeMillis());
     static final String LINES = NAME + "-lines", COUNTS = NAME + "-counts";
     static final String PAYMENTS = NAME + "-payments", RECEIPTS = NAME + "-receipts", PAID = NAME + "-paid";
     static final int PARTITIONS = 3;
@@ -52,7 +54,22 @@ public class Streams {
         }
     }
 
-    static KafkaStreams begin(Path folder) {
+    /** The settings of a client, with the security settings of the file that the variable names. */
+    static Properties client(String variable) throws IOException {
+        Properties properties = new Properties();
+        try (var login = new FileInputStream(System.getenv().getOrDefault(variable, "/dev/null"))) {
+            properties.load(login);
+        }
+        properties.put("bootstrap.servers", BOOTSTRAP);
+        return properties;
+    }
+
+    /** The test writes and reads as the administrator, so that the application needs only its own rights. */
+    static Properties administrator() throws IOException {
+        return client("KUORUM_COMMAND_CONFIG");
+    }
+
+    static KafkaStreams begin(Path folder) throws IOException {
         StreamsBuilder builder = new StreamsBuilder();
         builder.stream(LINES, Consumed.with(Serdes.String(), Serdes.String()))
             .flatMapValues(line -> Arrays.asList(line.split(" ")))
@@ -65,8 +82,8 @@ public class Streams {
             .join(builder.stream(RECEIPTS, amounts), Long::sum, JoinWindows.ofTimeDifferenceWithNoGrace(Duration.ofMinutes(5)),
                 StreamJoined.with(Serdes.String(), Serdes.Long(), Serdes.Long()))
             .to(PAID, Produced.with(Serdes.String(), Serdes.Long()));
-        Properties properties = new Properties();
-        properties.putAll(Map.of(StreamsConfig.APPLICATION_ID_CONFIG, NAME, StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, BOOTSTRAP,
+        Properties properties = client("CLIENT_PROPERTIES");
+        properties.putAll(Map.of(StreamsConfig.APPLICATION_ID_CONFIG, NAME + "-app",
             StreamsConfig.STATE_DIR_CONFIG, folder.toString(), StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2));
         KafkaStreams streams = new KafkaStreams(builder.build(), properties);
         streams.start();
@@ -74,8 +91,8 @@ public class Streams {
     }
 
     /** So many lines of two words, and as many payments, each with its receipt. */
-    static void write(int count) {
-        try (KafkaProducer<String, Object> producer = new KafkaProducer<>(Map.of("bootstrap.servers", BOOTSTRAP), new StringSerializer(),
+    static void write(int count) throws IOException {
+        try (KafkaProducer<String, Object> producer = new KafkaProducer<>(administrator(), new StringSerializer(),
             (topic, data) -> data instanceof Long amount ? new LongSerializer().serialize(topic, amount) : data.toString().getBytes())) {
             for (int i = 0; i < count; i++) {
                 String one = WORDS[i % WORDS.length], other = WORDS[i * 7 % 3];
@@ -90,13 +107,14 @@ public class Streams {
     }
 
     /** Reads what is committed until each word's last count is what it must be, and each payment is there. None may be there twice. */
-    static void await() {
+    static void await() throws IOException {
         Map<String, Long> counts = new TreeMap<>();
         Set<String> paid = new HashSet<>();
         List<TopicPartition> all = new ArrayList<>();
         for (String topic : List.of(COUNTS, PAID)) for (int i = 0; i < PARTITIONS; i++) all.add(new TopicPartition(topic, i));
-        try (KafkaConsumer<String, Long> consumer = new KafkaConsumer<>(Map.of("bootstrap.servers", BOOTSTRAP, "isolation.level", "read_committed"),
-            new StringDeserializer(), new LongDeserializer())) {
+        Properties properties = administrator();
+        properties.put("isolation.level", "read_committed");
+        try (KafkaConsumer<String, Long> consumer = new KafkaConsumer<>(properties, new StringDeserializer(), new LongDeserializer())) {
             consumer.assign(all);
             consumer.seekToBeginning(all);
             long deadline = System.nanoTime() + 90_000_000_000L;
@@ -117,7 +135,7 @@ public class Streams {
     }
 
     public static void main(String[] args) throws Exception {
-        try (Admin admin = Admin.create(Map.of("bootstrap.servers", BOOTSTRAP))) {
+        try (Admin admin = Admin.create(administrator())) {
             admin.createTopics(List.of(LINES, COUNTS, PAYMENTS, RECEIPTS, PAID).stream().map(name -> new NewTopic(name, PARTITIONS, RF)).toList())
                 .all().get();
         }

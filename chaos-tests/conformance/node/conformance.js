@@ -1,7 +1,13 @@
 // kafkajs: produce, in transactions too, administer, and consume in a group: it has no other way to consume.
 const { Kafka, CompressionTypes, logLevel } = require('kafkajs')
 
-const kafka = new Kafka({ brokers: process.env.KUORUM_BOOTSTRAP.split(','), logLevel: logLevel.NOTHING })
+// The login under test, in librdkafka's names.
+const login = JSON.parse(process.env.CLIENT_SECURITY || 'null')
+const security = login && {
+  ssl: { ca: [require('fs').readFileSync(login['ssl.ca.location'])] },
+  sasl: { mechanism: login['sasl.mechanism'].toLowerCase(), username: login['sasl.username'], password: login['sasl.password'] },
+}
+const kafka = new Kafka({ brokers: process.env.KUORUM_BOOTSTRAP.split(','), ...security, logLevel: logLevel.NOTHING })
 const rf = Number(process.env.RF || 3)
 const topic = `kafkajs-${Date.now()}`
 let passed = 0

@@ -4,6 +4,8 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
+from client_security import LIBRDKAFKA
+
 
 def reader(bootstrap, isolation="read_committed"):
     return Consumer(
@@ -13,6 +15,7 @@ def reader(bootstrap, isolation="read_committed"):
             "enable.auto.commit": False,
             "enable.partition.eof": True,
             "isolation.level": isolation,
+            **LIBRDKAFKA,
         }
     )
 

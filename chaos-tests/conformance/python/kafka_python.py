@@ -7,12 +7,13 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient, NewPartitions, NewTopic
 
 from check import check, end, equal, transfer
+from client_security import for_kafka_python
 
-BOOTSTRAP = os.environ["KUORUM_BOOTSTRAP"].split(",")
+CLIENT = {"bootstrap_servers": os.environ["KUORUM_BOOTSTRAP"].split(","), **for_kafka_python()}
 RF = int(os.environ.get("RF", "3"))
 TOPIC = f"kafka-python-{int(time.time() * 1000)}"
 COUNT = 300
-admin = KafkaAdminClient(bootstrap_servers=BOOTSTRAP)
+admin = KafkaAdminClient(**CLIENT)
 
 
 @check("create a topic")
@@ -28,7 +29,7 @@ for codec in (None, "gzip"):
     @check(f"produce with {codec}, acks=all")
     def _():
         global written
-        producer = KafkaProducer(bootstrap_servers=BOOTSTRAP, acks="all", compression_type=codec)
+        producer = KafkaProducer(**CLIENT, acks="all", compression_type=codec)
         sent = [producer.send(TOPIC, transfer(i), key=b"k", partition=1) for i in range(written, written + COUNT)]
         producer.flush(60)
         equal([f.get(10).offset for f in sent], list(range(written, written + COUNT)), "offsets")
@@ -38,7 +39,7 @@ for codec in (None, "gzip"):
 
 @check("consume by assignment, in order and unharmed")
 def _():
-    consumer = KafkaConsumer(bootstrap_servers=BOOTSTRAP, enable_auto_commit=False, consumer_timeout_ms=20000)
+    consumer = KafkaConsumer(**CLIENT, enable_auto_commit=False, consumer_timeout_ms=20000)
     partition = TopicPartition(TOPIC, 1)
     consumer.assign([partition])
     consumer.seek_to_beginning(partition)
@@ -57,14 +58,14 @@ def _():
 @check("consume a topic without a group, from the earliest record on")
 def _():
     # Each record is waited for, so that it ends with the last one.
-    consumer = KafkaConsumer(TOPIC, group_id=None, auto_offset_reset="earliest", bootstrap_servers=BOOTSTRAP, consumer_timeout_ms=20000)
+    consumer = KafkaConsumer(TOPIC, group_id=None, auto_offset_reset="earliest", **CLIENT, consumer_timeout_ms=20000)
     equal([next(consumer).value for _ in range(written)], [transfer(i) for i in range(written)], "values")
     consumer.close()
 
 
 @check("the partition of a key agrees with Java's")
 def _():
-    producer = KafkaProducer(bootstrap_servers=BOOTSTRAP)
+    producer = KafkaProducer(**CLIENT)
     equal(producer.send(TOPIC, b"x", key=b"user_10").get(20).partition, 2, "partition of user_10 among 3")
     producer.close()
 
@@ -95,7 +96,7 @@ def member(**config):
     return KafkaConsumer(
         GROUP_TOPIC,
         group_id=GROUP,
-        bootstrap_servers=BOOTSTRAP,
+        **CLIENT,
         auto_offset_reset="earliest",
         enable_auto_commit=False,
         **config,
@@ -103,7 +104,7 @@ def member(**config):
 
 
 def write_to_all_partitions(first, count):
-    producer = KafkaProducer(bootstrap_servers=BOOTSTRAP)
+    producer = KafkaProducer(**CLIENT)
     sent = [
         producer.send(GROUP_TOPIC, transfer(i), partition=i % PARTITIONS)
         for i in range(first, first + count)

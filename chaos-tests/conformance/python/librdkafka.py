@@ -23,13 +23,15 @@ except ImportError:  # before version 2.3 it could ask for less
     OLD = True
 
 from check import check, end, equal, transfer
+from client_security import LIBRDKAFKA
 from ends import read_to_the_ends, reader
 
 BOOTSTRAP = os.environ["KUORUM_BOOTSTRAP"]
+CLIENT = {"bootstrap.servers": BOOTSTRAP, **LIBRDKAFKA}
 RF = int(os.environ.get("RF", "3"))
 TOPIC = f"librdkafka-{int(time.time() * 1000)}"
 COUNT = 500
-admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
+admin = AdminClient(CLIENT)
 
 
 def futures(result):
@@ -68,7 +70,7 @@ def _():
 
 def produce(config, first, count, partition=0):
     delivered = []
-    producer = Producer({"bootstrap.servers": BOOTSTRAP, "linger.ms": 5, **config})
+    producer = Producer({**CLIENT, "linger.ms": 5, **config})
     for i in range(first, first + count):
         producer.produce(TOPIC, transfer(i), key=f"acc-{i % 97}".encode(), partition=partition, headers={"source": b"teller"},
                          on_delivery=lambda error, message: delivered.append((error, message)))
@@ -83,7 +85,7 @@ def produce(config, first, count, partition=0):
 
 
 def consume(partition, offset, count, **config):
-    consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "unused", "enable.auto.commit": False,
+    consumer = Consumer({**CLIENT, "group.id": "unused", "enable.auto.commit": False,
                          "auto.offset.reset": "error", "check.crcs": True, **config})
     consumer.assign([TopicPartition(TOPIC, partition, offset)])
     messages, deadline = [], time.monotonic() + 30
@@ -129,7 +131,7 @@ def _():
     global written
     produce({"acks": "1"}, written, COUNT)
     written += COUNT
-    producer = Producer({"bootstrap.servers": BOOTSTRAP, "acks": "0"})
+    producer = Producer({**CLIENT, "acks": "0"})
     for i in range(written, written + COUNT):
         producer.produce(TOPIC, transfer(i), key=f"acc-{i % 97}".encode(), partition=0, headers={"source": b"teller"})
     producer.flush(30)
@@ -153,7 +155,7 @@ def _():
 
 @check("the partition of a key agrees with Java's (murmur2_random)")
 def _():
-    producer = Producer({"bootstrap.servers": BOOTSTRAP, "partitioner": "murmur2_random"})
+    producer = Producer({**CLIENT, "partitioner": "murmur2_random"})
     seen = []
     producer.produce(TOPIC, b"x", key=b"user_10", on_delivery=lambda error, message: seen.append(message.partition()))
     producer.flush(30)
@@ -162,7 +164,7 @@ def _():
 
 @check("watermarks and offsets by time")
 def _():
-    consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "unused"})
+    consumer = Consumer({**CLIENT, "group.id": "unused"})
     equal(consumer.get_watermark_offsets(TopicPartition(TOPIC, 0), timeout=10), (0, written), "watermarks")
     [found] = consumer.offsets_for_times([TopicPartition(TOPIC, 0, 1)], timeout=10)
     equal(found.offset, 0, "first offset after the year 1970")
@@ -205,14 +207,14 @@ if not OLD:
     @check("delete records, and the log start moves")
     def _():
         futures(admin.delete_records([TopicPartition(TOPIC, 0, 100)]))
-        consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "unused"})
+        consumer = Consumer({**CLIENT, "group.id": "unused"})
         equal(consumer.get_watermark_offsets(TopicPartition(TOPIC, 0), timeout=10)[0], 100, "log start")
         consumer.close()
 
 
 @check("a record that is too large is refused")
 def _():
-    producer = Producer({"bootstrap.servers": BOOTSTRAP, "message.max.bytes": 5_000_000})
+    producer = Producer({**CLIENT, "message.max.bytes": 5_000_000})
     errors = []
     producer.produce(TOPIC, b"x" * 2_000_000, on_delivery=lambda error, _: errors.append(error and error.name()))
     producer.flush(30)
@@ -223,7 +225,7 @@ if "CLUSTER" in os.environ and not OLD:
     @check("alter a configuration just after the broker that plays the controller was killed")
     def _():
         for _ in range(3):
-            client = AdminClient({"bootstrap.servers": BOOTSTRAP})
+            client = AdminClient(CLIENT)
             controller = str(client.list_topics(timeout=10).controller_id)
             subprocess.run([os.environ["CLUSTER"], "kill", "broker", controller], check=True, stdout=subprocess.DEVNULL)
             try:
@@ -240,7 +242,7 @@ PARTITIONS = 4
 def member(**config):
     consumer = Consumer(
         {
-            "bootstrap.servers": BOOTSTRAP,
+            **CLIENT,
             "group.id": GROUP,
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
@@ -252,7 +254,7 @@ def member(**config):
 
 
 def write_to_all_partitions(first, count):
-    producer = Producer({"bootstrap.servers": BOOTSTRAP})
+    producer = Producer(CLIENT)
     for i in range(first, first + count):
         producer.produce(GROUP_TOPIC, transfer(i), partition=i % PARTITIONS)
     equal(producer.flush(30), 0, "records still queued")
@@ -330,7 +332,7 @@ LEDGER_PARTITIONS = 3
 
 def teller():
     """A transactional producer. They all have the same id: only the last one may write."""
-    producer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": f"{TOPIC}-teller"})
+    producer = Producer({**CLIENT, "transactional.id": f"{TOPIC}-teller"})
     producer.init_transactions(30)
     return producer
 
@@ -418,7 +420,7 @@ if "CLUSTER" in os.environ and not OLD:
     @check("consume, transform, produce goes on when the broker that coordinates the group was killed")
     def _():
         producer, group = teller(), f"{TOPIC}-ledger-group"
-        metadata = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": group}).consumer_group_metadata()
+        metadata = Consumer({**CLIENT, "group.id": group}).consumer_group_metadata()
 
         def commit_offsets():
             # No records: a connection that they opened would have the client look for the coordinator again.

@@ -3,25 +3,10 @@
 set -uo pipefail
 : "${LIBS:?}" "${KUORUM_BOOTSTRAP:?}"
 RF=${RF:-3}
-passed=0 failed=0
-out=$(mktemp)
-trap 'rm -f "$out"' EXIT
+. "$(dirname "$0")/check.sh"
 
-tool() { timeout 60 java -cp "$LIBS/*" "$@"; }
 topics() { tool org.apache.kafka.tools.TopicCommand --bootstrap-server "$KUORUM_BOOTSTRAP" "$@"; }
 configs() { tool org.apache.kafka.tools.ConfigCommand --bootstrap-server "$KUORUM_BOOTSTRAP" "$@"; }
-
-check() { # name, what the output must contain, command…
-    local name=$1 wanted=$2
-    shift 2
-    if "$@" >"$out" 2>&1 && { [ -z "$wanted" ] || grep -qE -- "$wanted" "$out"; }; then
-        passed=$((passed + 1)); echo "  ok    $name"
-    else
-        failed=$((failed + 1)); echo "  FAIL  $name: wanted /$wanted/ in:"; sed 's/^/        /' "$out"
-    fi
-}
-
-refused() { ! "$@"; }
 
 for topic in telemetry-logs bank-transfers closed-segments ledger; do
     topics --delete --if-exists --topic $topic >/dev/null 2>&1

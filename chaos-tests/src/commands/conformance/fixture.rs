@@ -1,9 +1,10 @@
 //! A new topic, and clients for it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use kuorum_client::{
     Consumer, ConsumerConfig, GroupConsumer, Producer, ProducerConfig, ProducerRecord, StartAt,
     TopicPartition, TransactionalProducer,
@@ -23,15 +24,18 @@ pub struct Fixture {
     /// Of the topic, the group and the transactional id.
     pub name: String,
     bootstrap: String,
+    security: BTreeMap<String, String>,
     settings: Settings,
 }
 
 impl Fixture {
     /// Returns when every partition's leader answers.
     pub async fn new(bootstrap: &str, replication_factor: i16, settings: Settings) -> Result<Self> {
+        let security = std::env::var("CLIENT_SECURITY").unwrap_or_else(|_| "{}".to_owned());
         let fixture = Self {
             name: format!("rust-{}", Uuid::new_v4()),
             bootstrap: bootstrap.to_owned(),
+            security: serde_json::from_str(&security).context("CLIENT_SECURITY")?,
             settings,
         };
         let request = CreateTopicsRequest {
@@ -74,7 +78,18 @@ impl Fixture {
     fn config(&self, settings: Settings) -> Result<ConsumerConfig> {
         let mut config =
             ConsumerConfig::new(&self.bootstrap)?.with("auto.offset.reset", "earliest")?;
+        for (name, value) in &self.security {
+            config.set(name, value)?;
+        }
         for (name, value) in self.settings.iter().chain(settings) {
+            config.set(name, value)?;
+        }
+        Ok(config)
+    }
+
+    fn producer_config(&self) -> Result<ProducerConfig> {
+        let mut config = ProducerConfig::new(&self.bootstrap)?;
+        for (name, value) in &self.security {
             config.set(name, value)?;
         }
         Ok(config)
@@ -91,12 +106,12 @@ impl Fixture {
     }
 
     pub fn producer(&self, codec: &str) -> Result<Producer> {
-        let config = ProducerConfig::new(&self.bootstrap)?.with("compression.type", codec)?;
+        let config = self.producer_config()?.with("compression.type", codec)?;
         Ok(Producer::new(config)?)
     }
 
     pub async fn transactional(&self) -> Result<TransactionalProducer> {
-        let config = ProducerConfig::new(&self.bootstrap)?.with("transactional.id", &self.name)?;
+        let config = self.producer_config()?.with("transactional.id", &self.name)?;
         Ok(TransactionalProducer::new(config).await?)
     }
 

@@ -1,5 +1,6 @@
 //! Tests the Rust client against the Kuorum or Kafka cluster that `KUORUM_BOOTSTRAP` names. `RF` is
-//! the replication factor (3). Each test has its own topic and group, and all run at once.
+//! the replication factor (3), and `CLIENT_SECURITY` a JSON object of security settings. Each test
+//! has its own topic and group, and all run at once.
 
 mod fixture;
 mod groups;
