@@ -124,11 +124,7 @@ render() { # role id [file]
     local role=$1 n=$2 dir file key
     dir=$(home "$role" "$n"); file=${3:-"$dir/$role.properties"}
     mkdir -p "$dir"
-    sed -e "s|@NODE_ID@|$n|g" -e "s|@HOST@|$(host "$n")|g" -e "s|@DATA_DIR@|$dir/data|g" \
-        -e "s|@CLIENT_PORT@|$(client_port "$n")|g" -e "s|@INTERNAL_PORT@|$(internal_port "$n")|g" \
-        -e "s|@HTTP_PORT@|$(http_port "$n")|g" -e "s|@QUORUM_PORT@|$(quorum_port "$n")|g" \
-        -e "s|@ADMIN_PORT@|$(admin_port "$n")|g" -e "s|@VOTERS@|$(voters)|g" \
-        "$here/config/$role.properties" >"$file.tmp"
+    cat "$here/config/$role.properties" >"$file.tmp"
     if is_secure; then
         issue_certificate "$n"
         cat "$security/nodes/node-$n/security.properties" >>"$file.tmp"
@@ -138,10 +134,16 @@ render() { # role id [file]
         for word in $(cat "$CLUSTER_DIR/set"); do
             key=${word%%=*}
             grep -vE "^${key//./\\.}=" "$file.tmp" >"$file.tmp2" || true
-            printf '%s\n' "${word//@NODE_ID@/$n}" >>"$file.tmp2"
+            printf '%s\n' "$word" >>"$file.tmp2"
             mv "$file.tmp2" "$file.tmp"
         done
     fi
+    # Last, so that SET may use the placeholders too.
+    sed -i -e "s|@NODE_ID@|$n|g" -e "s|@HOST@|$(host "$n")|g" -e "s|@DATA_DIR@|$dir/data|g" \
+        -e "s|@CLIENT_PORT@|$(client_port "$n")|g" -e "s|@INTERNAL_PORT@|$(internal_port "$n")|g" \
+        -e "s|@HTTP_PORT@|$(http_port "$n")|g" -e "s|@QUORUM_PORT@|$(quorum_port "$n")|g" \
+        -e "s|@ADMIN_PORT@|$(admin_port "$n")|g" -e "s|@VOTERS@|$(voters)|g" \
+        "$file.tmp"
     mv "$file.tmp" "$file"
 }
 
