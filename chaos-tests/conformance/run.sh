@@ -50,7 +50,7 @@ use_cluster() { # open|secure
     local settings=log.cleaner.backoff.ms=500 secure=
     [ "$running" != given ] && [ "$running" != "$1" ] || return 0
     cluster clean
-    unset KUORUM_COMMAND_CONFIG
+    unset KUORUM_COMMAND_CONFIG SECURE
     if [ "$1" = secure ]; then
         secure=1
         settings+=" $("$work/python/bin/python" -B "$here/security/setup.py" files)" || return 1
@@ -61,7 +61,7 @@ use_cluster() { # open|secure
     fi
     SECURE=$secure SET=$settings cluster up >/dev/null || return 1
     eval "$(cluster env)"
-    export CLUSTER="$root/deploy/cluster.sh"
+    export CLUSTER="$root/deploy/cluster.sh" KUORUM_COMMAND_CONFIG
     running=$1
     [ -z "$secure" ] || "$work/python/bin/python" -B "$here/security/setup.py" users
 }
