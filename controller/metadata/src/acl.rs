@@ -260,6 +260,8 @@ impl AclBinding {
                 "principal {:?} has no type: write it as User:NAME",
                 self.principal
             )
+        } else if self.host.is_empty() {
+            "the host must not be empty: write * for every host".to_owned()
         } else if self.host.contains('/') && self.host.parse::<IpNet>().is_err() {
             format!(
                 "host {:?} is not a CIDR range such as 10.0.0.0/8",

@@ -310,6 +310,7 @@ fn invalid_bindings_are_refused_with_their_cause() {
             AclBinding::from_wire(2, "t", 3, ALICE, "10.0.0.0/33", 3, 3),
             "CIDR",
         ),
+        (AclBinding::from_wire(2, "t", 3, ALICE, "", 3, 3), "host"),
     ];
     for (result, cause) in rows {
         let refusal = result.unwrap_err();
