@@ -16,7 +16,7 @@ ABSENT = "absent"
 # The fields that say whether a request took effect.
 OUTCOMES = ("Failure", "Connection", "ErrorCode", "StateAfterwards")
 # The sequence can go on after the outcomes of these have differed: both servers are in one state.
-READ_ONLY = re.compile("Describe.*|List.*|.*Describe|.*Fetch|Find.*|OffsetFor.*|Metadata")
+READ_ONLY = re.compile("Describe.*|List.*|.*Describe|.*Fetch|Find.*|OffsetFor.*|Metadata|Sasl.*")
 DRY_RUN = (("validateOnly", True), ("ValidateOnly", True), ("VerifyOnly", True))
 
 
@@ -133,4 +133,6 @@ def _diverges(step: Step, difference: Difference) -> bool:
         difference.kafka,
         difference.kuorum,
     )
-    return difference.is_outcome and not both_refused
+    # Kafka closes the connection instead of refusing an ACL of an unknown kind.
+    is_unparsed = step.api.endswith("Acls") and difference.path == "Connection"
+    return difference.is_outcome and not both_refused and not is_unparsed

@@ -65,6 +65,8 @@ class Normalizer:
             return self._array(name, value)
         if isinstance(value, bytes):
             return self._bytes(name, value)
+        if name == "Host" and self.api.endswith("Acls"):
+            return value
         if name in OPAQUE or (self.api == "DescribeQuorum" and name in QUORUM_POSITIONS):
             return value if value in (None, "", -1, 0) else "<set>"
         if name in TIMES and value > 0:
