@@ -44,6 +44,13 @@ def is_refused(login: str, *codes: int) -> None:
     writer.producer.flush(0)
 
 
+def plaintext_is_refused() -> None:
+    """librdkafka only reports that it was disconnected. The broker's log has the cause."""
+    is_refused("plaintext", KafkaError._ALL_BROKERS_DOWN)
+    logs = Path(os.environ["CLUSTER_DIR"]).glob("broker-*/log")
+    assert any("plaintext to a TLS listener" in log.read_text() for log in logs), "not logged"
+
+
 def needs_an_acl() -> None:
     error = Writer("streams", **{"topic.metadata.propagation.max.ms": 0}).write()
     equal(error and error.code(), KafkaError.TOPIC_AUTHORIZATION_FAILED, "error")
@@ -70,9 +77,7 @@ for name in ("wrong-scram", "wrong-plain", "wrong-audience"):
 check("a certificate of another authority fails promptly")(
     partial(is_refused, "wrong-certificate", KafkaError._SSL, KafkaError._TRANSPORT)
 )
-check("plaintext at a TLS port fails promptly")(
-    partial(is_refused, "plaintext", KafkaError._BAD_MSG, KafkaError._TRANSPORT)
-)
+check("plaintext at a TLS port fails promptly")(plaintext_is_refused)
 check("a topic without an ACL is refused")(needs_an_acl)
 check("one connection outlives several sessions")(reauthenticates)
 end()
