@@ -36,7 +36,7 @@ check "a wrong password fails promptly" "SaslAuthenticationException|Authenticat
 
 check "kafka-configs creates a user" "Completed updating config for user alice" \
     alice --alter --add-config 'SCRAM-SHA-512=[iterations=8192,password=secret]'
-check "a user without ACLs is refused" "authoriz" refused describe_as alice
+check "the topic is hidden from a user without ACLs" "does not exist" refused describe_as alice
 check "kafka-acls --add --producer" "principal=User:alice.*operation=WRITE" \
     acls --add --allow-principal User:alice --producer
 check "kafka-configs sets a quota" "Completed updating config for user alice" \
@@ -47,7 +47,7 @@ described() { alice --describe | paste -s; }
 check "kafka-configs describes the user" "producer_byte_rate=1048576.*SCRAM-SHA-512=iterations=8192" \
     described
 check "kafka-acls --remove" "" acls --remove --force --allow-principal User:alice --producer
-check "the user is refused again" "authoriz" refused describe_as alice
+check "the topic is hidden again" "does not exist" refused describe_as alice
 check "kafka-configs deletes the user" "Completed updating config for user alice" \
     alice --alter --delete-config SCRAM-SHA-512
 check "the user cannot log in" "SaslAuthenticationException|Authentication failed" \

@@ -111,7 +111,9 @@ impl Fixture {
     }
 
     pub async fn transactional(&self) -> Result<TransactionalProducer> {
-        let config = self.producer_config()?.with("transactional.id", &self.name)?;
+        let config = self
+            .producer_config()?
+            .with("transactional.id", &self.name)?;
         Ok(TransactionalProducer::new(config).await?)
     }
 
