@@ -14,6 +14,7 @@ use axum::Json;
 use axum::routing::get;
 use kuorum_metadata::config_def::{ControllerConfig, ListenAddress, ListenerConfig};
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
+use kuorum_transport::audit::AuditLog;
 use kuorum_transport::http::client::Client;
 use kuorum_transport::tls::{Acceptor, TlsError};
 use kuorum_transport::{Clock, Dialing, Ended, Supervisor, SystemNetwork, http, tcp};
@@ -67,6 +68,8 @@ pub enum StartError {
          controllers running; a majority of them is enough (docs/operations.md)"
     )]
     Quorum { path: String, cause: io::Error },
+    #[error("cannot start the audit log: {0}")]
+    Audit(io::Error),
 }
 
 /// A running controller.
@@ -75,6 +78,7 @@ pub struct Controller {
     quorum: Quorum,
     active: Active,
     supervisor: Supervisor,
+    audit: AuditLog,
     rpc_address: SocketAddr,
     admin_address: SocketAddr,
     /// Holds the directory lock until the controller is dropped.
@@ -97,6 +101,7 @@ impl Controller {
             address_of(&rpc_listener, &config)?,
             address_of(&admin_listener, &config)?,
         );
+        let security = Arc::new(admin::Security::new(&config, &clock).map_err(StartError::Audit)?);
         let supervisor = Supervisor::new();
         let controller_client =
             || Client::new(CONNECT_TIMEOUT, certificates.to_controllers.clone());
@@ -144,7 +149,12 @@ impl Controller {
             broker_dialer,
             clock.clone(),
         );
+        supervisor.spawn(
+            "token key refresh",
+            security.key_sets.clone().run(going_down.clone()),
+        );
         let admin = Admin {
+            security: Arc::clone(&security),
             active: active.clone(),
             quorum: quorum.clone(),
             replays: replays.clone(),
@@ -215,6 +225,7 @@ impl Controller {
             quorum,
             active,
             supervisor,
+            audit: security.audit.clone(),
             rpc_address,
             admin_address,
             _directory: directory,
@@ -257,6 +268,8 @@ impl Controller {
         if tokio::time::timeout(DRAIN, drained).await.is_err() {
             tracing::warn!("some requests did not finish before shutdown");
         }
+        let audit = self.audit.clone();
+        let _ = tokio::task::spawn_blocking(move || audit.flush()).await;
     }
 }
 

@@ -67,17 +67,36 @@ pub fn view(event: &Event) -> kuorum_admin_api::Event {
     }
 }
 
-/// Streams the matching events after `from` indefinitely. `permit` is held until the stream is
-/// dropped.
+/// Removes the events that the reader may not see. Returns `false` if the stream must end.
+pub type Authorize = Box<dyn FnMut(&mut Vec<Arc<Event>>) -> bool + Send>;
+
+/// What a stream delivers: the events after `from` that pass `filter` and `authorize`.
+pub struct Subscription {
+    pub filter: EventFilter,
+    pub from: EventId,
+    pub authorize: Authorize,
+}
+
+impl std::fmt::Debug for Subscription {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Subscription").finish_non_exhaustive()
+    }
+}
+
+/// Streams a subscription's events indefinitely. `permit` is held until the stream is dropped.
 pub fn frames(
     published: Arc<Published>,
     is_in_contact: impl Fn() -> bool + Send + 'static,
     clock: Clock,
     going_down: CancellationToken,
-    filter: EventFilter,
-    from: EventId,
+    subscription: Subscription,
     permit: OwnedSemaphorePermit,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static {
+    let Subscription {
+        filter,
+        from,
+        mut authorize,
+    } = subscription;
     stream! {
         let _permit = permit;
         let mut applied = published.watch();
@@ -96,12 +115,18 @@ pub fn frames(
                     (at, said) = (overrun.floor, now);
                     continue;
                 }
-                Ok((events, seen)) => {
+                Ok((mut events, seen)) => {
                     at = seen;
+                    let has_more = !events.is_empty();
+                    if !authorize(&mut events) {
+                        return;
+                    }
                     if !events.is_empty() {
                         said = now;
                         let text: String = events.iter().map(|event| frame(event)).collect();
                         yield Ok(Bytes::from(text));
+                    }
+                    if has_more {
                         continue;
                     }
                 }

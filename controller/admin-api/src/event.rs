@@ -53,6 +53,9 @@ pub struct EventPage {
     pub next_page_token: Option<String>,
     /// Events up to this id are no longer retained; 0 if all are retained.
     pub dropped_through: i64,
+    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// Filters and paging for events.

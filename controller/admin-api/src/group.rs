@@ -19,6 +19,9 @@ pub struct GroupPage {
     /// Partitions of `__consumer_offsets` whose groups are missing, because the coordinator is
     /// absent, did not respond or is still loading.
     pub missing_partitions: Vec<i32>,
+    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// A consumer group. The lag figures are at most a few seconds old.
@@ -73,6 +76,9 @@ pub struct GroupDetail {
     pub partitions: Vec<GroupPartition>,
     /// Partition leaders that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
+    /// Whether the caller's ACLs may hide topics; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// A member of a group.

@@ -18,6 +18,20 @@ pub struct Page<T> {
     pub items: Vec<T>,
     /// Pass this as `page_token` to get the next page; `null` on the last page.
     pub next_page_token: Option<String>,
+    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
+}
+
+impl<T> Page<T> {
+    /// Converts each item.
+    pub fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
+        Page {
+            items: self.items.into_iter().map(convert).collect(),
+            next_page_token: self.next_page_token,
+            filtered: self.filtered,
+        }
+    }
 }
 
 /// Paging parameters.

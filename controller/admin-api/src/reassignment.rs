@@ -74,6 +74,9 @@ pub struct ReassignmentPage {
     pub throttle: Option<i64>,
     /// Brokers that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
+    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// One running reassignment.

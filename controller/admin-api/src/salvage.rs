@@ -11,6 +11,9 @@ pub struct SalvagePage {
     pub next_page_token: Option<String>,
     /// Brokers that did not respond in time. They may hold more items.
     pub unreachable_brokers: Vec<i32>,
+    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// A salvaged item. Copies of the same records on several brokers are one item, and the longest of them is shown.

@@ -18,6 +18,9 @@ pub struct TransactionPage {
     /// Partitions of `__transaction_state` whose transactions are missing, because the coordinator
     /// is absent, did not respond or is still loading.
     pub missing_partitions: Vec<i32>,
+    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// A transactional id, and its last transaction.
@@ -55,6 +58,9 @@ pub struct TransactionDetail {
     /// The partitions in the transaction, by topic. Consumer group offsets appear as
     /// `__consumer_offsets`.
     pub topics: Vec<TransactionTopic>,
+    /// Whether the caller's ACLs may hide topics; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// A transaction's partitions of one topic.
@@ -73,6 +79,9 @@ pub struct HangingTransactions {
     /// Partitions of `__transaction_state` that could not be queried. If there are any, the list
     /// may be incomplete.
     pub missing_partitions: Vec<i32>,
+    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// A transaction that is open in a partition, but that its coordinator will not end or has not

@@ -26,10 +26,12 @@ impl Active {
         partition: PartitionIndex,
         records: u64,
         history: SalvageHistory,
+        actor: Actor,
     ) -> Result<(String, SalvageReplayImage), RpcError> {
         let decided = self
             .decide(|image, _, _, _| {
                 control::salvage::reserve(image, item, target, partition, records, history)
+                    .map(|decision| decision.by(Some(actor)))
             })
             .await?;
         Ok(decided.response)

@@ -50,6 +50,7 @@ pub(super) async fn list(
     let Page {
         items,
         next_page_token,
+        ..
     } = page(&query, &list, epochs.into_iter(), |epoch| {
         number_key(epoch.epoch)
     })?;

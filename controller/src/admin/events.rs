@@ -3,24 +3,28 @@
 //! The active controller serves lists. Any controller serves streams, because all controllers have
 //! the same events with the same ids.
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use kuorum_admin_api::{Event, EventOrder, EventPage, EventQuery, Page, PageQuery, moment};
 use kuorum_metadata::EventId;
+use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::config_def::nearest;
 use kuorum_metadata::events::{EventFilter, EventKind};
+use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, Timestamp};
 use std::sync::Arc;
 
 use super::Admin;
+use super::access::Access;
 use super::context::{Json, RequestContext};
 use super::extract::Query;
 use super::page::page;
 use super::problem::{ApiError, ProblemCode};
-use crate::events::{frames, view};
+use crate::events::{Authorize, Subscription, frames, view};
 use crate::feed::is_in_contact;
 
 const PATH: &str = "/api/v1/events";
@@ -49,13 +53,20 @@ pub(super) fn is_stream(path: &str, headers: &HeaderMap) -> bool {
     (status = 200, body = EventPage), (status = 429)))]
 pub(super) async fn list(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     headers: HeaderMap,
     Query(query): Query<EventQuery>,
 ) -> Result<Response, ApiError> {
     let filter = filter(&query)?;
+    if let Some(topic) = &query.topic {
+        access.require(Operation::Describe, Resource::topic(topic))?;
+    }
+    if let Some(group) = &query.group {
+        access.require(Operation::Describe, Resource::group(group))?;
+    }
     let after = query.after.map(id("after")).transpose()?;
     if is_stream(PATH, &headers) {
-        return stream(&admin, &headers, &query, filter, after);
+        return stream(&admin, access, &headers, &query, filter, after);
     }
     let newest_first = query.order == Some(EventOrder::Desc);
     let list = format!("events {filter:?} {after:?} {newest_first}");
@@ -67,6 +78,7 @@ pub(super) async fn list(
         let events = history
             .events()
             .filter(|event| after.is_none_or(|after| event.id > after) && filter.matches(event))
+            .filter(|event| is_visible(&access, event))
             .map(Arc::clone);
         let found = match newest_first {
             false => page(&asked, &list, events, |event| key(event.id.0)),
@@ -79,18 +91,21 @@ pub(super) async fn list(
     let Page {
         items,
         next_page_token,
+        ..
     } = found?;
     let items: Vec<Event> = items.iter().map(|event| view(event)).collect();
     Ok(Json(EventPage {
         items,
         next_page_token,
         dropped_through,
+        filtered: hides_events(&access),
     })
     .into_response())
 }
 
 fn stream(
     admin: &Admin,
+    access: Access,
     headers: &HeaderMap,
     query: &EventQuery,
     filter: EventFilter,
@@ -140,8 +155,11 @@ fn stream(
         move || is_in_contact(&quorum),
         admin.clock.clone(),
         admin.going_down.clone(),
-        filter,
-        from,
+        Subscription {
+            filter,
+            from,
+            authorize: authorizer(admin.clone(), access),
+        },
         permit,
     );
     Ok((
@@ -152,6 +170,60 @@ fn stream(
         Body::from_stream(frames),
     )
         .into_response())
+}
+
+/// Applies the current ACLs and credentials to a stream, which can outlive those it started with.
+fn authorizer(admin: Admin, mut access: Access) -> Authorize {
+    Box::new(move |events| {
+        access.image = admin.quorum.image();
+        events.retain(|event| is_visible(&access, event));
+        access.caller.is_current(&admin) && access.allows(Operation::Describe, Resource::CLUSTER)
+    })
+}
+
+/// Whether the caller could also learn what an event says by describing its resource.
+fn is_visible(access: &Access, event: &kuorum_metadata::Event) -> bool {
+    let configs_of = |resource: Resource<'_>| access.allows(Operation::DescribeConfigs, resource);
+    let topic = event.topic.as_deref();
+    topic.is_none_or(|topic| access.may_describe_topic(topic))
+        && match &event.what {
+            EventKind::TopicCreated { configs, .. } => {
+                configs.is_empty() || topic.is_some_and(|topic| configs_of(Resource::topic(topic)))
+            }
+            EventKind::ConfigChanged { resource, .. } => configs_of(match resource {
+                ConfigResource::Topic(topic) => Resource::topic(topic),
+                ConfigResource::Group(group) => Resource::group(group),
+                ConfigResource::ClusterDefault
+                | ConfigResource::Broker(_)
+                | ConfigResource::ControllerFile => Resource::CLUSTER,
+            }),
+            EventKind::QuotaChanged { .. } => configs_of(Resource::CLUSTER),
+            EventKind::GroupRebalanced { group, .. } => {
+                access.allows(Operation::Describe, Resource::group(group))
+            }
+            EventKind::TransactionTimedOut {
+                transactional_id, ..
+            }
+            | EventKind::ProducerFenced {
+                transactional_id, ..
+            } => access.allows(
+                Operation::Describe,
+                Resource::transactional_id(transactional_id),
+            ),
+            _ => true,
+        }
+}
+
+/// Whether [`is_visible`] may refuse some event.
+fn hides_events(access: &Access) -> bool {
+    let (topic, group) = (ResourceType::Topic, ResourceType::Group);
+    !access.allows(Operation::DescribeConfigs, Resource::CLUSTER)
+        || [topic, group, ResourceType::TransactionalId]
+            .into_iter()
+            .any(|kind| access.filters(Operation::Describe, kind))
+        || [topic, group]
+            .into_iter()
+            .any(|kind| access.filters(Operation::DescribeConfigs, kind))
 }
 
 /// Zero-pads a number so that it sorts correctly as a string.

@@ -2,16 +2,19 @@
 //!
 //! Invariant: a group cannot be modified while it has members.
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use kuorum_admin_api::{
     Group, GroupDetail, GroupPage, GroupQuery, NameQuery, OffsetsReset, ResetOffsets, ResetTo,
     moment,
 };
+use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::rpc::internal::ListQuery;
 use kuorum_protocol::error_code::ErrorCode;
 
+use super::access::Access;
 use super::context::Json;
 use super::extract::{Body, NoParameters, Path, Query};
 use super::page::filtered;
@@ -35,6 +38,7 @@ const STATES: [&str; 7] = [
     (status = 200, body = GroupPage)))]
 pub(super) async fn list(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Query(query): Query<GroupQuery>,
 ) -> Result<Json<GroupPage>, ApiError> {
     let state = query.state.as_deref();
@@ -46,8 +50,12 @@ pub(super) async fn list(
         ..NameQuery::default()
     };
     let filter = (query.name.is_some() || state.is_some()).then_some((&query.name, state));
-    let wanted = filter.is_some().then_some(|group: &Group| {
-        names.matches(&group.name) && state.is_none_or(|state| state == group.state)
+    let is_filtered = !access.allows(Operation::Describe, Resource::CLUSTER)
+        && access.filters(Operation::Describe, ResourceType::Group);
+    let wanted = (filter.is_some() || is_filtered).then_some(|group: &Group| {
+        (!is_filtered || access.allows(Operation::Describe, Resource::group(&group.name)))
+            && names.matches(&group.name)
+            && state.is_none_or(|state| state == group.state)
     });
     let list = filtered("groups", filter);
     let listed =
@@ -57,6 +65,7 @@ pub(super) async fn list(
         next_page_token: listed.page.next_page_token,
         unreachable_brokers: listed.unreachable_brokers,
         missing_partitions: listed.missing_partitions,
+        filtered: is_filtered,
     }))
 }
 
@@ -65,20 +74,32 @@ pub(super) async fn list(
     (status = 200, body = GroupDetail)))]
 pub(super) async fn get(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Path(group): Path<String>,
     _: Query<NoParameters>,
 ) -> Result<Json<GroupDetail>, ApiError> {
     let image = admin.quorum.image();
     let found = admin.broker_client.group(&image, &group).await;
-    found.map(Json).map_err(refused)
+    let mut detail = found.map_err(refused)?;
+    detail
+        .partitions
+        .retain(|it| access.may_describe_topic(&it.topic));
+    let members = detail.member_details.iter_mut();
+    for assignment in members.filter_map(|member| member.assignment.as_mut()) {
+        assignment.retain(|it| access.may_describe_topic(&it.topic));
+    }
+    detail.filtered = access.filters(Operation::Describe, ResourceType::Topic);
+    Ok(Json(detail))
 }
 
 /// Resets the offsets of a group without members. With `dry_run`, only returns the new offsets.
+/// The caller also needs READ on each topic.
 #[utoipa::path(put, operation_id = "resetGroupOffsets", tag = "groups", path = "/api/v1/groups/{group}/offsets", params(("group" = String, Path)),
     request_body = ResetOffsets, responses((status = 200, body = OffsetsReset),
     (status = 409, description = "The group has members: `detail` lists them, and nothing was changed")))]
 pub(super) async fn reset(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Path(group): Path<String>,
     Body(mut reset): Body<ResetOffsets>,
 ) -> Result<Json<OffsetsReset>, ApiError> {
@@ -88,6 +109,27 @@ pub(super) async fn reset(
     }
     let image = admin.quorum.image();
     let cluster_id = &admin.quorum.identity().cluster_id;
+    for chosen in reset.topics.iter().flatten() {
+        access.require(Operation::Read, Resource::topic(&chosen.topic))?;
+    }
+    if reset.topics.is_none() && access.is_restricted(Operation::Read, ResourceType::Topic) {
+        // Only the coordinator knows which topics the reset would affect.
+        let preview = ResetOffsets {
+            dry_run: true,
+            ..reset.clone()
+        };
+        let items = admin
+            .broker_client
+            .reset_group(&image, cluster_id, &group, &preview)
+            .await;
+        for item in items.map_err(refused)? {
+            access.require_as(
+                Operation::Read,
+                Resource::topic(&item.topic),
+                "every topic of this group",
+            )?;
+        }
+    }
     let changed = admin
         .broker_client
         .reset_group(&image, cluster_id, &group, &reset)

@@ -1,7 +1,9 @@
-//! Protects the unauthenticated admin listener against DNS rebinding and cross-site requests.
+//! Protects the admin API against DNS rebinding and cross-site requests.
 //!
-//! Invariant: `Host`, and `Origin` if present, must be a loopback address or the configured host.
-//! With `admin.allow.unauthenticated`, any `Host` is accepted, but `Origin` must still match it.
+//! Invariant: `Host` must name this controller, and `Origin`, if present, must not be another site.
+//! A forwarded request never has an `Origin`.
+
+use std::net::IpAddr;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, header};
@@ -12,54 +14,172 @@ use kuorum_metadata::config_def::ListenAddress;
 use super::Admin;
 use super::problem::{ApiError, ProblemCode};
 
-/// Checks Host and Origin.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'self'; frame-ancestors 'none'; base-uri 'none'";
+
+/// The hosts and origins that a listener accepts. Loopback hosts are always accepted.
+#[derive(Debug, Default)]
+struct Policy {
+    /// Host names and addresses. `*.` stands for one label, as in a certificate.
+    names: Vec<String>,
+    any_host: bool,
+    /// Whether `Host` may be any IP address. DNS rebinding needs a name.
+    any_address: bool,
+    /// Whether a page on another loopback port may send requests.
+    loopback_origins: bool,
+}
+
+/// Middleware of the admin listener.
 pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Next) -> Response {
-    let foreign_header = match admin.config.admin_allow_unauthenticated {
-        // The operator chose to expose the listener, but not to allow requests from third-party web
-        // pages.
-        true => cross_site(request.headers()),
-        false => foreign(request.headers(), &admin.config.admin_listener.host),
+    let config = &admin.config;
+    let is_open = config.admin.is_open();
+    let is_exposed = is_open && config.admin_allow_unauthenticated;
+    let mut names = own_names(&admin);
+    names.push(config.admin_listener.host.clone());
+    names.extend(
+        config
+            .admin_allowed_hosts
+            .iter()
+            .filter_map(|it| parse(it))
+            .map(|it| it.host),
+    );
+    names.extend(
+        admin
+            .certificates
+            .admin
+            .iter()
+            .flat_map(|tls| tls.stores().names()),
+    );
+    let policy = Policy {
+        names,
+        any_host: is_exposed && config.admin_allowed_hosts.is_empty(),
+        any_address: is_exposed || !is_open,
+        loopback_origins: is_open && !is_exposed,
     };
-    match foreign_header {
+    match policy.foreign(request.headers()) {
         None => next.run(request).await,
-        Some(what) => ApiError::new(
-            ProblemCode::ForeignHost,
-            format!("{what} is not this controller: use the address that it listens on"),
-        )
-        .into_response(),
+        Some(what) => refuse(
+            &what,
+            "use its own address, or add the name to admin.allowed.hosts",
+        ),
     }
 }
 
-/// Returns the `Origin` header if the request is cross-site.
-fn cross_site(headers: &HeaderMap) -> Option<String> {
-    let origin = headers.get(header::ORIGIN)?.to_str().unwrap_or_default();
-    let host = headers.get(header::HOST)?.to_str().unwrap_or_default();
-    let site = origin.split_once("://").map(|(_, site)| site);
-    (site != Some(host)).then(|| format!("Origin {origin}"))
-}
-
-/// Returns the first `Host` or `Origin` header that names another host.
-fn foreign(headers: &HeaderMap, own: &str) -> Option<String> {
-    let is_own = |authority: &str| {
-        // Ignore the port, since the connection has already reached this listener.
-        let with_port = ListenAddress::parse(authority);
-        let address = with_port.or_else(|| ListenAddress::parse(&format!("{authority}:0")));
-        address.is_some_and(|address| address.is_loopback() || address.host == own)
+/// Middleware for forwarded requests. On an open cluster, a web page could reach them too.
+pub(super) async fn check_relayed(
+    State(admin): State<Admin>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let policy = Policy {
+        names: own_names(&admin),
+        ..Policy::default()
     };
-    let all = |name| headers.get_all(name).iter().map(text);
-    let mut hosts = all(header::HOST);
-    if let Some(host) = hosts.find(|host| !is_own(host)) {
-        return Some(format!("Host {host}"));
+    let origin = request.headers().get(header::ORIGIN);
+    let origin = origin.map(|origin| format!("Origin {}", text(origin)));
+    match origin.or_else(|| policy.foreign(request.headers())) {
+        None => next.run(request).await,
+        Some(what) => refuse(
+            &what,
+            "this listener is for other controllers; use admin.listener",
+        ),
     }
-    let site = |origin: &str| {
-        let authority = origin.strip_prefix("http://");
-        authority
+}
+
+/// Adds the headers that keep browsers from embedding, reinterpreting or storing a response.
+pub(super) async fn add_security_headers(mut response: Response) -> Response {
+    for (name, value) in [
+        (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CACHE_CONTROL, "no-store"),
+    ] {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn refuse(what: &str, advice: &str) -> Response {
+    let detail = format!("{what} is not this controller: {advice}");
+    ApiError::new(ProblemCode::ForeignHost, detail).into_response()
+}
+
+/// Returns the hosts under which other nodes reach this controller.
+fn own_names(admin: &Admin) -> Vec<String> {
+    let config = &admin.config;
+    let configured = config
+        .voters
+        .iter()
+        .filter(|voter| voter.id == config.node_id);
+    let recorded = admin
+        .quorum
+        .voter(config.node_id)
+        .and_then(|voter| parse(&voter.address));
+    let addresses = configured.map(|voter| &voter.address).chain(&recorded);
+    let addresses = addresses.chain([&config.controller_listener]);
+    // Browsers treat 0.0.0.0 as this machine, but no node is reached under that address.
+    let addresses = addresses.filter(|address| !address.is_unspecified());
+    addresses.map(|address| address.host.clone()).collect()
+}
+
+impl Policy {
+    /// Returns the first `Host` or `Origin` header that is not accepted.
+    fn foreign(&self, headers: &HeaderMap) -> Option<String> {
+        let all = |name| headers.get_all(name).iter().map(text);
+        if let Some(host) = all(header::HOST).find(|host| !self.accepts_host(host)) {
+            return Some(format!("Host {host}"));
+        }
+        let host = all(header::HOST).next();
+        let origin =
+            all(header::ORIGIN).find(|origin| !self.accepts_origin(origin, host.as_deref()))?;
+        Some(format!("Origin {origin}"))
+    }
+
+    fn accepts_host(&self, authority: &str) -> bool {
+        let accepts = |address: ListenAddress| {
+            let is_address = address
+                .host
+                .trim_matches(['[', ']'])
+                .parse::<IpAddr>()
+                .is_ok();
+            let parent = address
+                .host
+                .split_once('.')
+                .map(|(_, parent)| format!("*.{parent}"));
+            address.is_loopback()
+                || (is_address && self.any_address)
+                || self.has_name(&address.host)
+                || parent.is_some_and(|wildcard| self.has_name(&wildcard))
+        };
+        self.any_host || parse(authority).is_some_and(accepts)
+    }
+
+    /// An origin may differ from `Host` if it is one of the names, since a proxy may rewrite `Host`.
+    fn accepts_origin(&self, origin: &str, host: Option<&str>) -> bool {
+        let Some(authority) = origin
+            .strip_prefix("http://")
             .or(origin.strip_prefix("https://"))
-            .is_some_and(is_own)
-    };
-    let mut origins = all(header::ORIGIN);
-    let foreign_header = origins.find(|origin| !site(origin))?;
-    Some(format!("Origin {foreign_header}"))
+        else {
+            return false;
+        };
+        let accepts = |address: ListenAddress| match address.is_loopback() {
+            true => self.loopback_origins,
+            false => self.has_name(&address.host),
+        };
+        Some(authority) == host || parse(authority).is_some_and(accepts)
+    }
+
+    fn has_name(&self, host: &str) -> bool {
+        self.names
+            .iter()
+            .any(|name| name.eq_ignore_ascii_case(host))
+    }
+}
+
+/// Parses a host with an optional port. The port is ignored, since the connection has already
+/// reached this listener.
+fn parse(authority: &str) -> Option<ListenAddress> {
+    ListenAddress::parse(authority).or_else(|| ListenAddress::parse(&format!("{authority}:0")))
 }
 
 /// Lowercases a header value, because host names are case-insensitive.
@@ -72,48 +192,52 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_foreign_host_or_origin_is_noticed() {
+    fn a_foreign_host_or_origin_is_refused() {
+        let policy = |any_host, any_address, loopback_origins| Policy {
+            names: vec!["Admin.example".to_owned(), "*.nodes.example".to_owned()],
+            any_host,
+            any_address,
+            loopback_origins,
+        };
+        // An open listener on loopback, an exposed open listener, and an authenticated one.
+        let policies = [
+            policy(false, false, true),
+            policy(true, true, false),
+            policy(false, true, false),
+        ];
         for (host, origin, refused) in [
-            (Some("localhost:9132"), None, false),
-            (Some("127.0.0.1"), None, false),
-            (Some("[::1]:9132"), None, false),
-            (Some("admin.example:9132"), None, false),
-            (None, None, false),
-            (Some("evil.example"), None, true),
-            (Some("evil.example:9132"), None, true),
-            (Some("localhost:9132"), Some("http://localhost:9132"), false),
-            (Some("localhost:9132"), Some("https://evil.example"), true),
-            (Some("localhost:9132"), Some("null"), true),
+            ("localhost:9132", "", [false; 3]),
+            ("127.0.0.1", "", [false; 3]),
+            ("[::1]:9132", "", [false; 3]),
+            ("admin.example:9132", "", [false; 3]),
+            ("one.nodes.example", "", [false; 3]),
+            ("", "", [false; 3]),
+            ("192.0.2.1:9132", "", [true, false, false]),
+            ("evil.example", "", [true, false, true]),
+            (
+                "evil.example:9132",
+                "http://evil.example:9132",
+                [true, false, true],
+            ),
+            ("localhost:9132", "http://localhost:9132", [false; 3]),
+            (
+                "localhost:9132",
+                "http://localhost:3000",
+                [false, true, true],
+            ),
+            ("localhost:9132", "https://admin.example", [false; 3]),
+            ("admin.example", "https://other.nodes.example", [true; 3]),
+            ("localhost:9132", "http://192.0.2.1", [true; 3]),
+            ("localhost:9132", "https://evil.example", [true; 3]),
+            ("localhost:9132", "null", [true; 3]),
         ] {
-            let mut headers = HeaderMap::new();
-            if let Some(host) = host {
-                headers.insert(header::HOST, host.parse().unwrap());
-            }
-            if let Some(origin) = origin {
-                headers.insert(header::ORIGIN, origin.parse().unwrap());
-            }
-            assert_eq!(
-                foreign(&headers, "admin.example").is_some(),
-                refused,
-                "{host:?} {origin:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn the_page_of_another_site_is_noticed_on_an_open_listener() {
-        for (origin, refused) in [
-            (None, false),
-            (Some("http://admin.example:9132"), false),
-            (Some("https://evil.example"), true),
-            (Some("null"), true),
-        ] {
-            let mut headers = HeaderMap::new();
-            headers.insert(header::HOST, "admin.example:9132".parse().unwrap());
-            if let Some(origin) = origin {
-                headers.insert(header::ORIGIN, origin.parse().unwrap());
-            }
-            assert_eq!(cross_site(&headers).is_some(), refused, "{origin:?}");
+            let headers = [(header::HOST, host), (header::ORIGIN, origin)].into_iter();
+            let headers = headers.filter(|(_, value)| !value.is_empty());
+            let headers: HeaderMap = headers
+                .map(|(name, value)| (name, HeaderValue::from_static(value)))
+                .collect();
+            let found = policies.each_ref().map(|it| it.foreign(&headers).is_some());
+            assert_eq!(found, refused, "{host} {origin}");
         }
     }
 }

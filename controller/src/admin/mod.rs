@@ -5,6 +5,9 @@
 //! served from memory, while runtime state such as offsets, groups and transactions is fetched from
 //! brokers.
 
+mod access;
+mod acls;
+mod audit;
 mod brokers;
 mod configs;
 mod context;
@@ -17,17 +20,24 @@ mod features;
 mod groups;
 mod guard;
 mod health;
+mod login;
 mod metrics;
 mod openapi;
 mod page;
 mod partitions;
+mod permission;
 mod problem;
 mod quorum;
+mod quotas;
 mod reassignments;
 mod relay;
 mod salvage;
+mod security;
+mod session;
+mod session_store;
 mod topics;
 mod transactions;
+mod users;
 
 use std::sync::Arc;
 
@@ -37,7 +47,10 @@ use axum::http::Method;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, patch, post, put};
-use kuorum_admin_api::Problem;
+use kuorum_admin_api::{BASE_PATH, Problem};
+use kuorum_metadata::acl::Operation::{
+    Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
+};
 use kuorum_metadata::config_def::ControllerConfig;
 use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_protocol::error_code::ErrorCode;
@@ -53,7 +66,14 @@ use crate::quorum::Quorum;
 use crate::replay::Replays;
 use crate::tls::Certificates;
 
+use access::Access;
+use permission::Permission::{
+    Authenticated, Cluster, ClusterOrTopic, Filtered, Group, InBody, Public, Salvage, Topic,
+    TransactionalId,
+};
+use permission::Route;
 use problem::{ApiError, ProblemCode};
+pub use security::Security;
 
 /// The largest body of an admin request.
 const BODY_BYTES: usize = 1024 * 1024;
@@ -71,6 +91,7 @@ pub struct Admin {
     pub certificates: Certificates,
     pub clock: Clock,
     pub config: Arc<ControllerConfig>,
+    pub security: Arc<Security>,
     /// A permit for each stream of events that may be open.
     pub event_streams: Arc<Semaphore>,
     pub going_down: CancellationToken,
@@ -78,19 +99,25 @@ pub struct Admin {
 
 /// Returns the router for `admin.listener`.
 pub fn router(admin: Admin) -> Router {
+    let check_metrics = middleware::from_fn_with_state(admin.clone(), permission::check_metrics);
     Router::new()
-        .nest(kuorum_admin_api::BASE_PATH, api(admin.clone()))
+        .nest(BASE_PATH, api(admin.clone()))
         .route("/livez", get(metrics::livez))
         .route("/readyz", get(metrics::readyz))
-        .route("/metrics", get(metrics::metrics))
+        .route("/metrics", get(metrics::metrics).route_layer(check_metrics))
         .fallback(unknown_path)
         .layer(DefaultBodyLimit::max(BODY_BYTES))
+        .layer(middleware::from_fn_with_state(
+            admin.clone(),
+            login::authenticate,
+        ))
         .layer(middleware::from_fn(deadline))
         .layer(middleware::from_fn_with_state(admin.clone(), guard::check))
         .layer(middleware::from_fn_with_state(
             admin.clone(),
             context::scope,
         ))
+        .layer(middleware::map_response(guard::add_security_headers))
         .with_state(admin)
 }
 
@@ -98,10 +125,16 @@ pub fn router(admin: Admin) -> Router {
 /// listener's header checks.
 pub fn relayed(admin: Admin) -> Router {
     Router::new()
-        .nest(kuorum_admin_api::BASE_PATH, api(admin.clone()))
+        .nest(BASE_PATH, api(admin.clone()))
+        .route(audit::OWN_PATH, get(audit::own))
         .fallback(unknown_path)
         .layer(DefaultBodyLimit::max(BODY_BYTES))
+        .layer(middleware::from_fn(login::forwarded))
         .layer(middleware::from_fn(deadline))
+        .layer(middleware::from_fn_with_state(
+            admin.clone(),
+            guard::check_relayed,
+        ))
         .layer(middleware::from_fn_with_state(
             admin.clone(),
             context::scope,
@@ -109,16 +142,18 @@ pub fn relayed(admin: Admin) -> Router {
         .with_state(admin)
 }
 
-/// Declares the paths under `/api/v1`, generating both the routes and their `/openapi.json`
-/// description.
+/// Declares the paths under `/api/v1` with their permissions, generating both the routes and their
+/// `/openapi.json` description. A row without a permission does not compile.
 macro_rules! paths {
-    ($($method:ident $path:literal $module:ident::$handler:ident;)+) => {
-        fn routes() -> Router<Admin> {
+    ($($method:ident $path:literal $module:ident::$handler:ident, $permission:expr;)+) => {
+        fn routes(admin: &Admin) -> Router<Admin> {
             // Layered per route, so that a wrong method is reported before any other error.
-            Router::new()$(.route(
-                $path,
-                $method($module::$handler).route_layer(middleware::from_fn(context::reject_ignored_input)),
-            ))+
+            Router::new()$(.route($path, {
+                let route = Route { method: stringify!($method), path: $path, permission: $permission };
+                $method($module::$handler)
+                    .route_layer(middleware::from_fn(context::reject_ignored_input))
+                    .route_layer(middleware::from_fn_with_state((admin.clone(), route), permission::check))
+            }))+
         }
 
         /// The OpenAPI attributes of the handlers. [`openapi`] adds the parts they share.
@@ -130,63 +165,95 @@ macro_rules! paths {
         )]
         struct ApiDoc;
 
-        /// The method and path of each route.
-        #[cfg(test)]
-        const ROUTES: &[(&str, &str)] = &[$((stringify!($method), $path)),+];
+        const ROUTES: &[Route] = &[$(Route { method: stringify!($method), path: $path, permission: $permission }),+];
     };
 }
 
 paths! {
-    get "/brokers" brokers::list;
-    get "/brokers/{id}" brokers::get;
-    delete "/brokers/{id}" brokers::unregister;
-    post "/brokers/{id}/drain" brokers::drain;
-    post "/brokers/{id}/undrain" brokers::undrain;
-    get "/topics" topics::list;
-    post "/topics" topics::create;
-    get "/topics/{topic}" topics::get;
-    delete "/topics/{topic}" topics::delete;
-    get "/topics/{topic}/configs" configs::get_topic;
-    patch "/topics/{topic}/configs" configs::patch_topic;
-    get "/topics/{topic}/partitions" partitions::list;
-    post "/topics/{topic}/partitions" topics::add_partitions;
-    get "/topics/{topic}/partitions/{partition}" partitions::get;
-    get "/topics/{topic}/partitions/{partition}/epochs" epochs::list;
-    get "/events" events::list;
-    post "/elections" elections::elect;
-    get "/reassignments" reassignments::list;
-    post "/reassignments" reassignments::run;
-    delete "/reassignments/{topic}/{partition}" reassignments::cancel;
-    get "/salvage" salvage::list;
-    get "/salvage/{id}" salvage::get;
-    delete "/salvage/{id}" salvage::delete;
-    get "/salvage/{id}/records" salvage::records;
-    get "/salvage/{id}/segment" salvage::segment;
-    post "/salvage/{id}/replay" salvage::replay;
-    get "/groups" groups::list;
-    get "/groups/{group}" groups::get;
-    delete "/groups/{group}" groups::delete;
-    put "/groups/{group}/offsets" groups::reset;
-    get "/transactions" transactions::list;
-    get "/transactions/{id}" transactions::get;
-    post "/transactions/{id}/abort" transactions::abort;
-    get "/hanging-transactions" transactions::hanging;
-    get "/topics/{topic}/partitions/{partition}/producers" transactions::producers;
-    post "/topics/{topic}/partitions/{partition}/transactions/{start_offset}/abort" transactions::abort_hanging;
-    get "/quorum" quorum::get;
-    get "/cluster/health" health::get;
-    get "/cluster/features" features::get;
-    patch "/cluster/features" features::upgrade;
-    get "/cluster/configs" configs::get_cluster;
-    patch "/cluster/configs" configs::patch_cluster;
-    get "/openapi.json" openapi::get;
+    get "/brokers" brokers::list, Cluster(Describe);
+    get "/brokers/{id}" brokers::get, Cluster(Describe);
+    delete "/brokers/{id}" brokers::unregister, Cluster(Alter);
+    post "/brokers/{id}/drain" brokers::drain, Cluster(Alter);
+    post "/brokers/{id}/undrain" brokers::undrain, Cluster(Alter);
+    get "/topics" topics::list, Filtered("DESCRIBE on the topic");
+    post "/topics" topics::create, InBody("CREATE on the cluster or the topic");
+    get "/topics/{topic}" topics::get, Topic(Describe);
+    delete "/topics/{topic}" topics::delete, ClusterOrTopic(Delete);
+    get "/topics/{topic}/configs" configs::get_topic, Topic(DescribeConfigs);
+    patch "/topics/{topic}/configs" configs::patch_topic, Topic(AlterConfigs);
+    get "/topics/{topic}/partitions" partitions::list, Topic(Describe);
+    post "/topics/{topic}/partitions" topics::add_partitions, Topic(Alter);
+    get "/topics/{topic}/partitions/{partition}" partitions::get, Topic(Describe);
+    get "/topics/{topic}/partitions/{partition}/epochs" epochs::list, Topic(Describe);
+    get "/events" events::list, Cluster(Describe);
+    post "/elections" elections::elect, Cluster(Alter);
+    get "/reassignments" reassignments::list, Cluster(Describe);
+    post "/reassignments" reassignments::run, Cluster(Alter);
+    delete "/reassignments/{topic}/{partition}" reassignments::cancel, Cluster(Alter);
+    get "/salvage" salvage::list, Filtered("DESCRIBE on its topic");
+    get "/salvage/{id}" salvage::get, Salvage(Describe);
+    delete "/salvage/{id}" salvage::delete, Salvage(Delete);
+    get "/salvage/{id}/records" salvage::records, Salvage(Read);
+    get "/salvage/{id}/segment" salvage::segment, Salvage(Read);
+    post "/salvage/{id}/replay" salvage::replay, Salvage(Read);
+    get "/groups" groups::list, Filtered("DESCRIBE on the cluster or the group");
+    get "/groups/{group}" groups::get, Group(Describe);
+    delete "/groups/{group}" groups::delete, Group(Delete);
+    put "/groups/{group}/offsets" groups::reset, Group(Read);
+    get "/transactions" transactions::list, Filtered("DESCRIBE on the transactional id");
+    get "/transactions/{id}" transactions::get, TransactionalId(Describe);
+    post "/transactions/{id}/abort" transactions::abort, TransactionalId(Write);
+    get "/hanging-transactions" transactions::hanging, Filtered("READ on its topic");
+    get "/topics/{topic}/partitions/{partition}/producers" transactions::producers, Topic(Read);
+    post "/topics/{topic}/partitions/{partition}/transactions/{start_offset}/abort"
+        transactions::abort_hanging, Cluster(Alter);
+    get "/quorum" quorum::get, Cluster(Describe);
+    get "/cluster/health" health::get, Cluster(Describe);
+    get "/cluster/features" features::get, Authenticated;
+    patch "/cluster/features" features::upgrade, Cluster(Alter);
+    get "/cluster/configs" configs::get_cluster, Cluster(DescribeConfigs);
+    patch "/cluster/configs" configs::patch_cluster, Cluster(AlterConfigs);
+    get "/users" users::list, Cluster(Describe);
+    get "/users/{user}" users::get, Cluster(Describe);
+    put "/users/{user}" users::set_password, Cluster(Alter);
+    delete "/users/{user}" users::delete, Cluster(Alter);
+    delete "/users/{user}/credentials/{mechanism}" users::delete_credential, Cluster(Alter);
+    get "/acls" acls::list, Cluster(Describe);
+    post "/acls" acls::create, Cluster(Alter);
+    post "/acls/delete" acls::delete, Cluster(Alter);
+    post "/acls/check" acls::check, InBody("any login for oneself, DESCRIBE on the cluster for others");
+    get "/quotas" quotas::list, Cluster(DescribeConfigs);
+    patch "/quotas" quotas::patch, Cluster(AlterConfigs);
+    get "/audit" audit::get, Cluster(Alter);
+    get "/session" session::get, Authenticated;
+    post "/session" session::create, Public;
+    delete "/session" session::delete, Authenticated;
+    get "/openapi.json" openapi::get, Public;
 }
 
 /// Returns the `/api/v1` routes, with forwarding to the active controller.
 fn api(admin: Admin) -> Router<Admin> {
-    routes()
+    routes(&admin)
         .method_not_allowed_fallback(wrong_method)
         .layer(middleware::from_fn_with_state(admin, relay::to_active))
+}
+
+/// Whether a request needs no login. Every other path needs one, also if it does not exist.
+fn is_public(admin: &Admin, method: &Method, path: &str) -> bool {
+    let method = if method == Method::HEAD {
+        "get"
+    } else {
+        method.as_str()
+    };
+    match path {
+        "/livez" | "/readyz" => true,
+        "/metrics" => !admin.config.security.metrics_authentication,
+        _ => ROUTES.iter().any(|route| {
+            route.permission == Public
+                && route.method.eq_ignore_ascii_case(method)
+                && path.strip_prefix(BASE_PATH) == Some(route.path)
+        }),
+    }
 }
 
 async fn deadline(request: Request, next: Next) -> Response {
@@ -210,7 +277,8 @@ async fn wrong_method(method: Method) -> ApiError {
 impl Admin {
     /// Executes a command on this controller, which must be the active one.
     async fn decide(&self, command: Command) -> Result<CommandReply, ApiError> {
-        let (reply, _) = self.active.command(command).await?;
+        let actor = Access::current().map(|access| access.actor());
+        let (reply, _) = self.active.command_once(command, None, actor).await?;
         Ok(reply)
     }
 }

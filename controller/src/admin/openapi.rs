@@ -6,23 +6,29 @@
 use std::sync::LazyLock;
 
 use axum::response::{IntoResponse, Json, Response};
-use kuorum_admin_api::{HEADER_METADATA_OFFSET, HEADER_REQUEST_ID, PROBLEM_JSON};
+use kuorum_admin_api::{BASE_PATH, HEADER_METADATA_OFFSET, HEADER_REQUEST_ID, PROBLEM_JSON};
 use utoipa::OpenApi;
 use utoipa::openapi::header::Header;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::schema::Type;
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{self, Content, Object, Ref, RefOr};
 
-use super::ApiDoc;
 use super::extract::{NoParameters, Query};
+use super::permission::{Permission, Route};
 use super::relay::{LOCAL, LOCAL_FALLBACK};
+use super::{ApiDoc, ROUTES};
 
 const ABOUT: &str = "Any controller accepts requests and forwards them to the active one. With `?int64=string`, all integers except those of the format `int32` are strings.";
 
 /// Default descriptions of the error statuses.
-const ERROR_DESCRIPTIONS: [(u16, &str); 10] = [
+const ERROR_DESCRIPTIONS: [(u16, &str); 11] = [
     (400, "The request is invalid"),
-    (403, "Forbidden by a policy, or a cross-site request"),
+    (401, "The credentials are missing, wrong or expired"),
+    (
+        403,
+        "Forbidden by an ACL or a policy, or a cross-site request",
+    ),
     (404, "The resource does not exist"),
     (409, "The request conflicts with the current state"),
     (413, "The body is larger than 1 MiB"),
@@ -49,19 +55,44 @@ fn describe() -> openapi::OpenApi {
     let mut document = ApiDoc::openapi();
     document.info.description = Some(ABOUT.to_owned());
     for (path, item) in &mut document.paths.paths {
-        let reads = item.get.iter_mut().map(|operation| (operation, false));
-        let changes = [
-            &mut item.post,
-            &mut item.put,
-            &mut item.patch,
-            &mut item.delete,
-        ];
-        let changes = changes.into_iter().flatten();
-        for (operation, is_change) in reads.chain(changes.map(|operation| (operation, true))) {
-            complete(operation, path, is_change);
+        for (method, operation) in [
+            ("get", &mut item.get),
+            ("post", &mut item.post),
+            ("put", &mut item.put),
+            ("patch", &mut item.patch),
+            ("delete", &mut item.delete),
+        ] {
+            let Some(operation) = operation else { continue };
+            complete(operation, path, method != "get");
+            let is_this = |route: &&Route| {
+                route.method == method && path.strip_prefix(BASE_PATH) == Some(route.path)
+            };
+            if let Some(route) = ROUTES.iter().find(is_this) {
+                describe_permission(operation, route.permission);
+            }
         }
     }
+    let components = document.components.get_or_insert_default();
+    for (name, scheme) in [
+        ("basic", HttpAuthScheme::Basic),
+        ("bearer", HttpAuthScheme::Bearer),
+    ] {
+        components.add_security_scheme(name, SecurityScheme::Http(Http::new(scheme)));
+    }
+    // The empty requirement stands for an open listener, a certificate or a session cookie.
+    let requirement = |name: &str| SecurityRequirement::new(name, Vec::<String>::new());
+    document.security = Some(vec![
+        requirement("basic"),
+        requirement("bearer"),
+        SecurityRequirement::default(),
+    ]);
     document
+}
+
+fn describe_permission(operation: &mut Operation, permission: Permission) {
+    let description = operation.description.take().unwrap_or_default();
+    let description = format!("{description}\n\nRequires {permission}.");
+    operation.description = Some(description.trim_start().to_owned());
 }
 
 /// Adds the shared responses to an operation and fills in their schemas.
@@ -74,7 +105,7 @@ fn complete(operation: &mut Operation, path: &str, is_change: bool) {
     let answers = &mut operation.responses.responses;
     for (status, meaning) in ERROR_DESCRIPTIONS {
         let is_shared = match status {
-            400 | 403 | 500 | 504 => true,
+            400 | 401 | 403 | 500 | 504 => true,
             404 => path.contains('{'),
             413 | 429 => is_change,
             415 => operation.request_body.is_some(),
@@ -121,10 +152,8 @@ fn complete(operation: &mut Operation, path: &str, is_change: bool) {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use kuorum_admin_api::BASE_PATH;
     use serde_json::Value;
 
-    use super::super::ROUTES;
     use super::*;
 
     fn document() -> Value {
@@ -183,12 +212,17 @@ mod tests {
                     let is_problem = answer["content"][PROBLEM_JSON].is_object();
                     assert_eq!(is_problem, !status.starts_with('2'), "{place}: {status}");
                 }
+                let description = operation["description"].as_str().expect(&place);
+                assert!(
+                    description.contains("Requires "),
+                    "{place} names no permission"
+                );
                 described.insert(place);
             }
         }
         let routes = ROUTES.iter();
         let routed: BTreeSet<String> = routes
-            .map(|(method, path)| format!("{method} {BASE_PATH}{path}"))
+            .map(|route| format!("{} {BASE_PATH}{}", route.method, route.path))
             .collect();
         assert_eq!(routed, described);
     }

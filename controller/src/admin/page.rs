@@ -38,6 +38,7 @@ pub(super) fn page<T>(
     Ok(Page {
         items: page,
         next_page_token,
+        filtered: false,
     })
 }
 

@@ -33,6 +33,7 @@ pub(super) async fn list(
     let Page {
         items: indexes,
         next_page_token,
+        ..
     } = page(&query, &list, topic.partitions.keys().copied(), |index| {
         number_key(*index)
     })?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use kuorum_admin_api::{FieldError, KafkaError, PROBLEM_JSON, Problem};
+use kuorum_metadata::Refusal;
 use kuorum_metadata::control::command::Outcome;
 use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::error_code::ErrorCode;
@@ -42,12 +43,14 @@ macro_rules! problem_codes {
 
 problem_codes! {
     AmbiguousItem = CONFLICT, "AMBIGUOUS_ITEM", "brokers hold different salvaged records under this id; `detail` lists an unambiguous id for each";
+    AuthenticationFailed = UNAUTHORIZED, "AUTHENTICATION_FAILED", "the credentials are missing, wrong or expired";
     BeingReplayed = CONFLICT, "BEING_REPLAYED", "a salvaged item cannot be deleted while it is being replayed";
     BodyTooLarge = PAYLOAD_TOO_LARGE, "BODY_TOO_LARGE", "the body is larger than 1 MiB";
     ConfirmationRequired = BAD_REQUEST, "CONFIRMATION_REQUIRED", "the operation cannot be undone, so `confirm` must repeat the resource's name";
     FewerPartitionsThanNeeded = BAD_REQUEST, "FEWER_PARTITIONS_THAN_NEEDED", "the target of a replay lacks the partition that the records were in";
     ForeignHost = FORBIDDEN, "FOREIGN_HOST", "`Host` or `Origin` names another host, so this may be a cross-site request";
     InvalidBody = BAD_REQUEST, "INVALID_BODY", "the body is not a JSON object with this endpoint's fields";
+    InvalidCsrfToken = FORBIDDEN, "INVALID_CSRF_TOKEN", "a change with a session cookie needs the session's token in `x-kuorum-csrf`";
     InvalidPageToken = BAD_REQUEST, "INVALID_PAGE_TOKEN", "`page_token` was not issued for this list";
     InvalidPath = BAD_REQUEST, "INVALID_PATH", "a path parameter is invalid, such as text in place of a number";
     InvalidQuery = BAD_REQUEST, "INVALID_QUERY", "a query parameter is unknown or has an invalid value";
@@ -123,6 +126,14 @@ impl ApiError {
         Self::kafka(code, detail)
     }
 
+    /// Fails if a command result is an error.
+    pub(super) fn check(outcome: &Outcome) -> Result<(), Self> {
+        match outcome.is_ok() {
+            true => Ok(()),
+            false => Err(Self::outcome(outcome)),
+        }
+    }
+
     /// Creates the error for when no controller is active or the active one is unreachable.
     pub(super) fn no_controller(leader: Option<u64>, detail: impl Into<String>) -> Self {
         let mut refused = Self::kafka(ErrorCode::NotController, detail);
@@ -169,6 +180,12 @@ impl ApiError {
     /// The Kafka code, if there is one.
     pub(super) fn kafka_code(&self) -> Option<ErrorCode> {
         self.0.kafka
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        Self::kafka(refusal.code, refusal.message)
     }
 }
 
@@ -258,6 +275,8 @@ fn status_of(code: ErrorCode) -> StatusCode {
         ErrorCode::TopicDeletionDisabled
         | ErrorCode::PolicyViolation
         | ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::TransactionalIdAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed => StatusCode::FORBIDDEN,
         ErrorCode::NotController
         | ErrorCode::BrokerNotAvailable

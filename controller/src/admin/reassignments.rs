@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -9,6 +10,7 @@ use kuorum_admin_api::{
     Page, PartitionAssignment, PlaceQuery, PlannedReassignment, Reassignment, ReassignmentPage,
     ReassignmentProgress, ReassignmentReport, ReassignmentRequest,
 };
+use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::control::command::{Reassign, ReassignPartition};
 use kuorum_metadata::control::{Command, CommandReply, reassignment};
 use kuorum_metadata::record::ConfigResource;
@@ -16,6 +18,7 @@ use kuorum_metadata::{MetadataImage, PartitionImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
+use super::access::Access;
 use super::context::Json;
 use super::extract::{Body, Path, Query};
 use super::page::{filtered, number_key, page, partition_filter};
@@ -29,12 +32,19 @@ use crate::broker_client::Survey;
     (status = 200, body = ReassignmentPage)))]
 pub(super) async fn list(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Query(query): Query<PlaceQuery>,
 ) -> Result<Json<ReassignmentPage>, ApiError> {
     let image = admin.quorum.image();
     let list = filtered("reassignments", partition_filter(&query)?);
+    if let Some(topic) = &query.topic {
+        access.require(Operation::Describe, Resource::topic(topic))?;
+    }
     let to_command = &query;
-    let moving = image.topics().flat_map(|topic| {
+    let topics = image
+        .topics()
+        .filter(|topic| access.may_describe_topic(&topic.name));
+    let moving = topics.flat_map(|topic| {
         let partitions = topic.partitions.iter();
         partitions
             .filter(move |(index, partition)| {
@@ -46,6 +56,7 @@ pub(super) async fn list(
     let Page {
         items,
         next_page_token,
+        ..
     } = page(&query.page(), &list, moving, |(topic, index)| {
         format!("{}\0{}", topic.name, number_key(*index))
     })?;
@@ -77,6 +88,7 @@ pub(super) async fn list(
             .collect(),
         next_page_token,
         throttle: throttle_in_force(&image),
+        filtered: access.filters(Operation::Describe, ResourceType::Topic),
         unreachable_brokers,
     }))
 }

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use super::context::RequestContext;
 use super::events;
+use super::login::Caller;
 use super::problem::{ApiError, ProblemCode};
 use super::{Admin, BODY_BYTES};
 use crate::quorum::{ControllerId, controller_name};
@@ -46,7 +47,7 @@ const HOP_BY_HOP: [&str; 9] = [
     "upgrade",
 ];
 /// Paths that every controller serves itself.
-pub(super) const LOCAL: [&str; 1] = ["/api/v1/openapi.json"];
+pub(super) const LOCAL: [&str; 2] = ["/api/v1/openapi.json", "/api/v1/session"];
 /// Paths that a controller serves itself if the active controller is unavailable.
 pub(super) const LOCAL_FALLBACK: [&str; 2] = ["/api/v1/cluster/health", "/api/v1/quorum"];
 
@@ -127,6 +128,24 @@ struct ForwardError {
     why: String,
 }
 
+/// Starts a request to a path below [`RELAY`] of another controller.
+pub(super) fn request(
+    admin: &Admin,
+    method: Method,
+    to: ControllerId,
+    address: &str,
+    target: &str,
+) -> client::RequestBuilder {
+    let identity = admin.quorum.identity();
+    admin
+        .client
+        .request(method, address, &format!("{RELAY}{target}"))
+        .header(HEADER_CLUSTER_ID, &identity.cluster_id)
+        .header(HEADER_FROM, controller_name(identity.controller_id))
+        .header(HEADER_TO, controller_name(to))
+        .header(HEADER_VERSION, VERSION)
+}
+
 /// Forwards a request to the active controller.
 async fn forward(
     admin: &Admin,
@@ -140,17 +159,13 @@ async fn forward(
         .uri
         .path_and_query()
         .map_or("/", |target| target.as_str());
-    let identity = admin.quorum.identity();
-    let mut forwarded = admin
-        .client
-        .request(head.method.clone(), address, &format!("{RELAY}{target}"))
-        .header(HEADER_CLUSTER_ID, &identity.cluster_id)
-        .header(HEADER_FROM, controller_name(identity.controller_id))
-        .header(HEADER_TO, controller_name(leader))
-        .header(HEADER_VERSION, VERSION)
+    let mut forwarded = request(admin, head.method.clone(), leader, address, target)
         .header(HEADER_HOPS, "1")
         .header(HEADER_REQUEST_ID, &context.id)
         .body(body);
+    if let Some(caller) = head.extensions.get::<Caller>() {
+        forwarded = caller.forward(forwarded);
+    }
     if let Some(kind) = head.headers.get(header::CONTENT_TYPE) {
         forwarded = forwarded.header(header::CONTENT_TYPE, kind);
     }

@@ -7,6 +7,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body as Content;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::{StatusCode, header};
@@ -15,6 +16,7 @@ use kuorum_admin_api::{
     MAX_PAGE_SIZE, PageQuery, PlaceQuery, ReplaySalvage, ReplayState, SalvageDeleted,
     SalvageDetail, SalvageItem, SalvagePage, SalvageRecords, SalvageReplay,
 };
+use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::events::EventKind;
 use kuorum_metadata::image::SalvageReplayImage;
 use kuorum_metadata::{MetadataImage, TopicImage};
@@ -24,6 +26,7 @@ use kuorum_storage::salvage::ItemId;
 use serde::Deserialize;
 
 use super::Admin;
+use super::access::Access;
 use super::context::Json;
 use super::extract::{Body, NoParameters, Path, Query};
 use super::page::{filtered, page, partition_filter};
@@ -41,10 +44,15 @@ const CHUNK: usize = 4 * 1024 * 1024;
     (status = 200, body = SalvagePage)))]
 pub(super) async fn list(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Query(query): Query<PlaceQuery>,
 ) -> Result<Json<SalvagePage>, ApiError> {
     let image = admin.quorum.image();
     let location = partition_filter(&query)?;
+    if let Some(topic) = &query.topic {
+        access.require(Operation::Describe, Resource::topic(topic))?;
+    }
+    let is_filtered = access.filters(Operation::Describe, ResourceType::Topic);
     let list = filtered("salvage", location);
     let asked = query.page();
     // Validate the token and page size before querying brokers.
@@ -58,7 +66,7 @@ pub(super) async fn list(
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
     // One extra item shows whether there is a next page. Brokers cannot filter, so a filtered list
     // requests full pages.
-    let at_once = match location.is_some() {
+    let at_once = match location.is_some() || is_filtered {
         true => MAX_PAGE_SIZE,
         false => (size + 1).min(MAX_PAGE_SIZE),
     };
@@ -70,7 +78,10 @@ pub(super) async fn list(
         // Items beyond `at_once` may have gaps, because each broker stops at that limit.
         for (id, mut namesakes) in survey.items.into_iter().take(at_once) {
             after.clone_from(&id);
-            namesakes.retain(|held| query.matches(&held.item.topic, held.item.partition));
+            namesakes.retain(|held| {
+                query.matches(&held.item.topic, held.item.partition)
+                    && access.may_describe_topic(&held.item.topic)
+            });
             if !namesakes.is_empty() {
                 found.push((id, namesakes));
             }
@@ -85,9 +96,10 @@ pub(super) async fn list(
     let items = page.items.into_iter().flat_map(|(_, namesakes)| namesakes);
     Ok(Json(SalvagePage {
         items: items
-            .map(|held| view(&admin, &image, &causes, held))
+            .map(|held| view(&admin, &access, &image, &causes, held))
             .collect(),
         next_page_token: page.next_page_token,
+        filtered: is_filtered,
         unreachable_brokers: unreachable.iter().map(|broker| broker.0).collect(),
     }))
 }
@@ -101,15 +113,24 @@ fn is_plain(letter: char) -> bool {
     (status = 200, body = SalvageDetail), (status = 409)))]
 pub(super) async fn get(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Path(id): Path<String>,
     _: Query<NoParameters>,
 ) -> Result<Json<SalvageDetail>, ApiError> {
     let image = admin.quorum.image();
     let (held, unreachable_brokers) = find(&admin, &image, &id).await?;
     Ok(Json(SalvageDetail {
-        item: view(&admin, &image, &causes(&admin), held),
+        item: view(&admin, &access, &image, &causes(&admin), held),
         unreachable_brokers,
     }))
+}
+
+/// Returns the name of an item's topic. If the topic has been deleted, only brokers know it.
+pub(super) async fn topic_of(admin: &Admin, image: &MetadataImage, id: &str) -> Option<String> {
+    match image.topic_by_id(parse(id).ok()?.topic_id) {
+        Some(topic) => Some(topic.name.clone()),
+        None => Some(find(admin, image, id).await.ok()?.0.item.topic),
+    }
 }
 
 /// Looks up an item on the brokers. Also returns the brokers that did not respond.
@@ -187,7 +208,13 @@ fn causes(admin: &Admin) -> Causes {
     })
 }
 
-fn view(admin: &Admin, image: &MetadataImage, causes: &Causes, held: LocatedItem) -> SalvageItem {
+fn view(
+    admin: &Admin,
+    access: &Access,
+    image: &MetadataImage,
+    causes: &Causes,
+    held: LocatedItem,
+) -> SalvageItem {
     let LocatedItem {
         item, stored_as, ..
     } = held;
@@ -196,7 +223,9 @@ fn view(admin: &Admin, image: &MetadataImage, causes: &Causes, held: LocatedItem
         .salvage_replays(&stored_as)
         .filter(|(_, _, replay)| replay.history.agrees_with(&history))
         .filter_map(|(name, target, replay)| {
-            let topic = image.topic_by_id(target)?;
+            let topic = image
+                .topic_by_id(target)
+                .filter(|topic| access.may_describe_topic(&topic.name))?;
             let replayed_so_far = admin.replays.replayed_so_far(name, target).unwrap_or(0);
             let reached = replay.acknowledged.max(replayed_so_far);
             Some(report(&item.id, topic, replay, reached))
@@ -340,13 +369,15 @@ pub(super) async fn segment(
 
 /// Replays the item's records into a topic exactly once, even if the request is repeated. Responds
 /// when the replay finishes, or with its progress after a few seconds. The replay then continues in
-/// the background, and repeating the request waits for it again.
+/// the background, and repeating the request waits for it again. The caller also needs WRITE on the
+/// target.
 #[utoipa::path(post, operation_id = "replaySalvage", tag = "salvage", path = "/api/v1/salvage/{id}/replay", params(("id" = String, Path)), request_body = ReplaySalvage, responses(
     (status = 200, body = SalvageReplay, description = "The replay has finished"),
     (status = 202, body = SalvageReplay, description = "The replay is running"),
     (status = 409)))]
 pub(super) async fn replay(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Path(id): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
@@ -359,12 +390,21 @@ pub(super) async fn replay(
         true => Body::<ReplaySalvage>::from_request(request, &admin).await?,
         false => Body(ReplaySalvage::default()),
     };
-    replay_into(&admin, &id, asked).await
+    replay_into(&admin, &access, &id, asked).await
 }
 
-async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Response, ApiError> {
+async fn replay_into(
+    admin: &Admin,
+    access: &Access,
+    id: &str,
+    asked: ReplaySalvage,
+) -> Result<Response, ApiError> {
     let parsed = parse(id)?;
     let image = admin.quorum.image();
+    let source = image.topic_by_id(parsed.topic_id).map(|topic| &topic.name);
+    if let Some(target) = asked.target.as_ref().or(source) {
+        access.require(Operation::Write, Resource::topic(target))?;
+    }
     let found = find(admin, &image, id).await;
     let target = match (&asked.target, image.topic_by_id(parsed.topic_id)) {
         (Some(name), _) => image.topic(name).ok_or_else(|| {
@@ -404,6 +444,7 @@ async fn replay_into(admin: &Admin, id: &str, asked: ReplaySalvage) -> Result<Re
             parsed.partition,
             held.item.records,
             history_of(&held.item),
+            access.actor(),
         )
         .await
         .map_err(|error| match ErrorCode::from(error.code) {

@@ -1,9 +1,11 @@
 //! `GET|POST /topics`, `GET|DELETE /topics/{t}`, `POST /topics/{t}/partitions`.
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use kuorum_admin_api::{AddPartitions, AddPartitionsReport, CreateTopic, NameQuery, Page, Topic};
+use kuorum_metadata::acl::{Operation, ResourceType};
 use kuorum_metadata::config_def::nearest;
 use kuorum_metadata::control::command::{
     CreatePartitions, CreateTopics, DeleteTopics, NewPartitions, NewTopic, TopicSelector,
@@ -13,6 +15,7 @@ use kuorum_metadata::image::is_internal_topic;
 use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 
+use super::access::Access;
 use super::context::Json;
 use super::extract::{Body, NoParameters, Path, Query, pointer_part};
 use super::page::{filtered, page};
@@ -24,15 +27,19 @@ use super::{Admin, mismatched};
     (status = 200, body = Page<Topic>)))]
 pub(super) async fn list(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Query(query): Query<NameQuery>,
 ) -> Result<Json<Page<Topic>>, ApiError> {
     let image = admin.quorum.image();
-    let topics = image.topics().filter(|topic| query.matches(&topic.name));
+    let topics = image
+        .topics()
+        .filter(|topic| query.matches(&topic.name) && access.may_describe_topic(&topic.name));
     let list = filtered("topics", query.name.as_ref());
     let page = page(&query.page(), &list, topics, |topic| topic.name.clone())?;
     Ok(Json(Page {
         items: page.items.iter().map(|topic| view(&image, topic)).collect(),
         next_page_token: page.next_page_token,
+        filtered: access.filters(Operation::Describe, ResourceType::Topic),
     }))
 }
 
@@ -56,8 +63,10 @@ pub(super) async fn get(
     (status = 404, description = "The topic was deleted right after its creation"), (status = 409)))]
 pub(super) async fn create(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Body(request): Body<CreateTopic>,
 ) -> Result<Response, ApiError> {
+    access.require_on_cluster_or_topic(Operation::Create, &request.name)?;
     // The Kafka protocol uses −1 for the default. In this API the field is omitted instead.
     if request.partitions.is_some_and(|count| count < 1) {
         return Err(ApiError::kafka(
@@ -259,9 +268,15 @@ pub(super) fn config_pointer(map: &str, keys: &[String], message: &str) -> Strin
 /// Maximum number of topics to search for a "did you mean" suggestion.
 const MAX_SUGGESTION_CANDIDATES: usize = 1_000;
 
-/// Returns the unknown-topic error, with a suggestion if a similar name exists.
+/// Returns the unknown-topic error, with a suggestion if the caller may describe a similar name.
 pub(super) fn unknown(image: &MetadataImage, name: &str) -> ApiError {
+    let access = Access::current();
     let topics = image.topics().take(MAX_SUGGESTION_CANDIDATES);
+    let topics = topics.filter(|topic| {
+        access
+            .as_ref()
+            .is_some_and(|it| it.may_describe_topic(&topic.name))
+    });
     let meant = match nearest(name, topics.map(|topic| topic.name.as_str())) {
         Some(known) => format!("; did you mean {known}?"),
         None => String::new(),

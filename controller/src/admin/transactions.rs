@@ -4,17 +4,20 @@
 //! Invariant: a transaction is aborted by its coordinator, in all partitions. It is aborted in a
 //! single partition only if no coordinator tracks it there.
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use kuorum_admin_api::{
     HangingTransactions, MAX_PAGE_SIZE, NameQuery, Page, PageQuery, PartitionProducer, Transaction,
     TransactionDetail, TransactionPage, TransactionQuery,
 };
+use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::rpc::internal::{ListQuery, ProducersQuery};
 use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::PartitionIndex;
 use kuorum_protocol::error_code::ErrorCode;
 
+use super::access::Access;
 use super::context::Json;
 use super::extract::{NoParameters, Path, Query};
 use super::page::{after, filtered, invalid_token, token};
@@ -39,6 +42,7 @@ const STATES: [&str; 8] = [
     responses((status = 200, body = TransactionPage)))]
 pub(super) async fn list(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Query(query): Query<TransactionQuery>,
 ) -> Result<Json<TransactionPage>, ApiError> {
     let state = query.state.as_deref();
@@ -49,9 +53,13 @@ pub(super) async fn list(
         name: query.id.clone(),
         ..NameQuery::default()
     };
-    let wanted = (query.id.is_some() || state.is_some()).then_some(|item: &Transaction| {
-        ids.matches(&item.id) && state.is_none_or(|state| state == item.state)
-    });
+    let is_filtered = access.filters(Operation::Describe, ResourceType::TransactionalId);
+    let wanted =
+        (query.id.is_some() || state.is_some() || is_filtered).then_some(|item: &Transaction| {
+            access.allows(Operation::Describe, Resource::transactional_id(&item.id))
+                && ids.matches(&item.id)
+                && state.is_none_or(|state| state == item.state)
+        });
     // The API documentation limits numbers to the `i64` range.
     if query
         .open_for_ms
@@ -75,6 +83,7 @@ pub(super) async fn list(
         next_page_token: listed.page.next_page_token,
         unreachable_brokers: listed.unreachable_brokers,
         missing_partitions: listed.missing_partitions,
+        filtered: is_filtered,
     }))
 }
 
@@ -83,12 +92,17 @@ pub(super) async fn list(
     responses((status = 200, body = TransactionDetail)))]
 pub(super) async fn get(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Path(id): Path<String>,
     _: Query<NoParameters>,
 ) -> Result<Json<TransactionDetail>, ApiError> {
     let image = admin.quorum.image();
-    let found = admin.broker_client.transaction(&image, &id).await;
-    Ok(Json(found?))
+    let mut detail = admin.broker_client.transaction(&image, &id).await?;
+    detail
+        .topics
+        .retain(|it| access.may_describe_topic(&it.topic));
+    detail.filtered = access.filters(Operation::Describe, ResourceType::Topic);
+    Ok(Json(detail))
 }
 
 /// Aborts the open transaction of a transactional id and fences its producer, whose next request
@@ -120,15 +134,20 @@ pub(super) async fn abort(
     responses((status = 200, body = HangingTransactions)))]
 pub(super) async fn hanging(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     _: Query<NoParameters>,
 ) -> Json<HangingTransactions> {
     let image = admin.quorum.image();
     admin.broker_client.refresh_reports(&image).await;
-    let found = admin.broker_client.hanging(&image).await;
+    let mut found = admin.broker_client.hanging(&image).await;
+    found
+        .items
+        .retain(|it| access.allows(Operation::Read, Resource::topic(&it.topic)));
     Json(HangingTransactions {
         items: found.items,
         unreachable_brokers: found.unreachable.iter().map(|broker| broker.0).collect(),
         missing_partitions: found.missing.into_iter().collect(),
+        filtered: access.filters(Operation::Read, ResourceType::Topic),
     })
 }
 
@@ -186,6 +205,7 @@ pub(super) async fn producers(
     Ok(Json(Page {
         items,
         next_page_token,
+        filtered: false,
     }))
 }
 

@@ -3,6 +3,7 @@
 //! Queries send one request per broker, by default with a one-second timeout. Results may be
 //! partial and list the brokers that did not respond.
 
+mod audit;
 mod coordinated;
 mod groups;
 mod hanging;

@@ -72,8 +72,11 @@ impl Story {
             move || sees.load(Ordering::SeqCst),
             Clock::seeded(1),
             self.going_down.clone(),
-            filter,
-            EventId(from),
+            Subscription {
+                filter,
+                from: EventId(from),
+                authorize: Box::new(|_| true),
+            },
             permit,
         ))
     }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)] // a story that cannot be set up has failed
 
+mod access;
 mod admin;
 mod elections;
 mod events;
