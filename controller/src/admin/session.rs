@@ -6,6 +6,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use kuorum_admin_api::{CreateSession, Session};
 use kuorum_metadata::config_def::AuthorizerMode;
+use kuorum_protocol::error_code::ErrorCode;
 use kuorum_security::Secret;
 use kuorum_transport::http::login::{Credential, Identity};
 use kuorum_transport::{Instant, Peer};
@@ -14,7 +15,7 @@ use super::Admin;
 use super::context::Json;
 use super::extract::{Body, NoParameters, Query};
 use super::login::{Caller, cookie_name, reject, users};
-use super::problem::{ApiError, ProblemCode};
+use super::problem::ApiError;
 
 const COOKIE_ATTRIBUTES: &str = "Path=/; HttpOnly; Secure; SameSite=Strict";
 
@@ -49,7 +50,7 @@ pub(super) async fn create(
         (None, None, None) => None,
         _ => {
             let detail = "give either username and password, or token";
-            return ApiError::new(ProblemCode::InvalidBody, detail).into_response();
+            return ApiError::kafka(ErrorCode::InvalidRequest, detail).into_response();
         }
     };
     let (authenticator, users) = (&admin.security.authenticator, users(&admin));
