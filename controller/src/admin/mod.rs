@@ -51,6 +51,7 @@ use kuorum_admin_api::{BASE_PATH, Problem};
 use kuorum_metadata::acl::Operation::{
     Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
 };
+use kuorum_metadata::command::QuotaClient;
 use kuorum_metadata::config_def::ControllerConfig;
 use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_protocol::error_code::ErrorCode;
@@ -277,9 +278,17 @@ async fn wrong_method(method: Method) -> ApiError {
 impl Admin {
     /// Executes a command on this controller, which must be the active one.
     async fn decide(&self, command: Command) -> Result<CommandReply, ApiError> {
-        let actor = Access::current().map(|access| access.actor());
-        let (reply, _) = self.active.command_once(command, None, actor).await?;
-        Ok(reply)
+        let access = Access::current();
+        let actor = access.as_ref().map(Access::actor);
+        let client = access.map(|access| QuotaClient {
+            user: access.caller.identity.principal.name().to_owned(),
+            client_id: String::new(),
+            strict: true,
+        });
+        let decided = self
+            .active
+            .metered_command(command, None, actor, client.as_ref());
+        Ok(decided.await?.0.reply)
     }
 }
 
