@@ -83,7 +83,7 @@ pub(super) async fn check(
         return Ok(next.run(request).await);
     }
     let (mut head, body) = request.into_parts();
-    let mut access = access_of(&admin, &head, format!("{BASE_PATH}{}", route.path))?;
+    let mut access = access_of(&admin, &head, &format!("{BASE_PATH}{}", route.path))?;
     access.audit_allowed |= route.permission == Permission::Salvage(Operation::Read);
     match route.permission {
         Permission::Public
@@ -129,13 +129,13 @@ pub(super) async fn check_metrics(
 ) -> Result<Response, ApiError> {
     let (head, body) = request.into_parts();
     if admin.config.security.metrics_authentication {
-        let access = access_of(&admin, &head, "/metrics".to_owned())?;
+        let access = access_of(&admin, &head, "/metrics")?;
         access.require(Operation::Describe, Resource::CLUSTER)?;
     }
     Ok(next.run(Request::from_parts(head, body)).await)
 }
 
-fn access_of(admin: &Admin, head: &Parts, path: String) -> Result<Access, ApiError> {
+fn access_of(admin: &Admin, head: &Parts, path: &str) -> Result<Access, ApiError> {
     let Some(caller) = head.extensions.get::<Caller>() else {
         let detail = "the request was not authenticated";
         return Err(ApiError::new(ProblemCode::AuthenticationFailed, detail));
