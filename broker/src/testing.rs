@@ -163,7 +163,7 @@ impl TestBroker {
              group.consumer.max.size=2\nreplica.fetch.response.max.bytes=1048576\n\
              max.incremental.fetch.session.cache.slots=10\nfetch.memory.max.bytes=1073741824\n{settings}",
             data.as_path().display(),
-            // A disk that had failed before the start.
+            // Simulate a disk that failed before the broker started.
             gone.as_path().display()
         );
         let values = config_def::BrokerConfig::load(&parse_properties(&text).expect("properties"))
@@ -396,7 +396,7 @@ pub(crate) fn follower_fetch(fetch_offset: i64) -> FetchRequest {
     request
 }
 
-/// A change of partition 0 that changes nothing yet.
+/// Builds an empty change of partition 0, for the caller to fill in.
 pub(crate) fn change(topic: &str) -> PartitionChange {
     PartitionChange {
         topic_id: topic_id(topic),

@@ -1,8 +1,8 @@
-//! A user moves to Jl. A and then to Jl. B. The first change fails and becomes a dead letter; when
-//! it is replayed, the old address comes back, unless what followed it has gone the same way.
+//! A user moves to Jl. A and then to Jl. B. The first change fails and becomes a dead letter;
+//! replaying it restores the old address, unless the later change was dead-lettered too.
 //!
-//! Needs a cluster:
-//! `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example address_dead_letter`
+//! Needs a cluster: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example
+//! address_dead_letter`
 
 #![allow(clippy::print_stdout, reason = "an example shows what it does")]
 
@@ -17,7 +17,7 @@ use kuorum_client::{
 };
 use parking_lot::Mutex;
 
-/// Processes a topic until so many records are done.
+/// Processes a topic until the given number of records are done.
 async fn process(
     bootstrap: &str,
     (group, topic): (&str, &str),
@@ -52,7 +52,7 @@ async fn story(bootstrap: &str, name: &str, in_order: bool) -> Result<String, Bo
     }
 
     let address = Arc::<Mutex<String>>::default();
-    // The database does not answer when the first change comes, and does later.
+    // The database is unavailable for the first change, and available afterwards.
     let change = |database_answers: bool| {
         let address = Arc::clone(&address);
         move |record: ConsumerRecord| {
@@ -78,7 +78,7 @@ async fn story(bootstrap: &str, name: &str, in_order: bool) -> Result<String, Bo
         .process(change(false))?;
     process(bootstrap, (&group, &topic), 2, processor).await?;
 
-    // Somebody is on duty, and the database is back.
+    // The database has recovered, and an operator replays the dead letters.
     let letters = if in_order { 2 } else { 1 };
     let processor = OrderedProcessor::builder().process(change(true))?;
     process(bootstrap, (&replay, &dead), letters, processor).await?;

@@ -1,5 +1,6 @@
-//! A user is called Budi and then Joko. A pool whose workers take whatever comes ends with Budi,
-//! and commits before anything is done. The same two records through an `OrderedProcessor`.
+//! A user is renamed to Budi and then to Joko. An unordered worker pool ends with Budi, and commits
+//! before the records are processed. An `OrderedProcessor` then handles the same two records
+//! correctly.
 //!
 //! Needs no broker: `cargo run -p kuorum-client --example budi_and_joko`
 
@@ -13,7 +14,7 @@ use std::time::Duration;
 use kuorum_client::{ConsumerRecord, OrderedProcessor};
 use parking_lot::Mutex;
 
-/// The row of the one user, and how often it was written.
+/// The user's database row, and how often it was written.
 #[derive(Default)]
 struct Users {
     name: String,
@@ -45,7 +46,8 @@ async fn pool_that_takes_whatever_comes() -> Result<(), Box<dyn Error>> {
         .into_iter()
         .map(|record| tokio::spawn(rename(Arc::clone(&users), record)))
         .collect();
-    // All records are handed out, so the loop commits what it has read. Who dies now has lost both.
+    // All records are dispatched, so the loop commits what it has read. A crash now would lose
+    // both.
     let (committed, writes) = (tasks.len(), users.lock().writes);
     for task in tasks {
         task.await??;

@@ -1,4 +1,5 @@
-//! Rp1.000.000 come in and Rp500.000 go out. Whoever handles the withdrawal first refuses it.
+//! A deposit of Rp1.000.000 is followed by a withdrawal of Rp500.000. If the withdrawal is
+//! processed first, it is rejected.
 //!
 //! Needs no broker: `cargo run -p kuorum-client --example deposit_and_withdrawal`
 
@@ -31,7 +32,7 @@ impl Account {
     }
 }
 
-/// Money that comes in is looked at more closely than money that goes out.
+/// A deposit takes longer to process than a withdrawal.
 async fn book(
     account: Arc<Mutex<Account>>,
     record: ConsumerRecord,

@@ -1,4 +1,4 @@
-//! Where duplicates come from, and how a producer's numbers stop them. Needs no broker:
+//! Where duplicates come from, and how a producer's sequence numbers prevent them. Needs no broker:
 //! `cargo run -p kuorum-client --example duplicates`
 
 use std::io::{self, Write};
@@ -17,8 +17,8 @@ fn main() -> io::Result<()> {
     with_numbers(out)
 }
 
-/// The broker writes down what arrives, and the producer sends again what is not acknowledged. Both
-/// are right.
+/// The broker appends every batch that arrives, and the producer retries every unacknowledged one.
+/// Both behave correctly.
 fn without_numbers(out: &mut impl Write) -> io::Result<()> {
     let mut log = Vec::new();
     for (reading, is_ack_lost) in READINGS {
@@ -33,7 +33,7 @@ fn without_numbers(out: &mut impl Write) -> io::Result<()> {
     tell(out, &log)
 }
 
-/// What `enable.idempotence` adds: the broker takes only the number that comes next.
+/// With `enable.idempotence`, the broker accepts only the next sequence number.
 fn with_numbers(out: &mut impl Write) -> io::Result<()> {
     let mut log = Vec::new();
     let mut send = |number: usize, reading| match number.cmp(&log.len()) {

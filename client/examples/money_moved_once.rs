@@ -1,5 +1,5 @@
-//! Money moves between two accounts of a real table, once, however often its event comes. Needs no
-//! broker: `cargo run -p kuorum-client --example money_moved_once --features sqlite`
+//! Money moves between two accounts of a real table, once, however often the event is delivered.
+//! Needs no broker: `cargo run -p kuorum-client --example money_moved_once --features sqlite`
 
 use std::error::Error;
 use std::io::{self, Write};
@@ -10,7 +10,7 @@ use kuorum_client::{DedupError, DedupStore, EventId, Source, SqliteStore};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // One connection: a database in memory is the connection's own.
+    // Use one connection, because each connection has its own in-memory database.
     let pool = sqlx::sqlite::SqlitePoolOptions::new().max_connections(1);
     run(pool.connect("sqlite::memory:").await?, &mut io::stdout()).await
 }
@@ -25,7 +25,7 @@ async fn run(pool: SqlitePool, out: &mut impl Write) -> Result<(), Box<dyn Error
     let day = Duration::from_secs(24 * 3600);
     let store = SqliteStore::open(pool.clone(), "transfers", day).await?;
 
-    // The second comes three times, and the third asks for more than there is.
+    // The second event is delivered three times, and the third exceeds the balance.
     let events = [
         ("transfer-1", 20_000),
         ("transfer-2", 50_000),
@@ -34,7 +34,7 @@ async fn run(pool: SqlitePool, out: &mut impl Write) -> Result<(), Box<dyn Error
         ("transfer-3", 50_000),
     ];
     for (name, amount) in events {
-        // As a handler would be called, on whichever thread.
+        // Spawn a task, as a processor would, so that the handler may run on any thread.
         let outcome = tokio::spawn(handle(store.clone(), EventId::new(name)?, amount)).await?;
         match outcome {
             Ok(done) => writeln!(out, "{name}: done {done:?}")?,

@@ -12,7 +12,7 @@ use kuorum_client::ProducerRecord;
 use crate::support::proxy::{Fault, Proxy};
 use crate::support::{Brokers, Result, unique};
 
-// One thread: both batches are ready before the producer's task sends the first.
+// With a single thread, both batches are ready before the producer's task sends the first.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result {
     let brokers = Brokers::from_env()?;

@@ -1,7 +1,7 @@
-//! A producer dies between sending and the answer, and the one that takes over sends the same
-//! event: the log has it twice, its effect happens once. Needs a broker, whose topic
-//! `restarted-producer` it writes to:
-//! `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example restarted_producer --features sled`
+//! A producer crashes before it gets the acknowledgement, and its replacement sends the same event.
+//! The log has the event twice, but its effect is applied once. Needs a broker, whose topic
+//! `restarted-producer` it writes to: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client
+//! --example restarted_producer --features sled`
 
 use std::error::Error;
 use std::io::{self, Write};
@@ -33,7 +33,8 @@ pub async fn run(
     store: &SledStore,
     out: &mut impl Write,
 ) -> Result<(), Box<dyn Error>> {
-    // The id belongs to the event. It is there before the first try, and outlives the producer.
+    // The id belongs to the event. It is created before the first attempt, and outlives the
+    // producer.
     let id = EventId::random();
     let event = ProducerRecord::new(topic, r#"{"amount": 50000}"#)
         .with_key("user_10")
@@ -42,10 +43,10 @@ pub async fn run(
     let first = Producer::new(ProducerConfig::new(bootstrap)?)?;
     let answer = first.send(event.clone()).await?;
     first.flush().await;
-    // It dies before it looks at the answer.
+    // The producer crashes before it reads the acknowledgement.
     drop((answer, first));
 
-    // For the broker the next one is somebody else, whose numbers begin anew.
+    // The replacement gets a new producer id, so the broker cannot detect the duplicate.
     let second = Producer::new(ProducerConfig::new(bootstrap)?)?;
     second.send(event).await?.await?;
 
@@ -60,7 +61,7 @@ pub async fn run(
             return Err(format!("{found} of 2 records came").into());
         }
         for record in records {
-            // Those of earlier runs have other ids.
+            // Events from earlier runs have other ids.
             if EventId::of(&record).ok().as_ref() != Some(&id) {
                 continue;
             }

@@ -1,5 +1,6 @@
-//! Budi gives Joko money: the withdrawal and the deposit count both, or neither. Run it against any
-//! cluster: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client --example transfer`
+//! Budi transfers money to Joko: the withdrawal and the deposit are both committed, or neither is.
+//! Run it against any cluster: `KUORUM_BOOTSTRAP=localhost:9092 cargo run -p kuorum-client
+//! --example transfer`
 
 #![allow(
     clippy::print_stdout,
@@ -38,16 +39,16 @@ async fn main() -> support::Result {
     Ok(())
 }
 
-/// Either both records count or none. What to do about an error depends on its kind.
+/// Either both records are committed or neither is. How to handle an error depends on its kind.
 async fn transfer(
     producer: &mut TransactionalProducer,
     amount: &str,
 ) -> Result<(), TransactionError> {
     loop {
         match try_transfer(producer, amount).await {
-            // Nothing of it counts, so it can be done again.
+            // The transaction was aborted, so the transfer can be retried.
             Err(TransactionError::Abortable(why)) => println!("once more: {why}"),
-            // It must not be done again before it is known that it does not count.
+            // The transfer must not be retried until the transaction is known to have aborted.
             Err(TransactionError::Unknown(_)) => return producer.outcome().await,
             outcome => return outcome,
         }
@@ -70,7 +71,7 @@ fn record(topic: &str, who: &'static str, amount: &str) -> ProducerRecord {
     ProducerRecord::new(topic, amount.to_owned()).with_key(who)
 }
 
-/// The sum of what counts in each topic.
+/// Sums the committed amounts in each topic.
 async fn amounts(brokers: &Brokers) -> support::Result<Vec<u64>> {
     let mut sums = Vec::new();
     for topic in TOPICS {

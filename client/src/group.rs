@@ -135,7 +135,7 @@ pub struct GroupConsumer {
     next_commit: Monotonic,
     /// The subscribed topics.
     topics: BTreeSet<String>,
-    /// The metadata version that `check_access` last reported on or found in order.
+    /// The metadata version that `check_access` last checked.
     checked_view: Option<u64>,
     /// Whether some subscribed topic was denied or missing in that version.
     needs_metadata: bool,

@@ -61,7 +61,8 @@ impl Dialer {
         let prepare = async {
             let secured = self.secured.get_or_try_init(|| self.secure()).await?;
             if let Some(tokens) = &secured.tokens {
-                // Within the login, an outage of the token endpoint would count as a rejection.
+                // Fetch the token before the login, where an outage of the token endpoint would
+                // count as a rejection.
                 tokens.get().await?;
             }
             Ok::<_, ClientError>(secured)

@@ -61,8 +61,7 @@ struct MockState {
     generation: i32,
     /// Fetches get a response of another API.
     is_confused: bool,
-    /// The partitions that the member gets with the next generations; the last ones again and
-    /// again.
+    /// The member's assignments in the next generations. The last assignment repeats.
     shares: VecDeque<Vec<i32>>,
     /// The error codes of the next heartbeats. Later ones succeed.
     beats: VecDeque<ErrorCode>,

@@ -356,11 +356,11 @@ async fn a_commit_is_retried_and_applied_once() {
 async fn whatever_is_not_committed_is_aborted_before_the_next_begins() {
     for level in [1, 2] {
         let (servers, mut producer) = MockCluster::new(level).await;
-        // Dropped.
+        // The transaction is dropped.
         let transaction = producer.begin().await.unwrap();
         transaction.send(record()).await.unwrap().await.unwrap();
         drop(transaction);
-        // Aborted.
+        // The transaction is aborted.
         let transaction = producer.begin().await.unwrap();
         transaction.send(record()).await.unwrap();
         transaction.abort().await.unwrap();
@@ -372,7 +372,7 @@ async fn whatever_is_not_committed_is_aborted_before_the_next_begins() {
         let error = transaction.commit().await.unwrap_err();
         assert!(matches!(error, TransactionError::Abortable(_)), "{error}");
         assert!(error.to_string().contains("INVALID_RECORD"), "{error}");
-        // So does a record that `send` rejects.
+        // A record that `send` rejects also aborts the transaction.
         let transaction = producer.begin().await.unwrap();
         let elsewhere = transaction.send(record().with_partition(9)).await;
         assert!(matches!(elsewhere, Err(TransactionError::Abortable(_))));

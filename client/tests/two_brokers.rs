@@ -74,7 +74,7 @@ struct Cluster {
     producers: i64,
     /// The broker id and base sequence of every Produce request.
     produced: Vec<(i32, i32)>,
-    /// Batches, one log for both brokers.
+    /// The batches of the log, which both brokers share.
     log: Vec<Bytes>,
     start: i64,
     metadata_requests: u32,
@@ -98,7 +98,7 @@ impl Cluster {
         self.log.iter().map(|batch| view(batch)).collect()
     }
 
-    /// Appends unless it is there already; returns the base offset.
+    /// Appends the batch unless it is a duplicate, and returns its base offset.
     fn append(&mut self, bytes: &Bytes) -> i64 {
         let batch = BatchView::parse(bytes).unwrap();
         let (producer, sequence) = (batch.producer_id(), batch.base_sequence());
@@ -226,7 +226,7 @@ impl Cluster {
             let next = |batch: &&Bytes| {
                 BatchView::parse(batch).unwrap().next_offset().0 > asked.fetch_offset
             };
-            // One batch at a time, whole, as a broker does.
+            // Return one whole batch per fetch.
             part.records = self.log.iter().find(next).cloned();
         }
         FetchResponse {

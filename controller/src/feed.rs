@@ -40,7 +40,8 @@ pub fn lines(
             applied.mark_unchanged();
             match quorum.published().next(next, CHUNK_BYTES) {
                 Next::Image(image, end) => {
-                    // Everything below `end` is in it; offsets of lines are inclusive.
+                    // The image covers the offsets below `end`, but a feed line names its last
+                    // offset.
                     yield Ok(line(&FeedLine::Snapshot {
                         offset: end - 1,
                         records: image.to_records(),

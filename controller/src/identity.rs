@@ -60,11 +60,11 @@ pub struct MetadataDir {
     pub dir: RealDir,
     /// The cluster, controller and directory ids.
     pub identity: Identity,
-    /// Released when the process ends, however it ends.
+    /// The directory lock, which is released when the process ends for any reason.
     _lock: <RealDir as Dir>::Lock,
 }
 
-/// A new cluster id: 128 random bits as 22 letters, as Kafka makes them.
+/// Generates a cluster id in Kafka's format: 128 random bits as 22 characters.
 pub fn generate_cluster_id() -> String {
     let text = id_to_text(Uuid::new_v4());
     // A leading dash would look like an option on a command line.

@@ -1,6 +1,6 @@
 //! The SCRAM users from `format --add-scram`, which are committed when the quorum is founded.
 //!
-//! Invariant: the file holds only derived keys, from which nobody can log in.
+//! Invariant: the file holds only derived keys, which are not enough to log in.
 
 use std::io;
 

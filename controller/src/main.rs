@@ -171,7 +171,8 @@ fn format_directory(format: &Format) -> Result<()> {
 fn run(path: &Path) -> Result<()> {
     let config = load(path)?;
     let is_json = config.log_format == LogFormat::Json;
-    // openraft logs every failed request to a peer. What stops it is reported by `Failure`.
+    // openraft logs every failed request to a peer. Its fatal errors are reported by `Failure`
+    // instead.
     drop(logging::start("info,openraft=off", is_json).context("cannot start logging")?);
     descriptors::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()

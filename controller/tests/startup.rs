@@ -22,7 +22,7 @@ impl MetadataDir {
         self.dir.path().join("data")
     }
 
-    /// Writes a valid file, then `changes` over it; returns where it is.
+    /// Writes a valid config file with `changes` applied, and returns its path.
     fn file(&self, changes: &[(&str, &str)]) -> PathBuf {
         let data = self.data();
         let mut values = vec![

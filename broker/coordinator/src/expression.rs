@@ -181,7 +181,7 @@ impl Translator<'_> {
         Some(counts)
     }
 
-    /// After `(`: a group, or flags for the rest of the current one.
+    /// Parses what follows `(`: a group, or flags for the rest of the current group.
     fn open_group(&mut self) -> Option<()> {
         let outer = self.flags;
         if self.eat("?P<") || self.eat("?<") {
@@ -250,7 +250,7 @@ impl Translator<'_> {
         Some(())
     }
 
-    /// After `\d`, `\s`, `\w`, `\p`, or their negations in upper case.
+    /// Parses the class of `\d`, `\s`, `\w`, `\p`, or their negations in upper case.
     fn escaped_class(&mut self, letter: char) -> Option<Class> {
         let mut is_negated = letter.is_ascii_uppercase();
         let class = match letter.to_ascii_lowercase() {
@@ -308,8 +308,8 @@ impl Translator<'_> {
         })
     }
 
-    /// After `[`. Classes do not nest and have no set operators, and a `-` that forms no range is a
-    /// literal, as is a `]` in first place.
+    /// Parses the class that follows `[`. Classes do not nest and have no set operators. A `-` that
+    /// forms no range is a literal, as is a `]` in first place.
     fn bracketed_class(&mut self) -> Option<Class> {
         let is_negated = self.eat("^");
         let mut class = self.class_item()?;

@@ -24,7 +24,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
 pub struct Overview {
     pub group: String,
     pub state: State,
-    /// Since when it has been in its state.
+    /// When the group entered its current state.
     pub since: Timestamp,
     pub generation: i32,
     pub kind: Kind,
@@ -33,7 +33,8 @@ pub struct Overview {
     pub members: usize,
     pub rebalances: Rebalances,
     pub offsets: Offsets,
-    /// The topics that its members subscribe to. `None` without members, or if they do not say.
+    /// The topics that the members subscribe to. `None` if there are no members or their
+    /// subscriptions are unknown.
     pub subscriptions: Option<BTreeSet<String>>,
     /// Which member reads each partition.
     pub readers: BTreeMap<(String, i32), String>,
@@ -74,7 +75,7 @@ impl<T> Shard<T> {
         let readers = described.as_ref().map(readers).unwrap_or_default();
         let mut subscriptions = members.subscriptions().filter(|_| !members.is_empty());
         if let Some(topics) = &mut subscriptions {
-            // An assignor may hand out topics that nobody subscribes to.
+            // An assignor may assign topics that no member subscribes to.
             topics.extend(readers.keys().map(|(topic, _)| topic.clone()));
         }
         Overview {
@@ -122,8 +123,8 @@ impl Overview {
         subscriptions.is_some_and(|topics| !topics.contains(topic))
     }
 
-    /// Whether it is stuck. `unread` is the time of the oldest record that it has not read, if
-    /// there is one.
+    /// Whether the group is stuck. `unread` is the timestamp of its oldest unread record, if there
+    /// is one.
     #[must_use]
     pub fn stuck(&self, unread: Option<Timestamp>, now: Timestamp) -> Option<Stuck> {
         let age = |at: Timestamp| Duration::from_millis(now.millis_since(at).max(0).unsigned_abs());
@@ -164,7 +165,7 @@ mod tests {
             kind: Kind::Classic,
             session_timeout: Duration::ZERO,
             metadata: Bytes::new(),
-            // Version 0, one topic, "t", one partition.
+            // The bytes are a version 0 assignment of one partition of topic "t".
             assignment: [b"\0\0\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0", &[partition][..]]
                 .concat()
                 .into(),
@@ -192,8 +193,9 @@ mod tests {
         let reads_nothing =
             |minutes: u64| Some(Stuck::NoProgress(Duration::from_secs(minutes * 60)));
         let rebalances = |minutes: u64| Some(Stuck::Rebalances(Duration::from_secs(minutes * 60)));
-        // How many members; minutes since the last commit, since the state began, since the oldest
-        // unread record was written, and between ten rebalances and now.
+        // Each row has the member count, four ages in minutes, and the expected result. The ages
+        // are those of the last commit, the current state, the oldest unread record and the tenth
+        // latest rebalance.
         type Ages = [Option<i64>; 4];
         let rows: [(usize, Ages, Option<Stuck>); 11] = [
             (2, [Some(9), Some(9), Some(9), None], reads_nothing(9)),

@@ -27,7 +27,7 @@ const TOPIC_ID: u32 = 0;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub offset: Offset,
-    /// The epoch of the record before it, for finding out that a log was cut (KIP-320).
+    /// The leader epoch of the last consumed record, used to detect log truncation (KIP-320).
     pub leader_epoch: LeaderEpoch,
     /// Application-defined metadata.
     pub metadata: String,

@@ -22,7 +22,7 @@ pub struct Settings {
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`
     pub expiry_interval: Duration,
-    /// For groups whose partitions the coordinator assigns.
+    /// The settings of KIP-848 groups.
     pub consumer: ConsumerSettings,
 }
 
@@ -43,7 +43,7 @@ pub struct ConsumerSettings {
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
-    /// Whether the cluster's feature level allows storing classic members in such a group.
+    /// Whether the cluster's feature level allows storing classic members in a KIP-848 group.
     pub mixed_groups: bool,
 }
 

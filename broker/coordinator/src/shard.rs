@@ -58,7 +58,7 @@ pub struct MemberDescription {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    /// Its own protocol, which differs from the group's during a migration.
+    /// The member's own protocol, which differs from the group's during a migration.
     pub kind: Kind,
     /// The member's session timeout.
     pub session_timeout: Duration,
@@ -98,7 +98,7 @@ pub struct Shard<T> {
 }
 
 impl<T> Shard<T> {
-    /// Without groups. What the log holds is to be [`replay`](crate::Machine::replay)ed first.
+    /// Creates an empty shard. The caller must [`replay`](crate::Machine::replay) the log first.
     pub fn new(settings: Settings, now: Now) -> Self {
         Self {
             next_expiry: now.monotonic + settings.expiry_interval,
@@ -330,7 +330,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Members leave, or are removed. One result for each.
+    /// Removes members from a group, and returns one result per member.
     pub fn leave(
         &mut self,
         group: &str,
@@ -380,7 +380,7 @@ impl<T> Shard<T> {
         })
     }
 
-    /// The protocol of a group, if it is here.
+    /// Returns a group's protocol, or `None` if this shard does not have the group.
     pub fn kind(&self, group: &str) -> Option<Kind> {
         self.groups.get(group).map(|group| group.members.kind())
     }

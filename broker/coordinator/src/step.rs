@@ -34,11 +34,11 @@ pub enum Response {
 /// An OffsetFetch request for one group.
 #[derive(Clone, Debug)]
 pub struct OffsetsQuery {
-    /// The member of KIP-848 that asks, if one does.
+    /// The KIP-848 member that sent the request, if any.
     pub member_id: Option<String>,
     /// −1 for a client that is not a group member.
     pub member_epoch: i32,
-    /// Partitions by topic; `None` for all of which something is committed.
+    /// The requested partitions by topic, or `None` for all that have a committed offset.
     pub topics: Option<Vec<(String, Vec<i32>)>>,
     /// Whether the client requires stable offsets, because it will start consuming there.
     pub stable: bool,
@@ -64,7 +64,8 @@ impl FoundOffsets {
         unstable.is_some_and(|partitions| partitions.contains(&partition))
     }
 
-    /// Whether there are partitions and every one is unstable, so that no consumer starts on this.
+    /// Whether the response has partitions and all are unstable, so that no consumer can start from
+    /// it.
     pub(crate) fn is_all_unstable(&self) -> bool {
         !self.unstable.is_empty()
             && self.topics.iter().all(|(topic, partitions)| {
@@ -92,7 +93,8 @@ pub(crate) enum Then<T> {
     Applied {
         responses: Vec<(T, Response)>,
         undo: Vec<ConsumerRecord>,
-        /// The group before this write changed its protocol. `undo` applies to that.
+        /// The group as it was before this write changed its protocol. `undo` applies to this
+        /// earlier group.
         previous: Option<Box<Members<T>>>,
     },
     /// No request is waiting.

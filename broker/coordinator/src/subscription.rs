@@ -145,7 +145,8 @@ mod tests {
         let topics: &[u8] = b"\0\0\0\x01\0\x01t\xff\xff\xff\xff";
         let owned: &[u8] = b"\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02";
         let rack: &[u8] = b"\0\0\0\x07\0\x02eu";
-        // The version and what follows it; how many topics are owned, and the rack.
+        // Each row has the version and the encoded fields, then the expected number of owned topics
+        // and the expected rack.
         let rows = [
             (0, vec![topics], Some((0, None))),
             (1, vec![topics], Some((0, None))),
@@ -168,7 +169,8 @@ mod tests {
 
     #[test]
     fn an_assignment_names_partitions_by_topic() {
-        // Version 1; topic "ab" with partitions 1 and 0; topic "c" with 2; no user data.
+        // The bytes are version 1, topic "ab" with partitions 1 and 0, topic "c" with partition 2,
+        // and no user data.
         let whole: &[u8] =
             b"\0\x01\0\0\0\x02\0\x02ab\0\0\0\x02\0\0\0\x01\0\0\0\0\0\x01c\0\0\0\x01\0\0\0\x02\xff\xff\xff\xff";
         let rows: [(&[u8], Option<&str>); 5] = [

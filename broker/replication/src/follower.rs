@@ -264,7 +264,7 @@ impl Follower {
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
     ) -> TruncationAction {
         if ticket.offset == Offset::UNKNOWN && self.phase != Phase::Truncating {
-            return TruncationAction::None; // duplicate of a response already handled
+            return TruncationAction::None; // This duplicates a response that was already handled.
         }
         self.generation += 1;
         self.truncation_by_epochs(response, log, own_end_of)

@@ -319,7 +319,7 @@ impl IsrState {
             return false;
         };
         if request.proposal.number != number {
-            return false; // response to an abandoned proposal (KAFKA-12686)
+            return false; // The response is for an abandoned proposal (KAFKA-12686).
         }
         match reply {
             IsrReply::Accepted {

@@ -88,8 +88,8 @@ impl AuditRecord {
 #[derive(Debug)]
 pub struct Folder {
     capacity: usize,
-    /// Each kind of event and outcome has its own bound, so that strangers' failed logins cannot
-    /// crowd out the rest.
+    /// Each kind of event and outcome has its own bound, so that failed logins of unknown clients
+    /// cannot displace other records.
     groups: BTreeMap<(bool, Outcome), Group>,
 }
 

@@ -142,7 +142,8 @@ impl KeySet {
         let subject = claims[&options.subject_claim]
             .as_str()
             .filter(|s| !s.trim().is_empty());
-        // A token that only the skew admits still needs a session of positive length.
+        // A token that is valid only within the allowed clock skew still needs a session of
+        // positive length.
         let expires_ms = if expiry > now {
             expiry
         } else {
@@ -163,7 +164,7 @@ impl KeySet {
         if header.alg.family() == AlgorithmFamily::Hmac || header.crit.is_some() {
             return Err(TokenError::Malformed);
         }
-        // This fails only if a provider is installed already, which serves as well.
+        // This fails only if a provider is already installed, and that provider works too.
         let _ = RING_PROVIDER.install_default();
         let candidates = self.0.iter().filter(|key| {
             (header.kid.is_none() || key.id == header.kid)

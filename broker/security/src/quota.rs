@@ -150,7 +150,7 @@ impl TokenBucket {
 }
 
 /// A bounded table of rates or buckets. While it is full, all new keys share one entry, so that
-/// inventing client ids neither exhausts memory nor evicts anybody's usage.
+/// inventing client ids neither exhausts memory nor evicts another client's usage.
 #[derive(Debug)]
 pub struct Buckets<K, V> {
     entries: HashMap<K, (V, i64)>,

@@ -70,8 +70,8 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     // Sled chooses the modes of its files, so the directory keeps other users out.
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    // The caller may have created some of them just now, so all are synced. Those that this
-    // process may not read, or that cannot be synced, are not new.
+    // The caller may have just created some of the parents, so sync all of them. A parent that this
+    // process cannot read or sync is not new.
     for parent in fs::canonicalize(path)?.ancestors().skip(1) {
         let synced = ignore(ErrorKind::PermissionDenied, sync(parent));
         let synced = ignore(ErrorKind::ReadOnlyFilesystem, synced);
@@ -80,7 +80,7 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// sled would take a snapshot that a killed process left half-written for the newest.
+/// sled would mistake a snapshot that a killed process left half-written for the newest one.
 pub(crate) fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
     for entry in fs::read_dir(path)? {
         let entry = entry?;

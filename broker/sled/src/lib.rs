@@ -31,7 +31,8 @@ pub type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 pub struct Database {
     /// Reads take the lock too: sled splits and merges pages while it reads.
     state: Mutex<State>,
-    /// Opened once: the kernel reports a failed write only to those who had the file open.
+    /// Opened once, because the kernel reports a failed write only on descriptors that were open at
+    /// the time.
     log: File,
 }
 
@@ -121,7 +122,8 @@ impl Database {
         applied.inspect_err(|error| state.failure = Some(error.clone()))
     }
 
-    /// The second half: all that was applied is durable. Other writes may be applied meanwhile.
+    /// The second half of [`write`](Self::write): makes all applied changes durable. Other writes
+    /// may be applied meanwhile.
     ///
     /// # Errors
     /// As [`write`](Self::write).
@@ -129,7 +131,7 @@ impl Database {
         if let Err(error) = self.log.sync_data() {
             self.state.lock().failure.get_or_insert(error.into());
         }
-        // Of two concurrent syncs, only one is told of a failed write.
+        // Of two concurrent syncs, only one would get the error of a failed write.
         self.lock().map(drop)
     }
 
@@ -152,7 +154,8 @@ impl State {
         if changes.is_empty() {
             return Ok(());
         }
-        // What reads have written goes first: sled cannot page in from behind the barrier.
+        // First flush the pages that reads have changed, because sled cannot load pages that were
+        // written after the barrier.
         self.flush()?;
 
         // sled does not write a log buffer that has an open reservation, and its recovery stops at
@@ -171,7 +174,8 @@ impl State {
             keys.push(key);
         }
         self.db.apply_batch(batch)?;
-        // The next access to a page splits or merges it. That belongs behind the barrier too.
+        // The next access to a page splits or merges it, and that must also happen before the
+        // barrier is released.
         for key in keys {
             self.db.contains_key(key)?;
         }

@@ -48,10 +48,11 @@ impl Authenticator {
         let oauth = oauth.filter_map(|it| it.security.sasl.as_ref()?.oauth.as_ref());
         Self {
             listeners: listeners.collect(),
-            // The cluster id serves only until the first user exists, when there is nothing to hide.
+            // The cluster id is the salt key only until the first user exists. Before that, there
+            // are no user names to hide.
             verifier: Verifier::new(config.cluster_id.as_bytes()),
             keys: KeySets::new(oauth, clock.clone()),
-            // A storm of logins leaves half of the processors to other requests.
+            // A burst of logins may use at most half of the processors.
             derivations: Arc::new(Semaphore::new((processors / 2).max(1))),
             log_limiter: LogLimiter::new(),
         }

@@ -1,7 +1,7 @@
-//! Decides what a new connection has proved before its first request.
+//! Determines a new connection's identity before its first request.
 //!
-//! Invariant: on a TLS connection, only a certificate whose principal is in `node.principals`
-//! makes the peer a node, and only on a listener that nodes use.
+//! Invariant: on a TLS connection, only a certificate whose principal is in `node.principals` makes
+//! the peer a node, and only on a listener that nodes use.
 
 use std::collections::BTreeSet;
 

@@ -18,7 +18,8 @@ use crate::api::context::{Allowed, Context};
 /// leave at 0 because Kafka ignores it with `acks=1`.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(5);
 
-/// For each partition, the end of what a connection has appended and may not see yet.
+/// For each partition, the end offset of the records that this connection appended and that may not
+/// be visible yet.
 #[derive(Debug, Default)]
 pub struct PendingWrites(Mutex<HashMap<(TopicId, PartitionIndex), Allowed<Offset>>>);
 

@@ -89,7 +89,7 @@ struct Shared {
     from: String,
     controllers: Vec<ControllerPeer>,
     active: watch::Sender<Option<u64>>,
-    /// Where in `controllers` the next search for the active one begins.
+    /// The index in `controllers` at which the next search for the active controller begins.
     search_from: AtomicUsize,
     /// Controllers whose last response reported a cluster id mismatch, with their error messages.
     strangers: watch::Sender<BTreeMap<u64, String>>,

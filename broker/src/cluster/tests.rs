@@ -168,7 +168,8 @@ async fn a_frozen_controller_is_not_asked_first_again() {
     let address = socket.local_addr().expect("bound").to_string();
     let (second, _second) = controller(2, vec![epoch(9)], vec![beat(false, false)]).await;
     let client = client(vec![ControllerPeer { id: 1, address }, second]);
-    // Neither call has the time to get past the frozen one.
+    // The first call times out on the unresponsive controller. The second gets a response from the
+    // other one.
     for (millis, is_answered) in [(20, false), (2_000, true)] {
         let timeout = Duration::from_millis(millis);
         let reply = client.register(&request(), timeout).await;

@@ -142,7 +142,7 @@ impl GroupWatch {
         let queries: Vec<OffsetsQuery> = overviews.iter().flat_map(report::queries).collect();
         let answers = self.leaders.ask(&queries).await;
         let now = self.clock.now().wall;
-        // The answers are in the order of the questions.
+        // The results are in the order of the queries.
         let mut places = answers.places.into_iter();
         let groups = overviews.into_iter().map(|group| {
             let report = Report::new(&group, || places.next().flatten(), now);

@@ -61,7 +61,7 @@ pub struct Hosted {
     pub(super) removed: AtomicBool,
     /// A copy of [`Partition::is_idle`] that can be read without the lock.
     pub(super) at_rest: AtomicBool,
-    /// Whether serving its replicas that are not in sync is throttled.
+    /// Whether serving this partition's out-of-sync followers is throttled.
     pub(super) served_throttled: AtomicBool,
     /// Whether this replica is not in sync, and fetching it is throttled.
     pub(super) fetched_throttled: AtomicBool,

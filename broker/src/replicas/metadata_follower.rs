@@ -93,12 +93,13 @@ impl MetadataFollower {
             match left {
                 FeedEnd::Stopping => return,
                 FeedEnd::Switching => {
-                    // An even turn tries the active one first.
+                    // Even attempts try the active controller first.
                     turn += turn % 2;
                     continue;
                 }
                 FeedEnd::ForeignQuorum(cause) => {
-                    // A controller that has just restarted can look foreign until it catches up.
+                    // A controller that has just restarted can appear to belong to another quorum
+                    // until it catches up.
                     let due = said_foreign.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL);
                     if backoff >= MAX_BACKOFF && due {
                         said_foreign = Some(Instant::now());

@@ -20,7 +20,7 @@ impl ParkedFetch {
         self.woken.notify_one();
     }
 
-    /// Waits for the first change since [`take_changed`](Self::take_news).
+    /// Waits for the first change since [`take_changed`](Self::take_changed).
     pub async fn woken(&self) {
         while self.changed.lock().is_empty() {
             self.woken.notified().await;

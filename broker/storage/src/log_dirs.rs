@@ -820,8 +820,8 @@ fn boot_id<D: Dir>(dir: &D) -> io::Result<Vec<u8>> {
     Ok(format!("{BOOT_ID_HEAD}\n{}\n", dir.boot_id()?).into_bytes())
 }
 
-/// Reads the quorum id. A damaged file counts as absent, and the broker then recognises its quorum
-/// by its topics.
+/// Reads the quorum id. A damaged file counts as absent, and the broker then identifies the quorum
+/// by comparing topics.
 fn read_quorum_id<D: Dir>(dir: &D) -> io::Result<Option<QuorumId>> {
     let Some(bytes) = dir.read_file(QUORUM_ID)? else {
         return Ok(None);

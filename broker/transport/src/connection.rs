@@ -434,7 +434,8 @@ impl Connection {
     }
 }
 
-/// Applications reach a connection through `Dialing`, so these released names must keep working.
+/// Applications reach a connection through `Dialing`, so these previously released names must keep
+/// working.
 impl Connection {
     /// The same as [`Self::limit_responses`].
     pub fn limit_answers(&self, bytes: usize) {

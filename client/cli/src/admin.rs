@@ -536,8 +536,8 @@ mod tests {
         let quorum = || Outcome::Answer("no majority of the controllers is up".to_owned());
         let reset = || Outcome::HungUp("connection reset".to_owned());
         let silent = || Outcome::Silence("no answer within 3s".to_owned());
-        // (what came of it at a, b and c, whether nobody is there, whether it is no admin API, what
-        // is said)
+        // Each row has the outcomes at the addresses a, b and c, whether nothing listens, whether
+        // the server is not an admin API, and the expected message.
         let rows = [
             (
                 [refused(), refused(), refused()],
@@ -588,8 +588,7 @@ mod tests {
         }
     }
 
-    /// Somebody who takes every connection and hangs up, until the seventh, from which on it
-    /// answers.
+    /// The mock server closes the first six connections, and responds from the seventh on.
     #[tokio::test]
     async fn connections_that_are_reset_are_tried_again_until_the_time_is_up() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -162,7 +162,7 @@ async fn latency(
     let writing = async {
         let written = writer.write(run).await;
         report.produced = Some(written.summary());
-        // A reader that has failed no longer listens.
+        // The send fails only if the reader has already failed.
         let _ = done.send(written.acknowledged);
     };
     let ((), read) = tokio::join!(writing, reader.follow(run, acknowledged));

@@ -19,7 +19,7 @@ pub(crate) struct Completion {
 
 impl Completion {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        // Not straight to stdout: the generator panics on a closed pipe.
+        // Generate into a buffer, because the generator panics on a closed pipe.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "kuorum", &mut script);
         exactly(&String::from_utf8_lossy(&script))

@@ -328,7 +328,7 @@ impl Dump {
         }
     }
 
-    /// Shows an entry of the metadata log: who proposed it, and what it decides.
+    /// Shows an entry of the metadata log: the controller that proposed it, and its records.
     fn entry(&self, record: &Record) -> Result<Result<(), String>, Failure> {
         let value = record.value.as_deref().unwrap_or_default();
         let entry = match serde_json::from_slice(value) {

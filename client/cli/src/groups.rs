@@ -92,7 +92,7 @@ impl Groups {
     }
 }
 
-/// `stuck: it has rebalanced ten times in 2 minutes`.
+/// Formats the reason, as in `stuck: it has rebalanced ten times in 2 minutes`.
 fn stuck(why: &str) -> String {
     format!("stuck: {why}")
 }

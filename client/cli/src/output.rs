@@ -180,7 +180,7 @@ mod tests {
             ("billing\r", r"billing\r"),
             ("\u{1b}[2J\u{1b}[31mX", r"\u{1b}[2J\u{1b}[31mX"),
             ("a\nb\tc\u{7f}\u{9b}d", r"a\nb\tc\u{7f}\u{9b}d"),
-            // What is no control character stays as it is, so nothing is escaped twice.
+            // Only control characters are escaped, so nothing is escaped twice.
             ("zahlungen-é \\r \"", "zahlungen-é \\r \""),
         ] {
             assert_eq!(visible(name), shown);

@@ -541,7 +541,7 @@ mod tests {
         }
     }
 
-    /// The lines of an input, or why it is given up.
+    /// Returns the lines of an input, or the error that stopped the reading.
     async fn lines(input: &[u8], cut: Cut) -> Result<Vec<Bytes>, String> {
         let mut lines = read_lines(Box::new(io::Cursor::new(input.to_vec())), cut);
         let mut read = Vec::new();

@@ -166,7 +166,8 @@ fn load(path: Option<&Path>) -> Result<Profiles, Failure> {
     let Some(path) = path else {
         return Ok(Profiles::new());
     };
-    // A service account often has a home that it cannot enter, and no profiles.
+    // A service account often has an inaccessible home directory, which means that it has no
+    // profiles.
     if variable("KUORUM_PROFILE_FILE").is_none() && !path.exists() {
         return Ok(Profiles::new());
     }
@@ -181,7 +182,8 @@ fn load(path: Option<&Path>) -> Result<Profiles, Failure> {
 fn parse(file: &[u8]) -> Result<Profiles, String> {
     let text = text::read(file).map_err(|error| error.to_string())?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    // Text pasted from a web page has no-break spaces, which an error could not show.
+    // Text pasted from a web page may contain no-break spaces, which would be invisible in an error
+    // message.
     let text = text.replace('\u{a0}', " ");
     let file: Table = toml::from_str(&text).map_err(|_| syntax_errors(&text) + EXAMPLE)?;
     let (mut profiles, mut problems) = (Profiles::new(), Vec::new());

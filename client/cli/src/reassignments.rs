@@ -455,7 +455,7 @@ mod tests {
             };
             assert_eq!(told(&report), expected);
         }
-        // What moves nothing: where it lies, and only a new order.
+        // No data moves if the replicas are unchanged or only reordered.
         for (replicas, expected) in [
             (&[1, 2][..], "everything lies there already"),
             (&[2, 1], "1 partition in a new order of preference"),

@@ -38,12 +38,12 @@ fn thousandths(digits: &str) -> Option<i64> {
     is_sound.then(|| format!("{digits:0<3}")[..3].parse().ok())?
 }
 
-/// Writes a moment, given in milliseconds since 1970: `2026-01-31T12:00:00Z`.
+/// Formats milliseconds since 1970 as `2026-01-31T12:00:00Z`.
 pub(crate) fn rfc3339(ms: i64) -> String {
     format!("{}Z", to_the_second(ms))
 }
 
-/// A moment as people read it: `2026-01-31T12:00:00.000Z`, or `-` if it is unknown.
+/// Formats a timestamp as `2026-01-31T12:00:00.000Z`, or as `-` if it is unknown.
 pub(crate) fn text(ms: i64) -> String {
     if ms < 0 {
         return "-".to_owned();
@@ -51,7 +51,7 @@ pub(crate) fn text(ms: i64) -> String {
     format!("{}.{:03}Z", to_the_second(ms), ms % 1000)
 }
 
-/// A span of time as people read it: `43 s`, or `120 ms` where that is less than a second.
+/// Formats a duration as `43 s`, or as `120 ms` if it is less than a second.
 pub(crate) fn span(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
@@ -74,8 +74,8 @@ fn to_the_second(ms: i64) -> String {
     )
 }
 
-/// The date that lies so many days after 1970-01-01; the inverse of [`days`]. Years are counted
-/// from March, so that a leap day is a year's last; 146,097 days are 400 years.
+/// Returns the date a given number of days after 1970-01-01, the inverse of [`days`]. Years are
+/// counted from March, so that a leap day is the last day of its year. 146,097 days are 400 years.
 fn date_of(day: i64) -> (i64, i64, i64) {
     let day = day + 719_468;
     let (era, day) = (day.div_euclid(146_097), day.rem_euclid(146_097));

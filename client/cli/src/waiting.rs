@@ -33,7 +33,8 @@ pub(crate) async fn for_brokers<T>(cluster: &Cluster, work: impl Future<Output =
     work.await
 }
 
-/// `trying a:1, b:1 … (refused); --bootstrap-server or KUORUM_BOOTSTRAP says where brokers are`.
+/// Formats the note: `trying a:1, b:1 … (refused); --bootstrap-server or KUORUM_BOOTSTRAP says
+/// where brokers are`.
 fn trying(silent: &BTreeMap<String, String>) -> String {
     let addresses: Vec<&str> = silent.keys().map(String::as_str).collect();
     let mut reasons: Vec<&str> = silent.values().map(String::as_str).collect();

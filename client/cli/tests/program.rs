@@ -110,7 +110,7 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
         assert!(stderr.contains(words), "{stderr}");
     }
 
-    // The input is written to its end, and its failure reported, though nobody reads the outcomes.
+    // The whole input is produced and its failure is reported, even if the output is not read.
     let (_, unread) = std::io::pipe().unwrap();
     let mut produce = cluster.command("produce -t small");
     let produce = produce.arg("--file").arg(&lines).stdout(unread).output();
@@ -145,7 +145,8 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
     let mut notes = BufReader::new(bench.stderr.take().unwrap()).lines();
     assert!(notes.any(|note| note.unwrap().contains("kill a leader now")));
     cluster.must("kill broker 3");
-    // This returns once every partition has a leader again. Its records are foreign to the bench.
+    // This returns once every partition has a leader again. The first benchmark did not write these
+    // records.
     cluster.run("bench produce -t t --rate 10 --duration 1s");
     let interrupt = format!("kill -INT {}", bench.id());
     Command::new("sh")

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::{TOPIC, USER, payment};
 
-/// How long a visitor waits. The producer goes on trying for `delivery.timeout.ms`.
+/// How long a visitor waits for the result. The producer keeps retrying for `delivery.timeout.ms`.
 const WAIT: Duration = Duration::from_secs(3);
 
 type Page = (StatusCode, Html<String>);

@@ -1,4 +1,4 @@
-//! What the examples that need a cluster share.
+//! Helpers for the examples that need a cluster.
 
 #![allow(dead_code, reason = "no example uses all of it")]
 

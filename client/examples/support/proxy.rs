@@ -1,4 +1,4 @@
-//! A proxy between a producer and real brokers that spoils one Produce request when told to.
+//! A proxy between a producer and real brokers that can make one Produce request fail.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ pub enum Fault {
     LoseAck,
 }
 
-/// It expects an answer to every request, so it is not for `acks=0`.
+/// The proxy expects a response to every request, so it does not support `acks=0`.
 #[derive(Clone, Debug, Default)]
 pub struct Proxy {
     fault: Arc<Mutex<Option<Fault>>>,

@@ -1,6 +1,6 @@
 //! Gets, caches and refreshes the tokens for OAUTHBEARER.
 //!
-//! Invariant: a token that has not expired stays in use while no new one can be had.
+//! Invariant: a token that has not expired stays in use while no new one is available.
 
 use std::io::Read;
 use std::path::PathBuf;

@@ -53,13 +53,13 @@ impl Service {
         Self::DeadLetterInOrder,
     ];
 
-    /// The name of one of its files or topics.
+    /// Returns the name of one of the service's files or topics.
     pub fn own(self, what: impl std::fmt::Display) -> String {
         format!("{self:?}.{what}")
     }
 }
 
-/// What a transfer adds to two accounts. The first is its key.
+/// Returns the amounts that a transfer adds to two accounts. The first account is the record's key.
 pub fn bookings(number: i64) -> [(i64, i64); 2] {
     [
         (number % ACCOUNTS, -number - 1),
@@ -67,7 +67,7 @@ pub fn bookings(number: i64) -> [(i64, i64); 2] {
     ]
 }
 
-/// Transfers that become dead letters where the policy has any.
+/// Whether the transfer always fails, and so becomes a dead letter if the policy uses them.
 pub fn is_poison(number: i64) -> bool {
     number % 97 == 13
 }
@@ -77,7 +77,7 @@ pub async fn database(folder: &Path, service: Service) -> Result<SqlitePool> {
         .filename(folder.join(service.own("db")))
         .create_if_missing(true)
         .journal_mode(SqliteJournalMode::Wal)
-        // Processes are killed, not the machine.
+        // The test kills only processes, so the database need not sync.
         .synchronous(SqliteSynchronous::Off);
     Ok(SqlitePoolOptions::new()
         .max_connections(1)
@@ -110,7 +110,8 @@ struct Bank {
     tried: Mutex<HashSet<i64>>,
 }
 
-/// The file that asks a service to stop half-way through a transfer. It deletes it and stops.
+/// Returns the path of a file that makes a service stop halfway through a transfer. The service
+/// deletes the file when it stops.
 pub fn breakpoint(service: Service, number: i64) -> PathBuf {
     service.own(format!("stop-at-{number}")).into()
 }
@@ -264,7 +265,8 @@ impl Bank {
                 }
                 bank.fail_at_first(number)?;
                 bank.stop_if_asked(number).await;
-                // Work of uneven length, so that records would overtake if they could.
+                // Vary the processing time, so that a missing ordering guarantee would reorder
+                // records.
                 tokio::time::sleep(Duration::from_millis(number as u64 % 7)).await;
                 bank.note(number)
             }

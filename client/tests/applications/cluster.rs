@@ -1,4 +1,4 @@
-//! Processes that end with their test.
+//! Child processes that are stopped when their test ends.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

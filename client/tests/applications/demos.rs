@@ -1,4 +1,4 @@
-//! Every example prints what it is there to show.
+//! Checks that every example prints its expected output.
 
 #![allow(clippy::print_stdout, reason = "`--nocapture` shows the examples")]
 

@@ -29,7 +29,7 @@ fn start(folder: &Path, brokers: &Brokers, instance: &str) -> Child {
         .unwrap()
 }
 
-/// The transfers that a service has handled, with repeats, in the order in which it did.
+/// The transfers that a service has handled, in order and with duplicates.
 fn journal(folder: &Path, service: Service) -> Vec<i64> {
     let text = fs::read_to_string(folder.join(service.own("journal"))).unwrap();
     let whole = &text[..text.rfind('\n').unwrap_or(0)];
@@ -70,14 +70,14 @@ async fn disturb(cluster: &Cluster, folder: &Path, producer: &Producer, round: i
     for breakpoint in &breakpoints {
         wait_until(&format!("{breakpoint:?}"), async || !breakpoint.exists()).await;
     }
-    // Starts what is missing, and waits until the cluster is healthy.
+    // Starts the nodes that are down, and waits until the cluster is healthy.
     cluster.run("up");
     Ok(())
 }
 
 /// After a crash a key may go back and repeat transfers. It may never skip ahead.
 fn assert_keys_in_order(service: Service, journal: &[i64]) {
-    // A plain dead letter is overtaken by design.
+    // With the plain dead-letter policy, later records of a key may overtake a failed one.
     let is_ordered = |number: &i64| service != Service::DeadLetter || !bank::is_poison(*number);
     for account in 0..ACCOUNTS {
         let counts = |number: &i64| number % ACCOUNTS == account && is_ordered(number);

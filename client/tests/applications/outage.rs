@@ -31,7 +31,7 @@ async fn two_minutes_without_a_leader() -> Result {
     cluster.lose_all_in_sync(write).await;
     for number in 0..14 {
         for (topic, producer, outcomes) in &mut writers {
-            // Each fills a batch, and so has a deadline of its own.
+            // Each record fills a batch, and so has its own delivery deadline.
             let record = ProducerRecord::new(*topic, format!("{number:10000}"));
             let delivery = producer.send(record).await?;
             outcomes.spawn(async move { (number, delivery.await) });

@@ -91,7 +91,7 @@ impl Topic {
         }
     }
 
-    /// Deletes it, creates it again and writes `a` to `e`.
+    /// Deletes the topic, recreates it and writes `a` to `e`.
     async fn recreate(&self) {
         let request = DeleteTopicsRequest {
             topics: vec![DeleteTopicState {
@@ -139,7 +139,7 @@ fn text(record: &ConsumerRecord) -> String {
     String::from_utf8_lossy(record.value.as_ref().unwrap()).into_owned()
 }
 
-/// Polls up to the last of the expected values, which must be all that came.
+/// Polls until the last expected value arrives, and checks that no other values did.
 async fn expect(
     expected: &str,
     mut poll: impl AsyncFnMut() -> Result<Vec<ConsumerRecord>, ConsumeError>,

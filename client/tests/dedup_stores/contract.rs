@@ -22,9 +22,9 @@ pub trait Bed: Sized {
 
     async fn new(place: &Path, test_name: &str) -> Self;
     async fn open(&self, clock: Clock, retention: Duration) -> Result<Self::Store, DedupError>;
-    /// The effect: writes a word once more.
+    /// The effect under test, which inserts a word.
     async fn write(transaction: &mut Through<Self>, word: &str) -> Result<(), DedupError>;
-    /// How often a word is written.
+    /// Returns how often a word was inserted.
     async fn count(&self, store: &Self::Store, word: &str) -> i64;
     /// Marks the store with a future format version.
     async fn make_newer(&self);
@@ -203,7 +203,7 @@ async fn a_crash_leaves_nothing_half_done<B: Bed>(place: &Path) {
 
 const DIED: i32 = 86;
 
-/// Has one effect, and ends the process in the middle of the next.
+/// Applies one effect, and exits the process in the middle of the next.
 pub async fn crash<B: Bed>(place: &Path) {
     let bed = B::new(place, "crash").await;
     let store = open(&bed).await;
@@ -227,7 +227,7 @@ async fn a_newer_store_is_refused<B: Bed>(bed: &B) {
     assert!(refused.to_string().contains("update this program"));
 }
 
-/// How many events a second are done in batches of 100, each with an effect of its own.
+/// Measures events per second, in batches of 100 with one effect per event.
 pub async fn speed<B: Bed>(place: &Path) -> f64 {
     const BATCHES: usize = 500;
     let bed = B::new(place, "speed").await;

@@ -16,15 +16,14 @@ use tempfile::TempDir;
 
 use crate::contract::Bed;
 
-/// PostgreSQL does not run as root; then it runs as nobody.
+/// PostgreSQL refuses to run as root, so root starts it as the user `nobody`.
 const NOBODY: u32 = 65534;
 
-/// A server of this test's own, which is reached by a socket in its directory and not over the
-/// network.
+/// A PostgreSQL server for one test, which listens only on a Unix socket in its directory.
 pub struct Server(TempDir);
 
 impl Server {
-    /// None, with a line that says so, if PostgreSQL is not installed.
+    /// Starts a server. Prints a note and returns `None` if PostgreSQL is not installed.
     pub fn start() -> Option<Self> {
         let server = Self(tempfile::tempdir().unwrap());
         if server.command("initdb").arg("--version").output().is_err() {
@@ -208,7 +207,7 @@ pub async fn a_role_need_not_create_tables(place: &Path) {
         let id = EventId::random();
         let done = store.once(&id, Source::Group, effect).await;
         assert_eq!(done.unwrap(), Done::Now);
-        // As after a restore of the schema alone.
+        // Simulate a restore of the schema without its data.
         run("DELETE FROM kuorum_store").await;
     }
 }

@@ -15,7 +15,7 @@ impl Mount {
     fn new(image: &Path) -> Option<Self> {
         let path = image.with_extension("mounted");
         std::fs::create_dir(&path).unwrap();
-        // The journal is committed only when somebody syncs.
+        // The file system journal is committed only on an explicit sync.
         let mut mount = Command::new("mount");
         let mount = mount.args(["-o", "loop,commit=600"]).arg(image).arg(&path);
         succeeds(mount).then(|| Self(path))

@@ -45,7 +45,7 @@ async fn many_workers_have_each_effect_once() {
     let store = SledStore::open(place.path(), Duration::from_secs(60))
         .await
         .unwrap();
-    // Every event is there twice.
+    // Every event is delivered twice.
     let records = (0..40).map(|offset| {
         let mut record = ConsumerRecord::new("payments", 0, offset, "");
         record.key = Some(format!("user_{}", offset % 7).into());

@@ -103,7 +103,8 @@ impl Dialing for Memory {
     }
 }
 
-/// A record every 10 s during 145 s without a leader: three are older than two minutes by then.
+/// A record is sent every 10 s during 145 s without a leader, so three exceed the two-minute
+/// delivery timeout.
 #[tokio::test(start_paused = true)]
 async fn records_outlast_an_outage_or_fail_in_order() {
     for (settings, expired) in [(&[("delivery.timeout.ms", "600000")][..], 0), (&[], 3)] {

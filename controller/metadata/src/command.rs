@@ -48,14 +48,14 @@ pub enum Command {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CommandReply {
-    /// One result per topic asked for, in that order.
+    /// One result per requested topic, in the request's order.
     CreateTopics(Vec<CreateTopicResult>),
     DeleteTopics(Vec<DeleteTopicResult>),
     CreatePartitions(Vec<CreatePartitionsResult>),
     /// The response to both `AlterConfigs` and `ReplaceConfigs`.
     AlterConfigs(Vec<AlterConfigsResult>),
     ElectLeaders(Vec<ElectLeadersResult>),
-    /// One result per partition asked for, in that order.
+    /// One result per requested partition, in the request's order.
     Reassign(Vec<ReassignResult>),
     UnregisterBroker(Outcome),
     DrainBroker(Outcome),
@@ -169,14 +169,14 @@ pub struct NewTopic {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopicResult {
     pub name: String,
-    /// Zero when it failed or was only validated.
+    /// Zero if the creation failed or was only validated.
     pub topic_id: TopicId,
     pub outcome: Outcome,
     /// −1 when it failed.
     pub num_partitions: i32,
     /// −1 when it failed.
     pub replication_factor: i16,
-    /// The overrides the topic begins with.
+    /// The topic's initial config overrides.
     pub configs: BTreeMap<String, String>,
 }
 

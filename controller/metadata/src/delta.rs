@@ -50,7 +50,8 @@ impl MetadataDelta {
         *self == Self::default()
     }
 
-    /// Adds what a later step changed. A topic made and removed in between appears only as removed.
+    /// Merges a later delta into this one. A topic that was created and deleted in between appears
+    /// only as removed.
     pub fn merge(&mut self, later: Self) {
         self.topics_created.extend(later.topics_created);
         self.partitions_changed.extend(later.partitions_changed);

@@ -65,7 +65,7 @@ pub struct Event {
     /// When the controllers decided or recorded it; see [`crate::RecordBatch::decided_at`].
     #[serde(rename = "at_ms")]
     pub at: Timestamp,
-    /// The topic it is about. `None` also if the topic was gone by then.
+    /// The event's topic. Also `None` if the topic had already been deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

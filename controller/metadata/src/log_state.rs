@@ -26,8 +26,8 @@ pub enum LogState {
 }
 
 impl LogState {
-    /// Whether a replica that comes back like this may keep its place in the ISR or ELR: it has
-    /// lost nothing.
+    /// Whether a replica that returns in this state has lost no records, and so may stay in the ISR
+    /// or ELR.
     #[must_use]
     pub fn has_lost_nothing(self) -> bool {
         matches!(self, Self::Intact | Self::New | Self::Unreadable)
@@ -71,7 +71,7 @@ impl LogStates {
         matching.map(|(key, _)| *key)
     }
 
-    /// How many replicas have lost something.
+    /// Returns the number of replicas that have lost records.
     #[must_use]
     pub fn damaged(&self) -> usize {
         let states = self.0.values();

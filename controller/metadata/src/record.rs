@@ -454,7 +454,8 @@ pub struct RegisterBroker {
     pub in_controlled_shutdown: bool,
     /// The broker's software version, for display.
     pub version: String,
-    /// The number of its last [`BrokerEvent`]; stated in snapshots, none when it registers.
+    /// The number of the broker's last [`BrokerEvent`]. Set in snapshots, but not in a new
+    /// registration.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub last_report: u64,
     /// The maximum number of replicas, or `None` for no limit.
@@ -535,7 +536,7 @@ pub enum BrokerEventKind {
     SalvageDeleted {
         /// The item's id.
         item: String,
-        /// How many records it held, where they had been counted.
+        /// The item's record count, if it had been computed.
         records: Option<u64>,
         /// The retention limit or the request that caused the deletion.
         reason: String,

@@ -91,7 +91,7 @@ pub struct RpcError {
     /// The closest Kafka error code, such as 41 (NOT_CONTROLLER).
     pub code: i16,
     pub message: String,
-    /// With NOT_CONTROLLER: who is active, if known.
+    /// With NOT_CONTROLLER: the active controller, if known.
     #[serde(default)]
     pub active_controller: Option<u64>,
     /// With NOT_CONTROLLER: the controller lost leadership before the change was confirmed, so it
@@ -273,7 +273,7 @@ pub struct ReportEventsRequest {
     /// a lost response records them twice. Older controllers ignore them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deletions: Vec<DeletedRecords>,
-    /// Generations that consumer groups here have begun; otherwise like `deletions`.
+    /// Rebalances of the groups that this broker coordinates. Handled like `deletions`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rebalances: Vec<GroupRebalance>,
     /// Transactional producers that this broker fenced. Handled like `deletions`.
@@ -281,7 +281,7 @@ pub struct ReportEventsRequest {
     pub fenced_producers: Vec<FencedProducer>,
 }
 
-/// One thing that happened on a broker.
+/// An event that occurred on a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedEvent {
     /// Sequence number, starting at 1 and incremented for each event this process reports.

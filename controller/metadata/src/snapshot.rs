@@ -142,8 +142,8 @@ fn unpack(body: &[u8], text_length: u64) -> Result<Vec<u8>, SnapshotError> {
     let not_understood =
         |why: &dyn std::fmt::Display| SnapshotError::NotUnderstood(why.to_string());
     let decoder = zstd::stream::read::Decoder::with_buffer(body).map_err(|e| not_understood(&e))?;
-    // One byte more than declared is enough to see that there is more; the buffer grows only as
-    // bytes come.
+    // Reading one byte more than declared detects excess data. The buffer grows only as bytes
+    // arrive.
     let mut text = Vec::new();
     decoder
         .take(text_length + 1)

@@ -59,7 +59,7 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// A broker opened its session stream.
+    /// Records that a broker has opened its session stream.
     ///
     /// # Errors
     /// NOT_CONTROLLER, or the broker is not registered under this epoch.

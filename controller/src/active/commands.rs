@@ -139,7 +139,7 @@ impl Active {
     /// Executes an admin command. Returns the reply and the offset of its records, if any.
     ///
     /// # Errors
-    /// NOT_CONTROLLER, busy, or no majority.
+    /// If this controller is not active, is busy, or cannot reach a majority.
     pub async fn command(&self, command: Command) -> Result<(CommandReply, Option<i64>), RpcError> {
         self.command_once(command, None, None).await
     }
@@ -149,7 +149,7 @@ impl Active {
     /// events of the change name `actor`.
     ///
     /// # Errors
-    /// NOT_CONTROLLER, busy, or no majority.
+    /// If this controller is not active, is busy, or cannot reach a majority.
     pub async fn command_once(
         &self,
         command: Command,
@@ -165,7 +165,7 @@ impl Active {
     /// As [`Active::command_once`], within the `controller_mutation_rate` of `client`.
     ///
     /// # Errors
-    /// NOT_CONTROLLER, busy, or no majority.
+    /// If this controller is not active, is busy, or cannot reach a majority.
     pub async fn metered_command(
         &self,
         command: Command,

@@ -22,7 +22,7 @@ pub(super) const MAX_WAITING: usize = 8_192;
 pub(super) struct ActiveState {
     pub term: Term,
     pub epoch: ControllerEpoch,
-    /// The applied image and all that has been decided since.
+    /// The applied image, with all pending decisions applied on top.
     pub projected: MetadataImage,
     pub heartbeats: Heartbeats,
     pub mutation_quotas: MutationQuotas,

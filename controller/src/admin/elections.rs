@@ -217,7 +217,7 @@ fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>
     }
 }
 
-/// `43 s`, or `120 ms` where that is less than a second.
+/// Formats a duration as `43 s`, or as `120 ms` if it is less than a second.
 fn age(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),

@@ -222,7 +222,7 @@ pub(super) fn partitions_of(image: &MetadataImage, topic: &str) -> BTreeSet<Part
     })
 }
 
-/// The broker that leads the partition which the name belongs to.
+/// Returns the coordinator for a name, which is the leader of the partition that the name maps to.
 fn coordinator_of<'a, T: Coordinated>(
     image: &'a MetadataImage,
     name: &str,

@@ -235,8 +235,8 @@ impl BrokerClient {
         self.content(image, held, PATH_SALVAGE_BATCH, &query).await
     }
 
-    /// What the leader of a partition knows of a producer; `None` if it cannot be asked or does not
-    /// lead.
+    /// Returns a partition leader's state for a producer, or `None` if the broker is unreachable or
+    /// not the leader.
     pub async fn producer(
         &self,
         image: &MetadataImage,
@@ -316,7 +316,7 @@ mod tests {
                 ],
                 &[("a", 30, &[1, 2, 3], &[2])],
             ),
-            // A later leader went on where the shorter copy ends.
+            // A later leader continued from the end of the shorter copy.
             (
                 &[(1, 20, &[(3, 10)]), (2, 30, &[(3, 10), (4, 20)])],
                 &[("a", 30, &[1, 2], &[2])],
@@ -335,7 +335,7 @@ mod tests {
                 ],
                 &[("a.3", 30, &[1], &[1]), ("a.5", 40, &[2, 3], &[2])],
             ),
-            // An epoch that begins where the other copy ends says nothing about it.
+            // An epoch that starts at the end of the shorter copy does not make the copies diverge.
             (
                 &[(1, 25, &[(3, 10)]), (2, 40, &[(3, 10), (5, 25)])],
                 &[("a", 40, &[1, 2], &[2])],

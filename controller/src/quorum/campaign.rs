@@ -29,7 +29,7 @@ pub(super) struct Campaign {
     pub clock: Clock,
 }
 
-/// This member in the quorum, as openraft knows it.
+/// This member's state, as read from openraft.
 struct MemberState {
     state: ServerState,
     /// One set of voters, or two while the membership changes.

@@ -186,7 +186,7 @@ impl<D: Dir> LogStore<D> {
         let sure = start.min(Offset(marked as i64));
         let known = CheckpointedState {
             log_start: sure,
-            // The log is short, so all of it is checked.
+            // The log is short, so recovery checks all of it.
             recovery_point: sure,
             high_watermark: sure,
             ..CheckpointedState::default()

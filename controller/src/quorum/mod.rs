@@ -79,7 +79,7 @@ pub enum Threads {
 pub struct QuorumConfig {
     /// The leader's heartbeat interval, which is also the timeout of an AppendEntries request.
     pub heartbeat_interval: Duration,
-    /// The shortest time for which a member waits before it stands for election again.
+    /// The minimum election timeout.
     pub election_timeout_min: Duration,
     /// The maximum election timeout. A member also refuses to vote for others for this long after
     /// hearing from a leader.
@@ -150,7 +150,7 @@ impl Proposal {
     }
 }
 
-/// One stretch of leadership: a term in which this controller leads.
+/// A term in which this controller leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Term(pub u64);
 
@@ -161,14 +161,14 @@ pub struct Status {
     pub term: u64,
     /// The member that this one voted for or accepted as leader in the current term.
     pub vote: Option<ControllerId>,
-    /// What it is in the quorum: `leader`, `follower`, `candidate`, `learner` or `shutdown`.
+    /// This member's role: `leader`, `follower`, `candidate`, `learner` or `shutdown`.
     pub role: &'static str,
     pub leader: Option<ControllerId>,
     /// The first index in the log here, and the one after the last.
     pub log: (u64, u64),
     /// The index after the last applied entry.
     pub applied_end: i64,
-    /// How long ago a majority answered; only on the leader.
+    /// The time since a majority last responded. Set only on the leader.
     pub quorum_acked_ms_ago: Option<u64>,
     pub voters: BTreeMap<ControllerId, Voter>,
     /// The index after the last entry each member is known to have; only on the leader.
@@ -388,11 +388,11 @@ impl Quorum {
         self.submit(batch).await?.applied().await
     }
 
-    /// Waits until everything committed before this call has been applied here, having asked a
-    /// majority whether this member still leads.
+    /// Confirms with a majority that this member still leads, then waits until everything committed
+    /// before this call has been applied here.
     ///
     /// # Errors
-    /// If it does not, or no majority answers.
+    /// If this member no longer leads, or no majority responds.
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {
         use openraft::error::CheckIsLeaderError::{ForwardToLeader, QuorumNotEnough};
         match self.inner.raft.ensure_linearizable().await {
@@ -432,7 +432,7 @@ impl Quorum {
         Changes(self.inner.raft.metrics())
     }
 
-    /// A member of the quorum, if there is such a one.
+    /// Returns the quorum member with this id, if any.
     pub fn voter(&self, id: ControllerId) -> Option<Voter> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
@@ -455,7 +455,7 @@ impl Quorum {
             .is_some()
     }
 
-    /// The state of the quorum, for people.
+    /// Returns the state of the quorum, for operators.
     pub fn status(&self) -> Status {
         let leader = self.leader();
         let metrics = self.inner.raft.metrics();
@@ -496,7 +496,7 @@ impl Quorum {
                     Ok(members) => self.initialise(members).await,
                     Err(why) => {
                         rounds += 1;
-                        // Others may start a moment later than this one.
+                        // The other voters may start a moment later, so do not warn at once.
                         if !complained && rounds >= 20 {
                             complained = true;
                             tracing::warn!("the quorum cannot be bootstrapped yet: {why}");
@@ -508,7 +508,7 @@ impl Quorum {
         }
     }
 
-    /// Every voter's introduction, checked.
+    /// Fetches and validates every voter's identity.
     async fn voter_infos(
         &self,
         voters: &BTreeMap<ControllerId, String>,
@@ -602,7 +602,7 @@ impl Quorum {
             .is_some_and(|voter| voter.directory_id == directory)
     }
 
-    /// Stops this member; what was flushed stays.
+    /// Stops this member. Flushed entries are kept.
     pub async fn shut_down(&self) {
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!("the quorum did not shut down cleanly: {error}");
@@ -652,7 +652,7 @@ impl Quorum {
     }
 }
 
-/// Tells when the state of the quorum may have changed.
+/// Signals when the state of the quorum may have changed.
 #[derive(Debug)]
 pub struct Changes(watch::Receiver<Metrics>);
 
@@ -662,7 +662,7 @@ impl Changes {
         leading(&self.0.borrow_and_update())
     }
 
-    /// Waits for a change; `false` when there will be none any more.
+    /// Waits for a change. Returns `false` once no further change is possible.
     pub async fn changed(&mut self) -> bool {
         self.0.changed().await.is_ok()
     }
@@ -683,7 +683,8 @@ fn raft_config(identity: &Identity, config: &QuorumConfig) -> io::Result<openraf
         // openraft's election timer has no pre-vote, so `campaign` replaces it.
         enable_elect: false,
         install_snapshot_timeout: millis(config.install_snapshot_timeout),
-        // A member further behind than the kept log gets a snapshot; one that is not, entries.
+        // A member that lags behind the retained log gets a snapshot. Any other member gets
+        // entries.
         replication_lag_threshold: config.snapshot_entries + config.kept_entries,
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         snapshot_max_chunk_size: 1024 * 1024,

@@ -51,7 +51,7 @@ pub struct ControllerInfo {
     pub cluster_id: String,
     pub controller_id: ControllerId,
     pub directory_id: DirectoryId,
-    /// It has never voted and its log is empty.
+    /// Whether the controller has never voted and its log is empty.
     pub pristine: bool,
     /// The highest level of each feature that it supports. Older releases report none.
     #[serde(default)]
@@ -61,7 +61,7 @@ pub struct ControllerInfo {
     pub applied_end: Option<i64>,
 }
 
-/// Asks a member whether it would vote for the sender now. Nothing changes by it.
+/// Asks a member whether it would vote for the sender now. The request changes no state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreVoteRequest {
     /// The last entry of the sender's log.

@@ -64,7 +64,7 @@ pub struct SnapshotInfo {
 /// An applied entry: its offset and records.
 pub type AppliedEntry = (i64, Arc<[MetadataRecord]>);
 
-/// What a follower of the log gets next.
+/// The next data to send to a reader of the metadata feed.
 #[derive(Clone, Debug)]
 pub enum Next {
     /// Entries from the requested offset, and the offset up to which they cover the log
@@ -137,7 +137,7 @@ impl Published {
         records.find_map(find)
     }
 
-    /// What comes at and after `from`, at most about `max_bytes` of it.
+    /// Returns the data at and after `from`, up to about `max_bytes`.
     pub fn next(&self, from: i64, max_bytes: usize) -> Next {
         let recent = self.recent.lock();
         let end = self.applied_end();
@@ -216,7 +216,7 @@ pub struct StateMachine<D: Dir> {
     last_applied: Option<LogId>,
     membership: StoredMembership,
     published: Arc<Published>,
-    /// Shared with whoever builds the next snapshot.
+    /// Shared with the builder of the next snapshot.
     snapshots: Arc<SnapshotStore>,
     supervisor: Supervisor,
     max_events: usize,
@@ -361,7 +361,7 @@ impl<D: Dir> StateMachine<D> {
     }
 }
 
-/// The bytes of a snapshot: the image, and the history behind it.
+/// Encodes a snapshot: the image, followed by the event history.
 fn pack(image: &MetadataImage, history: &History) -> Vec<u8> {
     let mut data = snapshot::encode(image);
     data.extend(history.encode());

@@ -37,7 +37,7 @@ fn blank(term: u64, index: u64) -> Entry {
     }
 }
 
-/// A decision of some size, so that entries differ.
+/// Builds a log entry of the given size, so that entries differ.
 fn decision(term: u64, index: u64, size: usize) -> Entry {
     let batch = RecordBatch {
         controller_epoch: ControllerEpoch(1),
@@ -344,7 +344,7 @@ async fn the_power_may_fail_anywhere_while_a_snapshot_is_received() {
         let installing = async {
             let received = snapshot.snapshot.clone();
             let installed = machine.install_snapshot(&snapshot.meta, received).await;
-            // openraft drops it if that fails.
+            // openraft drops the state machine if the installation fails.
             drop(machine);
             installed
         };
@@ -597,7 +597,7 @@ fn activation() -> Entry {
     }
 }
 
-/// `id at` of each event.
+/// Formats each event as `id at`.
 fn told<D: Dir>(machine: &StateMachine<D>) -> Vec<String> {
     machine.published().with_history(|history| {
         let events = history.events();

@@ -40,8 +40,8 @@ pub(crate) type Metrics = openraft::RaftMetrics<ControllerId, Voter>;
 pub struct Voter {
     /// The quorum listener: host:port.
     pub address: String,
-    /// The directory its vote and log live in. A member that comes back with another one has
-    /// forgotten its votes.
+    /// The id of the directory that holds the member's vote and log. A member that returns with
+    /// another directory has lost its votes.
     pub directory_id: DirectoryId,
 }
 

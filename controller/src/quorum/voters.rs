@@ -12,7 +12,7 @@ use super::{ControllerId, ControllerInfo, Quorum};
 /// Both attempts together must end before a broker gives up on a forwarded request.
 const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// What was found at a voter's address.
+/// The result of probing a voter's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Probe {
     /// The voter itself.
@@ -50,7 +50,7 @@ impl Quorum {
     pub async fn controller_features(&self) -> ControllerFeatures {
         let voters = self.status().voters;
         let requests = voters.iter().map(|(id, voter)| async move {
-            // A second attempt keeps one late answer from starting a new cluster at level 0.
+            // Try twice, so that one late response does not make a new cluster start at level 0.
             for _ in 0..2 {
                 if let Probe::Voter(found) = self.probe(*id, &voter.address, FEATURES_TIMEOUT).await
                 {

@@ -94,7 +94,7 @@ fn check_quorum_id(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
     }
     foreign.insert(broker, rpc.clock.now().monotonic);
     if theirs.is_zero() {
-        // The broker needs the metadata to recognise its quorum, and decides for itself.
+        // Let the request pass: the broker needs the metadata to check whether this is its quorum.
         return Ok(());
     }
     let message = foreign_quorum(Some(theirs), Some(ours));

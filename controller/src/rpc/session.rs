@@ -29,7 +29,7 @@ pub(super) async fn open(
     };
     let opened_under = *epoch.borrow_and_update();
     let beats = stream! {
-        // Moved in here, so that it is dropped with the body.
+        // Moved into the stream, so that the session is dropped with the response body.
         let _session = session;
         loop {
             yield Ok::<_, Infallible>(Bytes::from_static(b"\n"));

@@ -157,7 +157,7 @@ async fn every_controller_answers_and_the_active_one_decides() {
     assert_eq!(problem.instance, partitions);
     assert_eq!(problem.request_id.as_bytes(), request_id.as_bytes());
 
-    // 64-bit numbers as strings, also from another controller; the caller's own id for the request.
+    // Every controller can return 64-bit numbers as strings, and echoes the caller's request id.
     for id in 1..=3 {
         let url = cluster.admin_url(id, "/api/v1/events?page_size=1&int64=string");
         let asked = cluster.client.get(url).header("x-request-id", "mine-7");
@@ -192,7 +192,7 @@ async fn every_controller_answers_and_the_active_one_decides() {
         404
     );
 
-    // With one controller left nothing is decided, and health says why.
+    // With one controller left there is no quorum, and the health report says so.
     let last = other;
     for id in (1..=3).filter(|id| *id != last) {
         cluster.stop_one(id).await;

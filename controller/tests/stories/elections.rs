@@ -52,7 +52,7 @@ async fn a_drained_broker_leads_nothing_until_it_is_undrained() {
         (BrokerState::Draining, true, 0, 4)
     );
 
-    // Another controller knows it too.
+    // The broker is still draining after a controller failover.
     let active = cluster.active().await;
     cluster.stop_one(active).await;
     for (id, epoch) in epochs {
@@ -61,7 +61,7 @@ async fn a_drained_broker_leads_nothing_until_it_is_undrained() {
     let after: Broker = get(&cluster, "/api/v1/brokers/1").await;
     assert_eq!((after.state, after.leaders), (BrokerState::Draining, 0));
 
-    // And gives leadership back by itself once that is over.
+    // Leadership returns automatically once the broker is no longer drained.
     let undrained = post(&cluster, "/api/v1/brokers/1/undrain", json!({})).await;
     assert_eq!(undrained.status().as_u16(), 200);
     let quorum = cluster.running[&cluster.active().await].quorum().clone();

@@ -72,7 +72,8 @@ impl Follow {
         }
     }
 
-    /// The next frame with data; ids of others are kept. `None` when the stream has ended.
+    /// Returns the next frame that has data, or `None` when the stream has ended. The ids of
+    /// skipped frames are remembered.
     async fn frame(&mut self) -> Option<Frame> {
         loop {
             while let Some((frame, rest)) = self.buffer.split_once("\n\n") {
@@ -103,7 +104,7 @@ impl Follow {
         Some(serde_json::from_str(&data).unwrap())
     }
 
-    /// Reads until an event of a kind, that one included.
+    /// Reads up to and including the first event of this kind.
     async fn until(&mut self, kind: &str) -> Vec<Event> {
         let mut events = Vec::new();
         loop {
@@ -175,8 +176,8 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
     );
     assert_eq!(wanted.details["partitions"], 1);
 
-    // The active controller is lost; the stream ends, and goes on elsewhere after the last event
-    // seen.
+    // The active controller stops. The stream ends, and resumes on another controller after the
+    // last event seen.
     let last_id = follow.last_id.clone();
     cluster.stop_one(first).await;
     let second = cluster.active().await;
@@ -223,7 +224,7 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
         let reports = listed.iter().filter(|it| it.kind == "replica_truncated");
         assert_eq!(reports.count(), 1, "controller {id}");
     }
-    // And the one that was started again knows it by itself.
+    // The restarted controller has the same events.
     let mut again = Follow::open(&cluster, first, "?after=0", None).await;
     for event in &seen {
         assert_eq!(again.event().await.as_ref(), Some(event));
@@ -277,7 +278,7 @@ async fn what_was_dropped_is_told_and_a_snapshot_brings_what_was_kept() {
     for event in &list.items {
         assert_eq!(follow.event().await.as_ref(), Some(event));
     }
-    // Newest first, by pages.
+    // List the events newest first, in pages.
     let newest = page(&cluster, leader, "?order=desc&page_size=2").await;
     assert_eq!(newest.items[0], list.items[24]);
     let token = newest.next_page_token.unwrap();
@@ -310,7 +311,7 @@ async fn a_partitions_epochs_and_what_is_refused() {
     let image = cluster.running[&1].quorum().image();
     let topic = image.topic("led").unwrap();
     let leader = topic.partition(0).unwrap().leader.unwrap().0;
-    // Its stream breaks: it is fenced after the grace.
+    // The leader's session stream breaks, so it is fenced after the grace period.
     drop(sessions.remove(leader as usize - 1));
     let changed = follow.event().await.unwrap();
     assert_eq!(changed.kind, "leader_changed");

@@ -1,4 +1,4 @@
-//! Three controllers: one is elected, decides, is lost, and the others go on.
+//! Tests of failover in a quorum of three controllers.
 
 use kuorum_controller::quorum::{
     HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, PATH_VOTE, controller_name,
@@ -40,7 +40,7 @@ async fn the_active_controller_is_lost_and_the_others_go_on() {
     cluster.stop_one(first).await;
     let second = cluster.active().await;
     assert_ne!(second, first);
-    // The new one knows the broker and everything that was decided.
+    // The new active controller has the broker's registration and all other metadata.
     let answer: HeartbeatReply = cluster.ask(PATH_HEARTBEAT, &heartbeat(1, epoch)).await;
     assert!(!answer.fenced, "a broker outlives a controller");
     let reply = cluster.create_topic("before", 1, 1).await;
@@ -48,7 +48,7 @@ async fn the_active_controller_is_lost_and_the_others_go_on() {
     let reply = cluster.create_topic("after", 3, 1).await;
     assert!(created(&reply), "{reply:?}");
 
-    // The lost one comes back, catches up, and all agree.
+    // The stopped controller returns and catches up with the others.
     cluster.start_one(first).await;
     let offset = cluster.running[&second].quorum().published().applied_end() - 1;
     cluster.caught_up(offset).await;
@@ -57,7 +57,7 @@ async fn the_active_controller_is_lost_and_the_others_go_on() {
     let back = cluster.running[&first].quorum().image();
     assert_eq!(back.topic("after"), image.topic("after"));
 
-    // Everything stops and starts again in another order.
+    // All controllers stop, and restart in another order.
     for id in 1..=3 {
         cluster.stop_one(id).await;
     }
@@ -122,7 +122,7 @@ async fn a_feed_tells_everything_in_order_and_resumes() {
     });
     assert!(registered, "the broker is told of itself");
 
-    // Another controller goes on where this one stopped.
+    // Another controller continues where this one stopped.
     let mut resumed = cluster.follow(active, last + 1).await;
     match resumed.next().await.expect("the feed goes on") {
         FeedLine::Idle { offset } => assert!(offset >= last),
@@ -226,7 +226,7 @@ async fn a_member_formatted_anew_gets_no_vote() {
     std::fs::remove_dir_all(&data).unwrap();
     kuorum_controller::identity::format(&data, crate::support::CLUSTER, wiped).unwrap();
     cluster.start_one(wiped).await;
-    // The other two go on.
+    // The other two controllers keep working.
     assert!(created(&cluster.create_topic("without-it", 1, 1).await));
     // Requests to and from the reformatted controller are rejected.
     let leader = cluster.active().await;
@@ -297,7 +297,7 @@ async fn a_controller_that_was_away_for_long_gets_a_snapshot() {
     let digest = |id| cluster.running[&id].quorum().image().digest();
     assert_eq!(digest(away), digest(leader));
 
-    // What was installed is there after another restart.
+    // The installed snapshot survives another restart.
     cluster.stop_one(away).await;
     cluster.start_one(away).await;
     cluster.caught_up(status.applied_end - 1).await;

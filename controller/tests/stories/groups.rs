@@ -21,7 +21,7 @@ use crate::support::{CLUSTER, Cluster};
 struct Coordinator {
     groups: &'static [&'static str],
     partitions: &'static [i32],
-    /// How often it was asked for a list.
+    /// The number of list requests received.
     lists: AtomicUsize,
 }
 
@@ -78,7 +78,7 @@ async fn change(headers: HeaderMap, Json(asked): Json<Value>) -> Json<Reply<Valu
     })
 }
 
-/// Where it listens.
+/// Starts the mock broker and returns its address.
 async fn listen(coordinator: Arc<Coordinator>) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -166,7 +166,8 @@ async fn groups_are_one_list_and_a_group_in_use_is_not_changed() {
     let response = ask(Method::PUT, "/a/offsets", to("offset", Some(5))).await;
     let reset: OffsetsReset = response.json().await.unwrap();
     assert_eq!((reset.dry_run, reset.items[0].new_offset), (true, Some(5)));
-    // The mock gives back the value that it was asked for: seconds have become milliseconds.
+    // The mock echoes the requested timestamp, which shows that seconds were converted to
+    // milliseconds.
     let response = ask(
         Method::PUT,
         "/a/offsets",

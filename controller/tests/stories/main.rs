@@ -1,6 +1,6 @@
 //! Integration tests that run controllers in one process, on loopback.
 
-#![allow(clippy::unwrap_used)] // a story that cannot be set up has failed
+#![allow(clippy::unwrap_used)] // A panic during setup fails the test.
 
 mod access;
 mod admin;

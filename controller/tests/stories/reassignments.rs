@@ -60,8 +60,8 @@ async fn a_move_is_planned_begun_watched_and_taken_back() {
         .unwrap();
     assert_eq!(topic.replication_factor, 1, "as many as there are to be");
 
-    // The same again with another limit: nothing is begun, and what is under way goes on at the new
-    // rate.
+    // Repeating the request with another throttle starts no new reassignment, but changes the rate
+    // of the running one.
     let again = json!({"topics": ["payments"], "brokers": [2], "throttle": 2000});
     let response = send(&cluster, 1, Method::POST, PATH, Some(again)).await;
     assert_eq!(response.status().as_u16(), 202);

@@ -1,4 +1,4 @@
-//! What the quorum's listener refuses before it reads a body.
+//! Tests of the requests that the quorum's listener rejects before it reads a body.
 
 use kuorum_controller::quorum::{HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, PATH_VOTE};
 use kuorum_metadata::rpc::{
@@ -48,7 +48,7 @@ async fn what_is_not_meant_for_this_controller_is_refused() {
         assert_eq!(error.code, code, "{changed}: {value:?}: {error}");
     }
 
-    // Between members of the quorum the directories must be the ones the membership names.
+    // A request from another voter must carry the directory ids that the membership records.
     let own = cluster.running[&1]
         .quorum()
         .identity()
@@ -68,8 +68,8 @@ async fn what_is_not_meant_for_this_controller_is_refused() {
         assert_eq!(response.status().as_u16(), 403, "{from} {to}");
     }
 
-    // A body that is no JSON or too large is refused, the latter without being read to its end: the
-    // connection goes with it.
+    // A body that is not JSON or is too large is rejected. A body that is too large is not read to
+    // its end, so the connection closes.
     let garbled = cluster
         .post(1, PATH_HEARTBEAT)
         .header("content-type", "application/json");

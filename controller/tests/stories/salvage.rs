@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Cluster, PATIENCE};
 
-/// An item of partition 1 of a topic, set aside from offset 10 on.
+/// Builds an item of partition 1 of a topic, salvaged from offset 10 on.
 fn item(topic_id: &str, end_offset: i64) -> Value {
     json!({
         "id": id_of(topic_id), "topic": "telemetry-logs", "topic_id": topic_id, "partition": 1, "unclean_epoch": 5,
@@ -23,7 +23,7 @@ fn id_of(topic_id: &str) -> String {
     format!("{topic_id}-1-5-10")
 }
 
-/// A broker's HTTP listener that holds this one item, and where it listens.
+/// Starts a mock broker's HTTP listener that has this one item, and returns its address.
 async fn holder(item: Value) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -75,7 +75,7 @@ async fn what_brokers_hold_is_one_list_and_a_mistake_changes_nothing() {
     let holders = [
         holder(item(known, 20)).await,
         holder(item(known, 30)).await,
-        // Nobody listens there.
+        // Nothing listens at this address.
         "127.0.0.1:1".to_owned(),
     ];
     for (id, http) in (1..).zip(&holders) {

@@ -51,7 +51,7 @@ impl Cluster {
     /// Formats `size` controllers without starting them.
     pub fn format(size: u64, extra: &[(&str, &str)]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        // Held until all are chosen, so that they differ.
+        // Keep the listeners open until all ports are chosen, so that the ports differ.
         let held: Vec<TcpListener> = (0..size * 2)
             .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
             .collect();
@@ -78,7 +78,7 @@ impl Cluster {
                 format!("127.0.0.1:{}", ports[(size + id) as usize - 1]),
             );
             raw.set("metadata.log.dir", data.display().to_string());
-            // Tests share the machine with builds: a late heartbeat is not yet an election.
+            // Builds may load the machine, so a late heartbeat must not trigger an election.
             raw.set("quorum.election.timeout.min.ms", "500");
             raw.set("quorum.election.timeout.max.ms", "1000");
             for (key, value) in extra {
@@ -172,7 +172,7 @@ impl Cluster {
             .header(HEADER_VERSION, VERSION)
     }
 
-    /// Asks one controller as a broker would.
+    /// Sends a broker's request to one controller.
     pub async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         to: u64,
@@ -237,7 +237,7 @@ impl Cluster {
         self.ask(PATH_COMMAND, &command).await
     }
 
-    /// Opens a feed.
+    /// Opens a metadata feed.
     pub async fn follow(&self, id: u64, from: i64) -> Feed {
         let response = self
             .client

@@ -27,7 +27,7 @@ impl Class {
         Self(vec![(low, high)])
     }
 
-    /// From the first and last character of each ASCII range: `09af` is `[0-9a-f]`.
+    /// Builds a class from the first and last character of each ASCII range: `09af` is `[0-9a-f]`.
     pub(super) fn of(ranges: &str) -> Self {
         let (pairs, _) = ranges.as_bytes().as_chunks::<2>();
         let ranges = pairs

@@ -456,7 +456,7 @@ impl<T> Classic<T> {
     }
 
     /// Replaces a restarted static member's old id, and fences the old instance.
-    #[allow(clippy::too_many_arguments)] // one more than the others: who it was
+    #[allow(clippy::too_many_arguments)] // The replaced member's id is one extra argument.
     fn replace_static_member(
         &mut self,
         old: &str,

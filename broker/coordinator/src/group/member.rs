@@ -44,7 +44,7 @@ impl<T> Member<T> {
         matches!(self.waiting, Waiting::Join { .. })
     }
 
-    /// Whether it waits for its first generation, and so has never owned a partition.
+    /// Whether the member waits for its first generation, and so has never owned a partition.
     pub fn is_new(&self) -> bool {
         matches!(self.waiting, Waiting::Join { until: Some(_), .. })
     }

@@ -41,7 +41,7 @@ fn upgraded<T>(
     }
 }
 
-/// Why no classic member may enter a KIP-848 group.
+/// The error for a classic member that may not join a KIP-848 group.
 fn obstacle_to_classic_members(settings: &ConsumerSettings) -> Option<MigrationError> {
     if settings.migration_policy == MigrationPolicy::Disabled {
         Some(MigrationError::Policy)

@@ -184,7 +184,7 @@ impl ConsumerRecord {
             Self::Expression(_, value) => {
                 let topics = value.iter().flatten();
                 put_strings(topics, value.as_ref().map_or(0, BTreeSet::len), &mut out)?;
-                out.put_i64(0); // the version of the metadata, and when it was looked at
+                out.put_i64(0); // The subscription metadata's version and timestamp.
                 out.put_i64(0);
             }
         }

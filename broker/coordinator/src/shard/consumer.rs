@@ -19,7 +19,7 @@ use crate::settings::Settings;
 use crate::step::{Effects, Response, Then};
 use crate::subscription;
 
-/// A group of KIP-848 and who is in it.
+/// The description of a KIP-848 group and its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerDescription {
     pub state: State,
@@ -36,7 +36,7 @@ pub struct ConsumerMember {
     pub member_id: String,
     pub epoch: i32,
     pub value: MemberValue,
-    /// What it owns, including what it has not revoked yet.
+    /// The member's partitions, including those that it has not revoked yet.
     pub assigned: Partitions,
     /// The member's target assignment.
     pub target: Partitions,
@@ -187,7 +187,7 @@ impl<T> Shard<T> {
         }
     }
 
-    /// One group of KIP-848, if it is here and is one.
+    /// Describes a KIP-848 group. Returns `None` for an unknown or classic group.
     pub fn describe_consumer(&self, group: &str) -> Option<ConsumerDescription> {
         let Members::Consumer(members) = &self.groups.get(group)?.members else {
             return None;

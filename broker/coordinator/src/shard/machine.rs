@@ -29,7 +29,7 @@ impl<T> Machine for Shard<T> {
                     Some(value) => {
                         *members = Members::Classic(Classic::of_record(&group, value, now));
                     }
-                    // It may have changed its protocol since.
+                    // The group may have changed its protocol since the write was issued.
                     None if members.kind() == Kind::Consumer => {}
                     None => *members = Members::new(&group, now),
                 }

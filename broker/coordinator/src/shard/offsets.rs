@@ -161,7 +161,7 @@ impl<T> Shard<T> {
         self.is_current(topic, offset).then_some(offset)
     }
 
-    /// Everything that a group has committed, as [`Self::offset`] tells it.
+    /// Returns all of a group's committed offsets, filtered as in [`Self::offset`].
     pub fn offsets(&self, group: &str) -> impl Iterator<Item = (&str, i32, &CommittedOffset)> {
         let group = self.groups.get(group).into_iter();
         let offsets = group.flat_map(|group| group.offsets.iter());
@@ -177,8 +177,8 @@ impl<T> Shard<T> {
     /// partition.
     ///
     /// # Errors
-    /// If the group is not there, or what its members read cannot be known. `token` is answered all
-    /// the same.
+    /// If the group does not exist, or its members' subscriptions are unknown. `token` still gets a
+    /// response.
     pub fn delete_offsets(
         &mut self,
         group: &str,

@@ -15,12 +15,12 @@ use crate::{Committer, Heartbeat, Join, Joined, Protocol, Response, Sync};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Style {
-    /// KIP-848.
+    /// Uses the KIP-848 protocol.
     #[default]
     Consumer,
-    /// Classic, and releases all partitions before it rejoins.
+    /// Uses the classic protocol, and releases all partitions before it rejoins.
     Eager,
-    /// Classic, and releases only what an assignment takes away.
+    /// Uses the classic protocol, and releases only the partitions that are revoked.
     Cooperative,
 }
 
@@ -51,7 +51,8 @@ pub struct Client {
     unsure: bool,
     next: Next,
     protocol: Option<String>,
-    /// How many partitions it assigned, if it leads. It rejoins unless those are all.
+    /// The number of partitions that this client assigned as leader. It rejoins if the topic has a
+    /// different number.
     led: Option<usize>,
 }
 
@@ -148,7 +149,7 @@ impl Client {
                     self.told = assignment.remove(&topic).unwrap_or_default();
                 }
             }
-            // It joins again under the same id.
+            // The member rejoins under the same id.
             Err(_) => self.lose_partitions(),
         }
     }

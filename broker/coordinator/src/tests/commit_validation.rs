@@ -170,7 +170,8 @@ fn the_empty_group_id_can_store_offsets() {
     shard.commit("", &who("", -1), commits, 0, now, &mut fx);
     world.take(fx);
     assert_eq!(code(&mut world, 0), Accepted);
-    // A stable fetch writes a tombstone for that very group.
+    // A stable OffsetFetch writes a tombstone for the empty group id, which must not delete this
+    // group's offsets.
     world.ask_offset(true);
     for _ in 0..2 {
         assert_eq!(world.shard.offset("", "t", 0).unwrap().offset.0, 7);

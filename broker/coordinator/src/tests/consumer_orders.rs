@@ -22,7 +22,7 @@ pub enum Event {
     Die(usize),
     /// A member leaves.
     Leave(usize),
-    /// A member closes and starts again in this style.
+    /// A member closes and restarts with this protocol.
     Restart(usize, Style),
     /// Another broker takes over.
     FailOver,

@@ -34,7 +34,7 @@ const STEPS: usize = 6;
 struct Client {
     member_id: String,
     generation: i32,
-    /// Members of its generation, if it leads; the leader first.
+    /// The ids of the generation's members, leader first. Filled only for the leader.
     all: Vec<String>,
     waits: Option<u32>,
     /// The assignment that it received from the coordinator.
@@ -88,7 +88,7 @@ impl Run {
             let token = self.world.commit(&who, offset);
             match self.world.outcome(token) {
                 Some(Ok(_)) => self.committed = offset,
-                // It has to join again.
+                // The commit was rejected, so the member has to rejoin.
                 _ => client.assigned = None,
             }
         } else if client.generation > 0 {

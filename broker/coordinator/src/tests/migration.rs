@@ -379,7 +379,7 @@ fn joins_to_a_mixed_group_are_validated() {
 
 #[test]
 fn a_classic_member_expires_by_its_own_timeouts() {
-    // Its session is 10 s, and its rebalance timeout 60 s.
+    // The member's session timeout is 10 s, and its rebalance timeout is 60 s.
     for (sends_heartbeats, seconds, why) in [
         (false, 10, "one-c timed out"),
         (true, 60, "one-c did not rejoin in time"),

@@ -258,7 +258,7 @@ fn a_deleted_topic_leaves_no_offsets_whoever_looked_after_the_group() {
         (true, true, Some(1), Some(5)),
         (false, true, Some(2), None),
         (false, false, None, None),
-        // As earlier versions wrote it.
+        // Earlier releases stored the offset without a topic id.
         (false, false, Some(2), Some(5)),
     ] {
         let mut world = World::new();

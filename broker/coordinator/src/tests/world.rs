@@ -38,7 +38,7 @@ impl Topics for Cluster {
     }
 }
 
-/// What is in the log.
+/// An entry of the log.
 #[derive(Clone, Debug)]
 pub enum Logged {
     /// A record, and the producer whose transaction contains it.
@@ -136,7 +136,7 @@ impl World {
         self.fail_over_slowly(Duration::ZERO);
     }
 
-    /// The same, with a replay that takes this long.
+    /// Like `fail_over`, but the replay takes `long`.
     pub fn fail_over_slowly(&mut self, long: Duration) {
         let mut shard = Shard::new(self.settings.clone(), self.now);
         for logged in &self.log {
@@ -193,7 +193,7 @@ impl World {
         token
     }
 
-    /// The same, for a heartbeat whose response is immediate.
+    /// Sends a KIP-848 heartbeat whose response is immediate, and returns that response.
     pub fn stand(&mut self, beat: Heartbeat) -> Result<HeartbeatResponse, ErrorCode> {
         let token = self.beat(beat);
         match self.outcome(token) {
@@ -254,7 +254,7 @@ impl World {
         token
     }
 
-    /// The same in the transaction of that producer.
+    /// Commits offsets in a producer's transaction.
     pub fn stage(&mut self, producer: i64, who: &Committer, offset: i64) -> u32 {
         let token = self.token();
         let mut fx = Effects::default();

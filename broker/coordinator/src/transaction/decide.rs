@@ -306,7 +306,7 @@ impl Transaction {
             // completing.
             _ if self.state.is_prepared() => Decision::Wait,
             // Right after a transaction, Java's producer can send the next commit ahead of its
-            // records. Told to retry, it sends the records first.
+            // records. After a retriable error, it sends the records first.
             Some(_)
                 if end.is_commit && JUST_ENDED_MS.contains(&now.millis_since(self.updated_at)) =>
             {

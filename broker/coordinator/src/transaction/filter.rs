@@ -14,7 +14,8 @@ use crate::expression::{Alphabet, compile};
 pub struct Filter {
     pub states: Vec<State>,
     pub producers: Vec<ProducerId>,
-    /// Those whose last transaction began longer ago, or that have had none, as in Kafka.
+    /// Matches ids whose last transaction began longer ago than this, or that have had none, as in
+    /// Kafka.
     pub open_for: Option<Duration>,
     /// A regex that must match the whole id.
     pub pattern: Option<Regex>,

@@ -109,7 +109,7 @@ pub struct Transaction {
     pub partitions: Partitions,
     pub started_at: Timestamp,
     pub updated_at: Timestamp,
-    /// The version of transactions that the client speaks.
+    /// The transaction version that the client uses.
     pub version: i16,
 }
 

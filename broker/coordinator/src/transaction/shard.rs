@@ -99,7 +99,7 @@ pub struct Shard<T> {
 }
 
 impl<T> Shard<T> {
-    /// Without ids. What the log holds is to be [`replay`](Machine::replay)ed first.
+    /// Creates an empty shard. The caller must [`replay`](Machine::replay) the log first.
     pub fn new(settings: Settings, now: Now) -> Self {
         Self {
             next_abort: now.monotonic + settings.abort_interval,
@@ -431,7 +431,7 @@ impl<T> Shard<T> {
     ///
     /// # Errors
     /// TRANSACTION_ABORTABLE if it is not; CONCURRENT_TRANSACTIONS if the transaction is ending;
-    /// what [`Request::Add`] hears of a producer that does not have the id.
+    /// the same errors as [`Request::Add`] if the producer does not own the transactional id.
     pub fn verify(
         &self,
         id: &str,
@@ -504,7 +504,7 @@ impl<T> Machine for Shard<T> {
             Ok(()) => self.follow(&changes, then, now.wall, fx),
             Err(error) => refuse(then, error, fx),
         }
-        // An id is settled once, with its last change.
+        // Each id is processed once, with its last change.
         let mut latest = BTreeMap::new();
         latest.extend(changes);
         for (id, next) in latest {

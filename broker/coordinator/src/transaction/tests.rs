@@ -145,7 +145,7 @@ impl World {
         found.map(|(_, response)| *response)
     }
 
-    /// The previous shard receives no further requests.
+    /// Fails over to a new shard, which replays the log.
     fn fail_over(&mut self) {
         let mut shard = Shard::new(Settings::default(), self.now);
         for (key, value) in &self.log {

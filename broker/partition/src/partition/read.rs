@@ -383,7 +383,7 @@ impl<D: Dir, T> Partition<D, T> {
         // This also persists a log start that was raised while this replica was a follower.
         match self.log.advance_start(start) {
             Ok(start) => {
-                fx.role_changed = true; // parked fetches below it must learn that they are out of range
+                fx.role_changed = true; // Parked fetches below the new start must learn that they are out of range.
                 Ok(start)
             }
             Err(error) => {

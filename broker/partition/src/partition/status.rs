@@ -48,7 +48,7 @@ pub struct ReplicaStats {
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerStatus {
     pub broker: BrokerId,
-    /// `None` until it fetched in this epoch.
+    /// `None` until the follower has fetched in this epoch.
     pub log_end: Option<Offset>,
     pub last_fetch_ms_ago: Option<u64>,
     pub caught_up_ms_ago: Option<u64>,

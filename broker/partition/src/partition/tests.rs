@@ -578,7 +578,7 @@ fn an_added_replica_detects_duplicates_of_earlier_writes() {
     let proposal = leader.proposals.pop().expect("it is complete");
     assert!(proposal.new_isr.iter().any(|(id, _)| *id == BrokerId(2)));
 
-    // The move ends: 1 is gone, 2 leads.
+    // The reassignment completes: replica 1 is removed, and replica 2 leads.
     added.lead(6, 3, &[2]);
     for (values, sequence, original) in [(3, 2, &second), (2, 0, &first)] {
         let again = added.append_as(values, Some(sequence)).unwrap();
@@ -713,7 +713,8 @@ fn a_new_leader_reports_no_end_offset_until_its_high_watermark_is_known() {
     );
 }
 
-/// Another broker leads by then, and a client that never refreshes its metadata would wait forever.
+/// Another broker may be the leader by now, and a consumer that never refreshes its metadata would
+/// wait forever.
 #[test]
 fn an_isolated_leader_redirects_consumers_that_have_caught_up() {
     let mut leader = Replica::new(1, terms(1));
@@ -774,7 +775,7 @@ fn a_follower_truncates_records_that_the_new_leader_lacks() {
     );
 }
 
-/// KAFKA-13141: a divergence is no progress.
+/// A diverging fetch must not count as the follower's progress (KAFKA-13141).
 #[test]
 fn a_diverging_fetch_returns_the_epoch_end_and_is_not_progress() {
     let mut leader = Replica::new(1, terms(1));
@@ -841,7 +842,7 @@ fn nothing_above_the_high_watermark_is_deleted() {
         beyond.err().map(|error| ErrorCode::from(&error)),
         Some(ErrorCode::OffsetOutOfRange)
     );
-    // All of it has long expired, and lies in one segment.
+    // All records have expired long ago, and they are in one segment.
     leader.seconds = 365 * 24 * 3_600;
     let deleted = leader.step(|it, now, fx| it.delete_expired(now, fx));
     assert_eq!(deleted, None);
@@ -1299,7 +1300,7 @@ fn a_removed_replica_salvages_records_that_only_it_may_have() {
     }
 }
 
-/// The new leader has the log as it is here, and nothing to add.
+/// Completes the divergence check against a new leader whose log is identical.
 fn compare(replica: &mut Replica) {
     let FollowerStep::EpochEnd { ticket, epoch, .. } = replica.it.next_step(now(2)) else {
         panic!("a new follower compares histories");

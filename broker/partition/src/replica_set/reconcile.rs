@@ -28,7 +28,7 @@ pub type Assigned = (Key, Arc<str>, Arc<PartitionImage>);
 #[derive(Debug)]
 pub struct RemainingWork<H> {
     /// Logs that were renamed for deletion. Their files may be many and large, so remove them in
-    /// the background (`LogDirs::remove_aside`).
+    /// the background (`LogDirs::finish_deletion`).
     pub deleted: Vec<PendingDeletion>,
     /// New replicas.
     pub created: Vec<Arc<H>>,

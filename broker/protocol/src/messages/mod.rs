@@ -29,7 +29,7 @@ macro_rules! apis {
         }
 
         impl Request {
-            #[allow(unreachable_patterns)] // the apis that are read in their own way stand before their rows
+            #[allow(unreachable_patterns)] // Arms with custom decoding precede the generated ones.
             /// Decodes a request body. Trailing bytes are an error, except those that
             /// librdkafka sends.
             pub fn decode(api: ApiKey, version: i16, body: Bytes) -> Result<Self, WireError> {

@@ -96,7 +96,7 @@ fn normalised(debug: &str) -> String {
             ", ongoing_txn_producer_id: -1, ongoing_txn_producer_epoch: -1",
             "",
         )
-        // A field that only this crate has yet.
+        // `kafka_protocol` does not have this field yet.
         .replace(", transaction_version: 0", "")
         // A keyword, which each implementation escapes in its own way.
         .replace(", _match: ", ", r#match: ")
@@ -428,7 +428,7 @@ fn the_ranges_reach_where_old_clients_look() {
     }
 }
 
-/// franz-go, and with it kminion and kcl, names the newest Kafka all of whose client APIs are
+/// franz-go (and so kminion and kcl) reports the newest Kafka version whose client APIs are all
 /// advertised. One gap among these keys turns "at least v3.9" into 0.9, 1.0 or 2.5.
 #[test]
 fn no_client_api_up_to_key_51_is_missing() {

@@ -199,7 +199,7 @@ fn lies_about_counts_are_refused_before_anything_is_set_aside() {
             "{bytes:?}"
         );
     }
-    // A thousand elements of a kilobyte each, in a thousand bytes.
+    // A count of 1,000 elements of at least 1,000 bytes each cannot fit into 1,000 bytes.
     let mut dense = vec![0, 0, 3, 0xe8];
     dense.resize(4 + 1000, 0);
     assert_eq!(

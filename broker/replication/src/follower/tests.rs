@@ -364,7 +364,7 @@ fn an_empty_log_that_was_begun_for_another_leader_begins_at_the_beginning() {
             false,
             TruncationAction::Restart(Offset(0)),
         ),
-        // It was complete under this history.
+        // The replica is in the ISR or ELR, so its log was complete after the unclean election.
         (&[], 50, 50, Some(2), true, TruncationAction::None),
         // Without an unclean election, the log start offset can be trusted.
         (&[], 50, 50, None, false, TruncationAction::None),

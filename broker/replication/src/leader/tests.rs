@@ -60,7 +60,8 @@ fn ends(log_end: i64, flushed_end: i64) -> LogEnds {
     }
 }
 
-/// A leader whose epoch starts at 10, all of it flushed, the high watermark at 8.
+/// Creates a leader whose epoch starts at offset 10. Its log is flushed, and its high watermark is
+/// 8.
 fn leader(isr: &[i32], min_isr: usize) -> Leader {
     Leader::new(
         ME,
@@ -500,8 +501,8 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 proptest! {
-    /// The high watermark never falls, never passes what every member of the maximal set has
-    /// reported, and never moves while too few are in sync.
+    /// The high watermark never falls, never passes an offset that a member of the maximal ISR
+    /// lacks, and never moves while too few replicas are in sync.
     #[test]
     fn the_high_watermark_is_safe(events in prop::collection::vec(event(), 1..80)) {
         let mut leader = leader(&[1, 2, 3], 2);

@@ -127,7 +127,8 @@ impl Verifier {
         }
     }
 
-    /// Covers the stored key, so that a changed credential never meets an old entry.
+    /// The digest covers the stored key, so that a changed credential never matches an old cache
+    /// entry.
     fn digest(&self, password: &Secret, credential: &ScramCredential) -> Vec<u8> {
         let key = ScramMechanism::Sha256.hmac(&self.cache_key, credential.stored_key.expose());
         ScramMechanism::Sha256

@@ -85,7 +85,7 @@ impl Server {
         if header != self.header && header != PLAIN_HEADER {
             return Err(AuthError::Malformed("c= does not repeat the header"));
         }
-        // librdkafka before 2.6.1 puts its own nonce in front once more.
+        // librdkafka before 2.6.1 prepends its own nonce a second time.
         if nonce != self.nonce && nonce.strip_prefix(&self.client_nonce) != Some(&self.nonce) {
             return Err(AuthError::Nonce);
         }

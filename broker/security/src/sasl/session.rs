@@ -35,7 +35,7 @@ impl RequestKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Admission {
     Allow,
-    /// Send the responses that are owed, log this reason and close the connection.
+    /// Send the outstanding responses, log this reason and close the connection.
     Close(&'static str),
 }
 
@@ -160,7 +160,8 @@ impl Session {
         self.expires_ms
     }
 
-    /// Whether the user has been deleted. Ask when the credentials change, and close if so.
+    /// Whether the user has been deleted. Call this when the credentials change, and close the
+    /// connection if it returns true.
     pub fn is_revoked(&self, credentials: &dyn Credentials) -> bool {
         self.login
             .as_ref()
@@ -247,7 +248,7 @@ impl Session {
         }
     }
 
-    /// The state is `Failed` on entry, so that every early return leaves it so.
+    /// The state is set to `Failed` on entry, so that every early return leaves the session failed.
     fn advance(
         &mut self,
         state: State,

@@ -55,7 +55,7 @@ const SUPPORTED: &[&str] = &[
     "ssl.truststore.type",
 ];
 
-/// Beginnings of keys that tune Java, OpenSSL or Kerberos. Files carry them along unused.
+/// Prefixes of keys that tune Java, OpenSSL or Kerberos. They are accepted and ignored.
 const WITHOUT_EFFECT: &[&str] = &[
     "enable.sasl.oauthbearer.unsecure.jwt",
     "sasl.kerberos.",

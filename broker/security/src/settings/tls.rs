@@ -86,7 +86,7 @@ fn key_store(get: Lookup<'_>) -> Result<Option<KeyStore>, ConfigError> {
     }
 }
 
-/// The one of `keys` that is set, and what it points to.
+/// Returns the one of `keys` that is set, and the file or text that it names.
 fn source<'k>(get: Lookup<'_>, keys: &[&'k str]) -> Result<Option<(&'k str, Source)>, ConfigError> {
     let mut given = keys.iter().filter_map(|key| Some((*key, text(get, key)?)));
     let Some((key, value)) = given.next() else {

@@ -1,4 +1,4 @@
-//! What a connection still has to prove before its requests are handled.
+//! The authentication that a connection must still complete before its requests are handled.
 
 use kuorum_security::Principal;
 use kuorum_transport::{Peer, SessionLimits};
@@ -13,11 +13,12 @@ use crate::api::services::BrokerServices;
 pub(super) enum Login {
     /// Its identity is fixed.
     Done,
-    /// It is anonymous, and each request's client id tells whether it comes from a node.
+    /// The connection is anonymous, and each request's client id tells whether it comes from a
+    /// node.
     ByClientId,
     /// Boxed, so that other connections do not pay for its size.
     Sasl(Box<SaslLogin>),
-    /// Its first request closes it, for this reason.
+    /// The connection is closed at its first request, for this reason.
     Rejected(Box<str>),
 }
 

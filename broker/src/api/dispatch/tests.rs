@@ -316,7 +316,7 @@ async fn produces_overlap_and_are_answered_in_order() {
         }],
         ..ProduceRequest::default()
     };
-    // The third gets no response.
+    // The third request gets no response.
     for acks in [-1, 1, 0, -1, 1] {
         stream
             .write_all(&encoded(9, &produce(acks)))
@@ -420,7 +420,7 @@ async fn produces_overlap_and_are_answered_in_order() {
     );
 }
 
-/// Large batches go from their files and small ones from memory, in one response.
+/// One response mixes large batches, which are sent from their files, with small ones from memory.
 #[tokio::test]
 async fn records_from_files_and_from_memory_arrive_in_their_places() {
     let sizes = [900_000, 10, 40_000, 5_000, 900_000];

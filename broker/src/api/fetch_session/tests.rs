@@ -50,7 +50,7 @@ fn offsets(plan: &FetchPlan) -> Vec<(i32, i64)> {
         .collect()
 }
 
-/// Opens a session over partitions 0..count, answered with nothing to read.
+/// Opens a session for partitions `0..count`, whose first response is empty.
 fn opened(sessions: &FetchSessions, count: i32) -> i32 {
     let named = (0..count).map(|partition| wanted(partition, 0)).collect();
     let plan = sessions

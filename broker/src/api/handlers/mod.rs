@@ -33,7 +33,7 @@ pub struct Row {
     pub needs: Needs,
 }
 
-/// Calls a handler, after the check that its kind of row leaves to the table.
+/// Calls a handler, after the permission check that the table makes for this kind of row.
 macro_rules! call_handler {
     (cluster($operation:expr), $handler:path, $cx:ident, $request:ident, $version:ident) => {
         match $cx.cluster($operation) {

@@ -1,4 +1,4 @@
-//! The APIs of transactions, one file each. What they ask for is decided by the shard of the
+//! Handlers for the transaction APIs, one per file. They delegate to the shard that owns the
 //! transactional id.
 
 pub mod add_offsets_to_txn;
@@ -14,7 +14,7 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use crate::api::context::Context;
 
-/// What a client hears that knows PRODUCER_FENCED, or an earlier one.
+/// Replaces PRODUCER_FENCED with INVALID_PRODUCER_EPOCH for clients that predate it.
 fn error_for_version(knows_fenced: bool, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced if !knows_fenced => ErrorCode::InvalidProducerEpoch,
@@ -22,8 +22,8 @@ fn error_for_version(knows_fenced: bool, error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// `transaction.partition.verification.enable`: whether coordinators are asked if a transaction has
-/// what its client says that it has added.
+/// Returns `transaction.partition.verification.enable`: whether leaders verify with the coordinator
+/// that a client has added a partition to its transaction.
 pub(super) fn is_verified(cx: &Context) -> bool {
     let name = "transaction.partition.verification.enable";
     let file = cx.config.transaction_partition_verification_enable;

@@ -71,7 +71,7 @@ fn heartbeats_and_metadata_do_not_wait_for_the_runtime_that_serves_requests() {
     );
     let values = BrokerConfig::load(&parse_properties(&file).unwrap()).unwrap();
     broker::format(&values, "cluster").unwrap();
-    // Its tasks run only inside `block_on`.
+    // This runtime's tasks run only inside `block_on`.
     let requests = Builder::new_current_thread().enable_all().build().unwrap();
     let environment = Environment::system(&values, Clock::system()).unwrap();
     let broker = requests

@@ -424,7 +424,7 @@ mod tests {
             ("other", counted(2, false, old), (0, false, Some(0), false)),
             // The count has found no record yet, so the group is not marked stuck.
             ("t", counted(3, true, None), (3, true, None, false)),
-            // A leader of an earlier version.
+            // The leader runs an earlier release.
             ("t", deleted, (2, true, Some(1), false)),
         ];
         for (topic, place, expected) in rows {

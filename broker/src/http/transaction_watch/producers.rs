@@ -58,7 +58,7 @@ pub(crate) fn silent_transactions(
     silent.take(MAX_SILENT).collect()
 }
 
-/// A producer. Its fields are those of the admin API.
+/// A producer's state. The fields match the admin API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Producer {
     producer_id: ProducerId,

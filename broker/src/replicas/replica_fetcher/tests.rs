@@ -99,7 +99,7 @@ fn responded(fetcher: &mut LeaderFetcher, asked: &[RequestedPartition], records:
     told(fetcher, asked, 0, records);
 }
 
-/// The same, and its logs begin at `log_start_offset`.
+/// Applies a response with these records from a leader whose logs start at `log_start_offset`.
 fn told(
     fetcher: &mut LeaderFetcher,
     asked: &[RequestedPartition],

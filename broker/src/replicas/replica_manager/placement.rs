@@ -113,7 +113,7 @@ impl ReplicaManager {
                     this.stop_awaiting_dirs(&keys);
                 }
             };
-            // It fails only if the broker is going down.
+            // This fails only if the broker is shutting down.
             drop(tokio::task::spawn_blocking(end).await);
         });
     }

@@ -95,7 +95,7 @@ async fn what_a_power_cut_left_of_a_log() {
         ("flushed", 2, Some(70), LogState::Behind),
         ("flushed", 2, Some(0), LogState::Empty),
         ("flushed", 0, None, LogState::Intact),
-        // Nobody knows what the page cache lost.
+        // The broker cannot know which records were lost with the page cache.
         ("page.cache", 2, None, LogState::Behind),
         ("page.cache", 2, Some(0), LogState::Empty),
         ("page.cache", 0, None, LogState::Empty),
@@ -230,7 +230,7 @@ async fn a_removed_replica_has_no_log_and_starts_empty_when_it_returns() {
         manager.with(&hosted, |partition, _| partition.log().end_offset().0)
     };
     for round in 0..3 {
-        // Written in the epoch it leads in.
+        // Append records in the current leader epoch.
         let hosted = manager.get(topic_id("orders"), 0).expect("it is hosted");
         let now = broker.services.clock.now();
         let appended = manager.with(&hosted, |partition, effects| {

@@ -232,7 +232,7 @@ async fn the_oldest_goes_first() {
     assert_eq!(keeps(vec![set("salvage.retention.bytes", less)]).await, 0);
     assert!(!salvage.delete(&item.item().id()).unwrap());
 
-    // A store that holds one such item holds the newest one.
+    // A store with room for only one item keeps the newest.
     let item_bytes = bytes;
     let small = Salvage::open(
         broker.services.replicas.log_dirs(),

@@ -450,7 +450,7 @@ impl<D: Dir> Output<D> {
         batch.set_leader_epoch(epoch);
         if self.run.len() >= RUN_BYTES {
             self.write_run()?;
-            // One sync of a whole segment would make the producers of this disk wait for it.
+            // A single sync of the whole segment would stall the producers that write to this disk.
             self.segment.log.sync_data()?;
             self.segment.log.evict();
         }

@@ -764,7 +764,7 @@ fn records_without_a_time_outlive_restarts_by_what_is_left_of_their_retention() 
         Log::open(dir.clone(), small_segments(), known, now(at)).unwrap()
     };
     let (mut log, _) = open(0);
-    // Enough for entries in the indexes, which a restart reads instead of the batches.
+    // Append enough batches to create index entries, which a restart reads instead of the batches.
     for _ in 0..30 {
         append_when(&mut log, 0, untimed_write_at(1, 100));
     }
@@ -1518,7 +1518,7 @@ fn a_log_that_begins_anew_in_an_older_epoch_survives_a_kill() {
     log.append_as_leader(&mut plain(1, 100, 1), EPOCH.next(), now(1))
         .unwrap();
     flush(&mut log);
-    // The file of epochs is written.
+    // This writes the leader epoch checkpoint file.
     log.prepare_checkpoint().unwrap();
     log.reset_to(Offset(200)).unwrap();
     let mut batch = plain(1, 100, 1);
@@ -1595,9 +1595,9 @@ fn a_log_that_begins_anew_below_while_its_checkpoints_are_written_is_not_measure
     assert_eq!(everything(&log), bytes);
 }
 
-/// The same for a log that is reset above or below its records, while checkpoints cover the old
-/// records and are rewritten. An interrupted reset leaves less than the checkpoints claim, which
-/// must not count as damage.
+/// Interrupts the reset of a log to an offset above or below its records, while checkpoints cover
+/// the old records and are rewritten. An interrupted reset leaves less than the checkpoints claim,
+/// which must not count as damage.
 #[test]
 fn a_reset_may_be_cut_short_whatever_the_checkpoints_say() {
     for to in [2, 20, 500] {
@@ -2093,7 +2093,7 @@ struct Model {
     job: Option<(FlushJob<SimDir>, Offset)>,
     batches: Vec<Vec<u8>>,
     start: Offset,
-    /// The part of it that survives a power cut.
+    /// The log start offset that survives a power cut.
     noted_start: Offset,
     durable: Offset,
     epoch: LeaderEpoch,
@@ -2360,7 +2360,7 @@ impl Model {
 /// If the start was raised only in memory, a restart deleted the batches below it, along with their
 /// producer state.
 #[test]
-#[rustfmt::skip] // one row, one history
+#[rustfmt::skip] // Keeps each history in one row.
 fn producers_of_deleted_batches_are_remembered_after_these_histories() {
     use Step::*;
     let append = |records, size, producer| Append {
@@ -2422,7 +2422,7 @@ fn a_log_that_is_reset_downwards_forgets_its_recovery_point() {
         ] {
             model.run(&step);
         }
-        // The same, during a flush that never completes.
+        // Repeat the scenario during a flush that never completes.
         let mut model = Model::new(seed);
         for step in [
             Step::Append {
@@ -2492,8 +2492,8 @@ fn the_layout_on_disk() {
         bytes,
         "batches and nothing else, no reserved space"
     );
-    // 279 bytes a batch, an entry every 200: each batch but the first, by its last offset and
-    // position.
+    // Batches have 279 bytes and the index interval is 200, so every batch but the first has an
+    // entry with its last offset and position.
     let index: Vec<u8> = (1..7u32)
         .flat_map(|at| [(at * 2 + 1).to_be_bytes(), (at * size).to_be_bytes()].concat())
         .collect();
@@ -2529,7 +2529,8 @@ fn a_new_epoch_makes_no_flush_longer_and_is_written_before_a_recovery_point_pass
     assert_eq!(text, format!("0\n2\n{EPOCH} 0\n{next} 1\n"));
 }
 
-/// Recovery checks neither field in flushed data, and the checksum does not cover the first.
+/// Recovery checks neither the base offset nor the last offset delta in flushed data, and the CRC
+/// does not cover the base offset.
 #[test]
 fn a_batch_whose_place_was_changed_is_refused_and_not_passed_over() {
     const BASE_OFFSET: u64 = 0;

@@ -44,7 +44,7 @@ fn create(dirs: &LogDirs<SimDir>, topic: &str, partition: i32) -> (DirectoryId, 
 }
 
 impl LogDirs<SimDir> {
-    /// Both halves of a deletion.
+    /// Renames a log for deletion and then removes its files.
     fn remove_log(
         &self,
         topic: &str,

@@ -69,7 +69,7 @@ mod tests {
 
     /// In the table, -1 stands for a missing file or segment.
     #[test]
-    #[rustfmt::skip] // a table
+    #[rustfmt::skip] // Keeps the table's layout.
     fn what_is_said_and_what_is_left() {
         // (log start, recovery point, high watermark), (start mark, floor), log end -> expected
         // start, offset of the damage

@@ -301,7 +301,8 @@ impl Dialer {
     async fn dial(self, uri: Uri) -> io::Result<TokioIo<Box<dyn Socket>>> {
         let address = uri.authority().map_or("", |authority| authority.as_str());
         let suspended = self.suspended().remove(address);
-        // If it fails, the peer may have restarted since, so a new connection is tried.
+        // If the resumed handshake fails, the peer may have restarted since, so try a new
+        // connection.
         if let Some(handshake) = suspended
             && let Ok(socket) = self.finish(address, handshake).await
         {

@@ -25,8 +25,8 @@ use crate::audit::AuditLog;
 use crate::jwks::KeySets;
 use crate::{Clock, Peer};
 
-/// Key derivation takes milliseconds of CPU, and anybody can ask for it. One at a time leaves the
-/// other cores to the node.
+/// Key derivation takes milliseconds of CPU, and any client can trigger it. Running one at a time
+/// leaves the other cores to the node.
 const MAX_DERIVATIONS: usize = 1;
 /// How long a login may wait for its turn to derive a key.
 const DERIVATION_WAIT: Duration = Duration::from_secs(5);
@@ -150,7 +150,7 @@ impl Authenticator {
         credential: Credential,
         users: Users<'_>,
     ) -> Result<Identity, LoginError> {
-        // Counting from the start hides how long the check took.
+        // Measuring the delay from the start hides how long the check took.
         let refuse_at = Instant::now() + self.options.failed_login_delay;
         let mechanism = match credential {
             Credential::Password { .. } => "Basic",

@@ -75,7 +75,8 @@ impl Connector {
         let handshake = TlsConnector::from(Arc::clone(&self.config)).connect(name, stream);
         handshake.await.map_err(|error| match explain(&error) {
             Some(why) => AuthenticationError::io(format!("the TLS handshake failed: {why}")),
-            // A server that is restarting does this too, so it is not an authentication failure.
+            // A server that is restarting also closes the connection, so this is not an
+            // authentication failure.
             None => io::Error::new(
                 error.kind(),
                 format!("the connection closed during the TLS handshake ({error}); it may be a plaintext listener"),

@@ -1,4 +1,4 @@
-//! Describes TLS failures by their cause and, where there is one, their cure.
+//! Describes TLS failures by their cause and, where there is one, their fix.
 
 use std::error::Error;
 use std::fmt::Display;

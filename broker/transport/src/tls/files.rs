@@ -16,7 +16,7 @@ const MAX_FILE: u64 = 64 * 1024 * 1024;
 /// The content of a file or of an inline setting.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct File {
-    /// What errors call it, such as `key store /etc/kuorum/node.p12`.
+    /// The name used in errors, such as `key store /etc/kuorum/node.p12`.
     pub(super) name: String,
     pub(super) bytes: SecretBytes,
     pub(super) is_world_readable: bool,
@@ -25,7 +25,7 @@ pub(super) struct File {
 /// Everything that the options name, as read at one time.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Files {
-    /// One file, or the certificate's followed by the key's.
+    /// One file, or the certificate file followed by the key file.
     pub(super) key_store: Vec<File>,
     /// One file, or those of a directory.
     pub(super) trust_store: Vec<File>,

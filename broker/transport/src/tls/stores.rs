@@ -441,7 +441,7 @@ fn build_server_config(
     let verifier = if options.client_auth == ClientAuth::None {
         WebPkiClientVerifier::no_client_auth()
     } else {
-        // The system's authorities are never used here: anybody can get a certificate from them.
+        // The system's authorities are never used here: anyone can get a certificate from them.
         let builder =
             WebPkiClientVerifier::builder_with_provider(roots(trusted)?, Arc::clone(provider));
         let mut builder = builder.with_crls(crls).allow_unknown_revocation_status();

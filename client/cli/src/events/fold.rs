@@ -174,7 +174,7 @@ mod tests {
             event(8, 1, ("payments", 1), "isr_shrunk", &shrunk([2, 3, 1])),
             event(9, 900, (OURS, 0), "isr_expanded", &grown),
             event(10, 9_000, (OURS, 1), "isr_expanded", &grown),
-            // Again, and much later.
+            // The same kind of event recurs for the same partition, and much later for another.
             event(11, 9_100, (OURS, 1), "isr_expanded", &grown),
             event(12, 30_000, (OURS, 2), "isr_expanded", &grown),
         ];

@@ -242,7 +242,7 @@ mod tests {
         let committed = BTreeMap::from([(at(0), 7), (at(2), 9), (at(3), 5)]);
         let logs = BTreeMap::from([(at(0), 2..10), (at(1), 2..4), (at(2), 0..8), (at(5), 6..6)]);
         let rows = [
-            // (partition, committed, end, lag, who reads it)
+            // (partition, committed offset, end offset, lag, assigned member)
             (0, Some(7), Some(10), Some(3), Some("a")),
             (1, None, Some(4), None, Some("a")),
             (2, Some(9), Some(8), None, None),

@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn an_assignment_names_partitions_by_topic() {
-        // Version 0; topic "ab" with partitions 1 and 0; topic "c" with 2; no user data.
+        // The bytes are version 0, topic "ab" with partitions 1 and 0, topic "c" with partition 2,
+        // and no user data.
         let whole: &[u8] =
             b"\0\0\0\0\0\x02\0\x02ab\0\0\0\x02\0\0\0\x01\0\0\0\0\0\x01c\0\0\0\x01\0\0\0\x02\xff\xff\xff\xff";
         let later = [b"\0\x03", &whole[2..], b"more"].concat();

@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn a_group_goes_on_at_a_record_that_is_there() {
         let rows = [
-            // (to, committed, new, whether something is said of it); the log has records 10 to 99
+            // (target, committed offset, new offset, expected remark); the log has records 10 to 99
             (To::Earliest, Some(50), Some(10), None),
             (To::Latest, None, Some(100), None),
             (To::Offset(70), Some(50), Some(70), None),
@@ -338,7 +338,7 @@ mod tests {
             (To::Shift(-45), Some(50), Some(10), Some("before")),
             (To::Shift(i64::MAX), Some(50), Some(100), Some("past")),
             (To::Shift(-5), None, None, Some("nothing is committed")),
-            // Retention went on, or an unclean election took the end away.
+            // Retention advanced the log start, or an unclean election truncated the end.
             (To::Shift(0), Some(4), Some(10), Some("before")),
             (To::Shift(0), Some(200), Some(100), Some("past")),
         ];

@@ -26,7 +26,7 @@ const HOSTS_COMMENT: &str = "# Hosts:";
 pub(super) struct Node {
     /// The name of its directory.
     pub(super) name: String,
-    /// The names and addresses that it has besides `name`.
+    /// The node's host names and addresses other than `name`.
     hosts: Vec<String>,
 }
 

@@ -209,7 +209,7 @@ fn create_authority_and_administrator(directory: &Path) -> Result<Authority, Fai
     let authority = Authority::generate()?;
     let administrator = Administrator::generate();
     let trusted = directory.join(CA_CERTIFICATE);
-    // The certificate comes last, because its presence means that the others were written.
+    // The certificate is written last, because its presence means that the other files exist.
     let files = [
         (CA_KEY, authority.key_pem(), PRIVATE),
         (ADMIN_SCRAM, administrator.add_scram(), PRIVATE),

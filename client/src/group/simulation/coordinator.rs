@@ -58,7 +58,7 @@ impl Topics for Catalogue {
 
 pub(super) struct Coordinator {
     pub(super) topics: Catalogue,
-    /// Its tokens are call ids.
+    /// The shard's request tokens are call ids.
     shard: Shard<u64>,
     fx: Effects<u64>,
     log: Vec<Write>,

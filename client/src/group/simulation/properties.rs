@@ -26,7 +26,8 @@ pub(super) type Checked = Result<(), (Property, String)>;
 #[derive(Debug)]
 pub(super) struct Ownership {
     pub(super) next: i64,
-    /// Which of the partition's readers this is, from its first record on.
+    /// The sequence number of this owner among the partition's readers. Set when it reads its first
+    /// record.
     pub(super) number: Option<u64>,
 }
 

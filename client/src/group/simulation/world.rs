@@ -80,7 +80,8 @@ impl World {
             self.pass(self.up_to(HEARTBEAT * 2))?;
         }
         self.has_faults = false;
-        // Start one only if the group is empty, because its rebalance could hide a stuck group.
+        // Start a member only if the group is empty, because a new member's rebalance could hide a
+        // stuck group.
         if self.members.values().all(|member| member.is_closing) {
             self.start(MEMBERS);
         }
@@ -253,7 +254,7 @@ impl World {
                 .coordinator
                 .would_accept(application.member.member_id(), generation, self.now)
         {
-            // Reading it would be the more serious violation.
+            // Poll first, because reading the partition would be the more serious violation.
             let how = format!("could commit {at} in generation {generation}");
             application.poll(now, &mut self.ledger)?;
             return Err((Property::ZombiesFenced, how));

@@ -18,11 +18,11 @@ const RECORDS: i64 = 40;
 enum Mutation {
     /// Commits what it has read.
     CommitsUndone,
-    /// Commits up to the last record that is done.
+    /// Commits up to the last finished record, even if earlier ones are unfinished.
     SkipsHoles,
-    /// Puts a record that failed behind the others.
+    /// Requeues a failed record behind the later ones.
     RetriesLast,
-    /// Does not ask which keys are set aside when it gets a partition.
+    /// Does not load the diverted keys when a partition is assigned.
     ForgetsLetters,
 }
 
@@ -32,7 +32,7 @@ struct Log {
     keys: Vec<Key>,
     /// Handled or set aside, ever.
     done: BTreeSet<i64>,
-    /// The same since the partition was assigned last, which began at `start`.
+    /// The offsets finished since the partition was last assigned, at offset `start`.
     fresh: BTreeSet<i64>,
     start: i64,
     position: i64,

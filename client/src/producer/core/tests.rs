@@ -132,7 +132,7 @@ impl Fixture {
             .on_result(&batch.key, batch.ticket, result, self.now, &mut self.done);
     }
 
-    /// Sends the one batch that may be sent, which must be this, and has it acknowledged.
+    /// Checks that exactly this batch is sent next, and acknowledges it.
     fn expect_acked(&mut self, epoch: i16, sequence: i32, records: &[u32]) {
         let sent = self.drain();
         assert_eq!(sent.len(), 1, "{sent:?}");
@@ -213,8 +213,8 @@ fn nothing_is_sent_without_identity_leader_or_connection() {
     );
 }
 
-/// A(0), B(1), C(2) of producer 9999: A's first try is refused, B and C are refused with it, and
-/// all come in order.
+/// Producer 9999 sends batches A, B and C with sequences 0, 1 and 2. The first attempt of A is
+/// rejected, and so are B and C. After the retries, all three are in order.
 #[test]
 fn a_refused_batch_is_not_overtaken() {
     let mut fixture = Fixture::new(settings());
@@ -307,7 +307,7 @@ fn a_lost_log_begins_a_new_epoch() {
 
 #[test]
 fn what_may_still_lie_in_a_socket_is_not_renumbered() {
-    // (who leads when the batch is sent again, whether it is sent under a new epoch)
+    // (the leader when the batch is resent, whether the producer epoch is bumped)
     for (second, renumbered) in [(1, false), (2, true)] {
         let mut fixture = Fixture::new(settings());
         fixture.batch(&[1]);

@@ -24,7 +24,7 @@ impl ListenAddress {
         })
     }
 
-    /// Whether only this machine can reach it.
+    /// Whether the address is reachable only from this machine.
     pub fn is_loopback(&self) -> bool {
         self.host == "localhost"
             || self

@@ -206,7 +206,7 @@ impl ConfigKey {
         self.kind == Kind::Password
     }
 
-    /// Whether it can be changed while the cluster runs.
+    /// Whether the key can be changed while the cluster runs.
     pub fn is_dynamic(&self) -> bool {
         matches!(
             self.scope,

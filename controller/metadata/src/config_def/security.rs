@@ -25,7 +25,7 @@ pub enum AuthorizerMode {
     /// It is denied.
     #[default]
     Enforce,
-    /// It is allowed, and recorded in the audit log.
+    /// The request is allowed, and recorded in the audit log.
     Audit,
 }
 

@@ -226,7 +226,7 @@ fn replaced(
     check_resource(image, resource)?;
     let mut wanted = BTreeMap::new();
     for (name, value) in values {
-        // Without a value it is left out, and so goes back to its default.
+        // A key without a value is omitted, and so reverts to its default.
         if let Some(value) = value {
             let key = key_of(resource, name)?;
             wanted.insert(key.name.to_owned(), checked(resource, key, value)?);

@@ -43,7 +43,7 @@ pub enum Policy {
     Clean,
     /// Yes: records may be lost.
     Unclean,
-    /// Yes, at an operator's request: all records may be lost.
+    /// Allowed at an operator's request, even if all records may be lost.
     Manual,
 }
 
@@ -370,7 +370,7 @@ pub fn reconcile_partition(
             Eligibility::Active | Eligibility::Draining
         )
     });
-    // The minimum may have been lowered, or there are fewer replicas than there were.
+    // The minimum ISR may have been lowered, or the partition may have fewer replicas now.
     let elr_stays = partition.elr.is_empty()
         || partition.isr.len() < effective_min_isr(image, topic, partition);
     if leader_stays && members_stay && elr_stays {
@@ -384,7 +384,7 @@ pub fn reconcile_partition(
     change(topic.id, index, partition, &elected, cause)
 }
 
-/// Returns a replica's standing: that of its broker, or `Out` if its directory is offline.
+/// Returns a replica's eligibility: that of its broker, or `Out` if its directory is offline.
 pub fn replica_eligibility(
     image: &MetadataImage,
     partition: &PartitionImage,

@@ -80,12 +80,12 @@ enum Stream {
 /// Why a broker is considered dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceReason {
-    /// Not heard from for `broker.session.timeout.ms`.
+    /// No heartbeat arrived for `broker.session.timeout.ms`.
     SessionExpired,
     /// Its session stream broke and was not reopened within `broker.disconnect.grace.ms`, or its
     /// address refuses connections.
     Disconnected,
-    /// Not heard from by this controller, and its address has refused connections for
+    /// The broker has not contacted this controller, and its address has refused connections for
     /// `broker.disconnect.grace.ms`.
     Refused,
 }
@@ -322,7 +322,7 @@ impl Heartbeats {
         matches!(stream, Some(Stream::Open { .. })) && self.has_valid_session(broker, now)
     }
 
-    /// Returns a broker's election standing, based on its registration and liveness.
+    /// Returns a broker's election eligibility, based on its registration and liveness.
     pub fn eligibility(&self, image: &MetadataImage, id: BrokerId) -> Eligibility {
         let Some(broker) = image.broker(id) else {
             return Eligibility::Out;

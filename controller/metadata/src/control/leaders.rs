@@ -92,7 +92,7 @@ fn preferred(
             "the preferred leader is not in sync, not alive, or being drained",
         ));
     };
-    // As if the present leader had gone, except that it keeps its place in the ISR.
+    // Elect as if the current leader were unavailable, but keep it in the ISR.
     let elected = Elected {
         leader: Some(leader),
         isr: partition.isr.clone(),

@@ -88,7 +88,7 @@ impl From<Refusal> for RpcError {
     }
 }
 
-/// Decides what a client asked for through a broker or the admin API.
+/// Decides a command that a client sent through a broker or the admin API.
 ///
 /// `random` is fresh for every decision: topic ids and placement come from it.
 pub fn decide(

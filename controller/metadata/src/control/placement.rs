@@ -38,9 +38,9 @@ struct Candidate {
     id: BrokerId,
     rack: Option<String>,
     active: bool,
-    /// Partitions of which it is the preferred leader.
+    /// The number of partitions for which the broker is the preferred leader.
     leads: usize,
-    /// Partitions of which it has a replica.
+    /// The number of replicas on the broker.
     holds: usize,
     /// The value of `holds` before this placer added any replicas.
     held: usize,
@@ -52,7 +52,7 @@ impl Candidate {
         has_capacity(self.holds, self.limit)
     }
 
-    /// How many more replicas it can carry.
+    /// How many more replicas the broker can host.
     fn room(&self) -> usize {
         let limit = self.limit.map_or(usize::MAX, |limit| limit as usize);
         limit.saturating_sub(self.holds)

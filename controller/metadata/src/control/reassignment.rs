@@ -23,9 +23,9 @@ use crate::record::{ConfigResource, LeaderRecoveryState, MetadataRecord, Partiti
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
 /// How fast a broker fetches throttled replicas that are not in sync.
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-/// The replicas that are throttled where they are served.
+/// The replicas that are throttled on the leader side.
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-/// The replicas that are throttled where they are fetched.
+/// The replicas that are throttled on the follower side.
 pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// Starts, replaces or cancels reassignments. Returns one result per requested partition.
@@ -120,7 +120,7 @@ fn decide(
     Ok(records)
 }
 
-/// Whether a partition can be given to these brokers.
+/// Checks that a partition can be reassigned to these brokers.
 fn check_target(
     image: &MetadataImage,
     partition: &PartitionImage,
@@ -501,7 +501,7 @@ fn is_throttled(image: &MetadataImage, topic: &TopicImage) -> bool {
         .any(|name| !listed(image, &topic.name, name).is_empty())
 }
 
-/// Takes the cluster's rates away if after `records` no topic lists a replica any more.
+/// Removes the cluster-wide throttle rates if no topic lists a throttled replica after `records`.
 fn remove_throttle_rates(image: &MetadataImage, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
     let mut after = image.clone();
     after.apply_records(image.offset(), records);
@@ -545,7 +545,7 @@ pub struct Planned {
     pub partition: PartitionIndex,
     /// The current replicas, or the target of the ongoing reassignment.
     pub now: Vec<BrokerId>,
-    /// As proposed, the preferred leader first.
+    /// The proposed replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
 }
 

@@ -115,7 +115,7 @@ fn is_replay_of(replay: &SalvageReplayImage, history: &SalvageHistory) -> bool {
 /// Records that `acknowledged` records of a replay are durably in the target.
 ///
 /// # Errors
-/// RESOURCE_NOT_FOUND if there is no such replay: its target is gone.
+/// RESOURCE_NOT_FOUND if there is no such replay because its target was deleted.
 pub fn acknowledge(
     image: &MetadataImage,
     item: &str,
@@ -139,7 +139,7 @@ pub fn acknowledge(
 /// Stops a replay until it is requested again, with `acknowledged` records in the target.
 ///
 /// # Errors
-/// RESOURCE_NOT_FOUND if there is no such replay: its target is gone.
+/// RESOURCE_NOT_FOUND if there is no such replay because its target was deleted.
 pub fn stop(
     image: &MetadataImage,
     item: &str,

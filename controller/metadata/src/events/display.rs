@@ -295,7 +295,7 @@ impl fmt::Display for Age {
     }
 }
 
-/// Brokers as `1,2,3`, none as `nobody`.
+/// Formats brokers as `1,2,3`, or as `nobody` if there are none.
 struct List<'a>(&'a [BrokerId]);
 
 impl fmt::Display for List<'_> {

@@ -121,12 +121,12 @@ impl History {
         Ok((wanted, seen))
     }
 
-    /// The last event ever pushed, 0 before the first.
+    /// The id of the last event pushed, or 0 before the first.
     pub fn end(&self) -> EventId {
         self.end
     }
 
-    /// Events up to this one are gone, 0 if none is.
+    /// The id of the last evicted event, or 0 if none was evicted.
     pub fn floor(&self) -> EventId {
         self.floor
     }

@@ -87,8 +87,8 @@ pub enum EventKind {
         /// Whether the new leader may lack acknowledged records.
         unclean: bool,
     },
-    /// The leader may lack acknowledged records: none of those known to have them could lead.
-    /// Follows its `leader_changed`.
+    /// The new leader may lack acknowledged records, because no complete replica could lead.
+    /// Follows the election's `leader_changed` event.
     UncleanElection {
         leader: BrokerId,
         leader_epoch: LeaderEpoch,
@@ -186,7 +186,7 @@ pub enum EventKind {
         group: String,
         generation: i32,
         members: usize,
-        /// By the clock of the broker that coordinates it.
+        /// The time according to the coordinating broker's clock.
         happened_at_ms: Timestamp,
     },
     /// A transaction was aborted because its producer did not end it in time;
@@ -341,7 +341,7 @@ impl EventKind {
         }
     }
 
-    /// The consumer group that it is about.
+    /// Returns the event's consumer group, if it has one.
     #[must_use]
     pub fn group(&self) -> Option<&str> {
         match self {

@@ -92,7 +92,7 @@ pub struct BrokerImage {
     pub last_report: u64,
     /// The maximum number of replicas, if the broker reported one.
     pub replica_limit: Option<u32>,
-    /// The highest level of each feature that it understands.
+    /// The highest level of each feature that the broker supports.
     pub features: BTreeMap<String, i16>,
 }
 
@@ -236,7 +236,7 @@ impl MetadataImage {
             .map(|(name, level)| (name.as_str(), *level))
     }
 
-    /// The registered brokers, by id, fenced ones among them.
+    /// Returns the registered brokers by id, including fenced ones.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         self.brokers.values()
     }
@@ -408,13 +408,13 @@ impl MetadataImage {
 }
 
 impl BrokerImage {
-    /// Whether it may lead and be in an ISR: unfenced, not shutting down, and with a directory that
-    /// works.
+    /// Whether the broker may lead and be in an ISR: it is unfenced, is not shutting down, and has
+    /// an online directory.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown && !self.directories.is_empty()
     }
 
-    /// Its advertised address on a listener.
+    /// Returns the broker's advertised address on a listener.
     pub fn listener(&self, name: &str) -> Option<&Listener> {
         self.listeners.iter().find(|listener| listener.name == name)
     }
@@ -473,7 +473,7 @@ impl PartitionImage {
             .count()
     }
 
-    /// The replica that leads when all is well: the first of the assignment.
+    /// Returns the preferred leader, which is the first replica of the assignment.
     pub fn preferred_leader(&self) -> Option<BrokerId> {
         self.replicas.first().copied()
     }

@@ -14,7 +14,7 @@ use crate::delta::MetadataDelta;
 use crate::record::{MetadataRecord, PartitionRecord, RegisterBroker, UserCredential};
 
 impl MetadataImage {
-    /// The records that build this image from nothing.
+    /// Returns the records that rebuild this image from an empty one.
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for (name, level) in &self.features {

@@ -89,7 +89,7 @@ impl WarningKind {
     }
 }
 
-/// Something about a node's security that its operator should know.
+/// A warning to the operator about a node's security.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     pub kind: WarningKind,

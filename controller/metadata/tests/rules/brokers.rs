@@ -15,7 +15,7 @@ use crate::world::{World, home, ids};
 
 const SESSION: u64 = 9000;
 const GRACE: u64 = 250;
-/// How long a death that its host confirms is waited with, in milliseconds.
+/// The shortened grace period, in milliseconds, for a broker whose address refuses connections.
 const MIN_DISCONNECT_GRACE: u64 = 50;
 
 fn other_place() -> DirectoryId {
@@ -39,7 +39,7 @@ fn unfenced_once_it_has_seen_its_own_registration() {
     let mut beat = world.heartbeat(1);
     beat.metadata_offset = beat.broker_epoch.0 - 1;
     assert!(world.send(&beat).unwrap().fenced);
-    // Being level with a busy log is not asked for.
+    // The broker need only reach its own registration, not the end of a busy log.
     beat.metadata_offset = beat.broker_epoch.0;
     assert!(!world.send(&beat).unwrap().fenced);
 }
@@ -71,11 +71,12 @@ fn heartbeats_of_strangers_and_of_the_past_are_refused() {
     );
 }
 
-/// Who may register as broker 1 while an earlier incarnation is known.
+/// Checks which process may register as broker 1 while an earlier incarnation is registered.
 #[test]
 fn registration_rows() {
     let rows = [
-        // (same incarnation, same directory, milliseconds since last heard) => error, new epoch
+        // (same incarnation, same directory, milliseconds since the last heartbeat) => error, new
+        // epoch
         (true, true, 0, ErrorCode::None, false),
         (false, true, 0, ErrorCode::None, true),
         (false, true, SESSION, ErrorCode::None, true),
@@ -118,9 +119,9 @@ fn registration_rows() {
     }
 }
 
-/// A process that was killed closes its stream by dying. Where the stream is still open, the
-/// directory that comes again is a copy, or its host lost its power and was faster to start again
-/// than its session is to end.
+/// Killing a process closes its session stream. If the stream is still open, a registration with
+/// the same directory comes from a copy, or from a host that lost power and restarted before its
+/// session expired.
 #[test]
 fn the_same_directory_is_taken_while_the_session_stream_is_open() {
     let mut world = World::with_brokers(1);
@@ -212,7 +213,7 @@ fn streams() {
     let fenced = Ticked::Fenced(BrokerId(1), FenceReason::Disconnected);
     let one = BrokerId(1);
 
-    // Reopened within the grace.
+    // The stream is reopened within the grace period.
     let session = world.open(1);
     world.soft.session_closed(one, session, world.now);
     world.pass(GRACE - 1);
@@ -226,13 +227,13 @@ fn streams() {
     world.pass(GRACE);
     assert_eq!(world.tick(), []);
 
-    // Closed on purpose: only the session timeout counts.
+    // The stream is closed cleanly, so only the session timeout applies.
     world.soft.goodbye(one, world.epoch(1));
     world.soft.session_closed(one, next, world.now);
     world.pass(GRACE);
     assert_eq!(world.tick(), []);
 
-    // Broken and not reopened.
+    // The stream breaks and is not reopened.
     let last = world.open(1);
     world.soft.session_closed(one, last, world.now);
     world.pass(GRACE);
@@ -253,7 +254,7 @@ fn a_silent_broker_is_reported_before_it_is_fenced() {
     let [one, _, _] = [1, 2, 3].map(|id| world.open(id));
     assert_eq!(silent(&world), []);
 
-    // 1 is killed, which ends its stream; 2 is frozen, which does not.
+    // Broker 1 is killed, which ends its stream. Broker 2 is frozen, so its stream stays open.
     world.soft.session_closed(BrokerId(1), one, world.now);
     world.pass(1);
     assert_eq!(silent(&world), [(1, 1)]);
@@ -264,7 +265,7 @@ fn a_silent_broker_is_reported_before_it_is_fenced() {
     world.beat(3);
     assert_eq!(silent(&world), [(2, u128::from(SESSION / 2 + GRACE + 1))]);
 
-    // Nobody has come to a new controller yet.
+    // No broker has contacted the new controller yet.
     world.new_controller(2, &BTreeMap::new());
     assert_eq!(silent(&world), []);
     world.pass(GRACE);
@@ -385,8 +386,8 @@ fn all_killed_at_once_the_first_to_return_leads() {
 
 #[test]
 fn all_six_processes_killed_at_once_and_one_machine_lost() {
-    // The image says all is well, and a new controller has heard from nobody. 1 led, and never
-    // returns.
+    // The image shows all brokers as active, but the new controller has received no heartbeat.
+    // Broker 1 was the leader, and never returns.
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
     world.new_controller(2, &BTreeMap::new());
@@ -409,9 +410,8 @@ fn all_six_processes_killed_at_once_and_one_machine_lost() {
     );
 }
 
-/// What the first broker to return has left of its replica, and what comes of it: as the last
-/// member of the ISR, and as one that left it before, where the topic would rather be led than be
-/// complete.
+/// Checks how the log state of the first broker to return decides the election. The broker is
+/// either the last ISR member, or left the ISR earlier in a topic that allows unclean elections.
 #[test]
 fn what_is_left_of_a_log_decides_who_leads() {
     let leads = "leader=1 epoch=2 isr=1";
@@ -502,7 +502,7 @@ fn not_intact_leaves_even_as_the_last_member() {
     assert_eq!(world.partition("t", 0).last_known_elr, []);
 }
 
-/// Its followers would truncate their entire logs (found by replacing a disk after a power cut).
+/// If a replica without its log became leader, its followers would truncate their entire logs.
 #[test]
 fn a_replica_without_its_log_leads_only_when_nobody_may_have_more() {
     for is_same_directory in [true, false] {
@@ -537,7 +537,8 @@ fn a_replica_without_its_log_leads_only_when_nobody_may_have_more() {
     }
 }
 
-/// An operator moved it to another directory while the broker was down: it has all it had.
+/// An operator moved the log to another directory while the broker was down, so no records are
+/// lost.
 #[test]
 fn a_log_that_was_moved_did_not_begin_with_nothing() {
     let mut world = World::with_brokers(3);
@@ -554,7 +555,7 @@ fn a_log_that_was_moved_did_not_begin_with_nothing() {
     assert_eq!(world.partition("t", 0).unfilled, []);
 }
 
-/// A directory could not be read at one start, and is back at the next with all that was in it.
+/// A directory is unreadable at one start, and is intact at the next.
 #[test]
 fn a_replica_whose_directory_was_away_leads_again() {
     let mut world = World::with_brokers(3);
@@ -578,8 +579,8 @@ fn a_replica_whose_directory_was_away_leads_again() {
     assert_eq!(world.line("t"), "leader=1 epoch=2 isr=1");
 }
 
-/// The broker was down when the partition was made, and is the first to return when the power is
-/// back.
+/// The broker was down when the partition was created, and is the first to return after a power
+/// cut.
 #[test]
 fn a_replica_that_never_had_anything_waits_for_the_others() {
     let mut world = World::with_brokers(3);
@@ -601,8 +602,8 @@ fn a_replica_that_never_had_anything_waits_for_the_others() {
     assert_eq!(world.line("t"), "leader=1 epoch=2 isr=1");
 }
 
-/// Its host had lost its power, and nobody knew it yet when the partition was made: it was in the
-/// first ISR, and has no log.
+/// The broker had lost power but was not fenced yet when the partition was created. It is therefore
+/// in the initial ISR, although it has no log.
 #[test]
 fn a_replica_that_was_never_made_waits_for_the_others() {
     let mut world = World::with_brokers(3);
@@ -639,8 +640,8 @@ fn a_wiped_broker_is_not_intact() {
     assert_eq!(world.line("t"), "leader=none epoch=1 isr=");
 }
 
-/// Broker 2 with two directories, and topics that it leads, of which nobody knows yet where it
-/// keeps them.
+/// Creates broker 2 with two directories, and topics that it leads. Their replicas are not assigned
+/// to a directory yet.
 fn two_directories(topics: &[&str]) -> (World, Vec<TopicId>) {
     let mut world = World::with_brokers(1);
     let mut request = world.request(2);
@@ -681,7 +682,7 @@ fn an_offline_directory_gives_up_its_leaders() {
     assert_eq!(world.image, settled, "it is said once");
 }
 
-/// Its disk did not answer for a while, and nothing on it is lost.
+/// The disk was unresponsive for a while, but lost no data.
 #[test]
 fn a_directory_that_answers_again_is_online() {
     let (mut world, topics) = two_directories(&["here", "there"]);
@@ -703,7 +704,7 @@ fn a_directory_that_answers_again_is_online() {
     let settled = world.image.clone();
     world.send(&beat).unwrap();
     assert_eq!(world.image, settled, "it is said once");
-    // One that belongs to another broker is not taken from it.
+    // Reporting another broker's directory changes nothing.
     beat.online_again = vec![home(1)];
     world.send(&beat).unwrap();
     assert_eq!(world.image, settled);
@@ -727,7 +728,7 @@ fn a_replica_assigned_to_a_failed_directory_stops_leading() {
     let settled = world.image.clone();
     assign(&mut world, 2, &places);
     assert_eq!(world.image, settled, "it is said once");
-    // It comes back with both.
+    // The broker restarts with both directories.
     let mut request = world.request(2);
     request.directories = vec![home(2), other_place()];
     world.register(&request).unwrap();
@@ -735,8 +736,7 @@ fn a_replica_assigned_to_a_failed_directory_stops_leading() {
     assert_eq!(world.line("there"), "leader=1 epoch=1 isr=1");
 }
 
-/// A log that was made, was empty, and did not outlast its directory: the replica leads no more,
-/// and has lost nothing.
+/// An empty log is lost with its directory. The replica stops leading, but has lost no records.
 #[test]
 fn a_replica_lost_before_anything_was_in_it_is_intact() {
     let (mut world, topics) = two_directories(&["t"]);
@@ -823,7 +823,7 @@ fn the_only_member_leads_until_it_is_gone() {
 fn nobody_is_let_go_whom_a_leader_still_counts_on() {
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
-    // Only the one that leaves has been heard from by the new controller.
+    // The new controller gets heartbeats only from the broker that is shutting down.
     world.new_controller(2, &BTreeMap::new());
     let mut leave = world.heartbeat(3);
     leave.want_shut_down = true;
@@ -847,7 +847,7 @@ fn a_leader_that_is_leaving_does_not_keep_members_that_are_out() {
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
     world.fence(3);
-    // 2 dies together with the controller.
+    // Broker 2 dies together with the controller.
     world.new_controller(2, &BTreeMap::new());
     let mut leave = world.heartbeat(1);
     leave.want_shut_down = true;
@@ -873,7 +873,7 @@ fn a_new_controller_fences_nobody_and_still_notices_a_death() {
         world.beat(broker);
     }
     world.pass(SESSION - 1);
-    // 1 dies together with the controller.
+    // Broker 1 dies together with the controller.
     world.new_controller(2, &BTreeMap::new());
     assert_eq!(world.tick(), []);
     world.pass(2000);
@@ -935,8 +935,8 @@ fn a_broker_that_died_with_the_controller_is_fenced_on_connection_refused() {
     world.beat(3);
     assert_eq!(missing(&world), [one, two]);
 
-    // Nobody listens at 1 and 2; but 2 comes all the same: it was restarted, or something stood in
-    // the way.
+    // Brokers 1 and 2 refuse connections. Broker 2 still sends a heartbeat, because it was
+    // restarted or the refusal came from the network.
     for broker in [one, two] {
         let epoch = world.image.broker(broker).unwrap().epoch;
         world.soft.refused(broker, epoch, world.now);
@@ -959,11 +959,11 @@ fn a_refused_connection_does_not_fence_a_live_broker_or_its_successor() {
     let mut world = World::with_brokers(2);
     world.new_controller(2, &BTreeMap::new());
     let epoch = world.image.broker(BrokerId(1)).unwrap().epoch;
-    // The look was under way when broker 1 came.
+    // The connection probe was in flight when broker 1 sent a heartbeat.
     world.pass(GRACE);
     world.beat(1);
     world.soft.refused(BrokerId(1), epoch, world.now);
-    // The look was under way when broker 2 came back as another incarnation.
+    // The connection probe was in flight when broker 2 registered a new incarnation.
     let before = world.image.broker(BrokerId(2)).unwrap().epoch;
     let again = world.request(2);
     world.register(&again).unwrap();
@@ -998,7 +998,7 @@ fn a_broken_stream_and_an_address_that_refuses_are_a_death() {
     refuse(&mut world, 1);
     assert_eq!(world.soft.missing(&world.image), []);
     world.pass(MIN_DISCONNECT_GRACE - 1);
-    // A heartbeat that was still under way.
+    // This heartbeat was already in flight.
     world.beat(1);
     assert_eq!(world.tick(), []);
     world.pass(1);
@@ -1009,11 +1009,11 @@ fn a_broken_stream_and_an_address_that_refuses_are_a_death() {
     assert_eq!(world.line("t"), "leader=2 epoch=1 isr=2,3");
     assert!(world.beat(1).fenced, "so was this one");
 
-    // It was alive all the same, and does not know that its stream broke.
+    // The broker is alive after all, and has not noticed that its stream broke.
     world.pass(GRACE - MIN_DISCONNECT_GRACE);
     assert!(!world.beat(1).fenced);
 
-    // One that does has another.
+    // A broker that notices the broken stream opens a new one.
     break_stream(&mut world, 2);
     refuse(&mut world, 2);
     world.pass(MIN_DISCONNECT_GRACE);
@@ -1044,7 +1044,7 @@ fn whoever_is_killed_together_with_the_leader_is_not_elected() {
     assert_eq!(world.tick().len(), 1);
     assert_eq!(world.line("t"), "leader=3 epoch=1 isr=2,3");
 
-    // When all are, nobody leaves the ISR.
+    // If all replicas are killed together, none leaves the ISR.
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
     for broker in 1..=3 {
@@ -1147,7 +1147,7 @@ fn an_unclean_election_waits_for_a_member_that_is_starting() {
         "leader=none epoch=1 isr=1",
         "1 is about to return with everything"
     );
-    // It dies on the way.
+    // Broker 1 dies before it is unfenced.
     world.pass(SESSION);
     world.beat(2);
     world.tick();
@@ -1198,7 +1198,7 @@ fn a_clean_topic_stays_offline_and_remembers_its_isr() {
 fn the_unclean_policy_counts_from_the_moment_it_is_changed() {
     let policy = "unclean.leader.election.enable";
     let topic = |name: &str| ConfigResource::Topic(name.to_owned());
-    // (what is set, the partitions that are led by that very entry of the log)
+    // (the resource on which the policy is set, the topics that get a leader in the same log entry)
     let rows = [
         (topic("telemetry-logs"), "telemetry-logs"),
         (ConfigResource::ClusterDefault, "telemetry-logs,other"),
@@ -1229,7 +1229,7 @@ fn the_unclean_policy_counts_from_the_moment_it_is_changed() {
             };
             assert_eq!(partition.last_unclean_epoch, epoch, "{resource:?} {name}");
         }
-        // The complete replica returns as a follower, under an epoch above all of its own.
+        // The complete replica returns as a follower, in a leader epoch higher than any in its log.
         world.start(1);
         assert_eq!(world.line("telemetry-logs"), "leader=2 epoch=2 isr=2");
         assert_eq!(world.line("bank-transfers"), "leader=1 epoch=2 isr=1");
@@ -1250,8 +1250,8 @@ fn the_unclean_policy_counts_when_a_broker_returns() {
     assert_eq!(world.line("t"), "leader=3 epoch=2 isr=3");
 }
 
-/// Both died in one moment, and are found out in one: the second must not be given what the first
-/// has, only to be fenced next.
+/// Two brokers die and time out together. The second must not be elected in place of the first,
+/// only to be fenced next.
 #[test]
 fn nobody_who_is_due_to_be_fenced_is_elected() {
     for (isr, expected) in [("1", "isr=1"), ("1,2", "isr=1,2")] {
@@ -1288,7 +1288,8 @@ fn a_lower_minimum_empties_the_elr_in_the_same_entry() {
     world.set(resource.clone(), "min.insync.replicas", Some("1"));
     assert_eq!(world.line("t"), "leader=1 epoch=0 isr=1");
     assert_eq!(world.log.len(), entries + 1);
-    // A higher one brings nobody back: what 3 has may be less by now.
+    // Raising the minimum does not return replica 3 to the ELR, because it may lack committed
+    // records by now.
     world.set(resource, "min.insync.replicas", Some("3"));
     assert_eq!(world.line("t"), "leader=1 epoch=0 isr=1");
 }
@@ -1342,11 +1343,11 @@ fn who_is_not_intact_leaves_the_elr_and_is_remembered_while_nobody_leads() {
         world.beat(broker);
     };
     let known = |world: &World| world.partition("t", 0).last_known_elr.clone();
-    // Under a leader nobody needs to be remembered.
+    // While the partition has a leader, the last known ELR stays empty.
     lose(&mut world, 3);
     assert_eq!(world.line("t"), "leader=1 epoch=0 isr=1");
     assert_eq!(known(&world), []);
-    // Both lose power, and their page caches with it.
+    // Both brokers lose power, and with it their page caches.
     world.set(resource.clone(), "min.insync.replicas", Some("1"));
     world.fence(3);
     world.set(resource.clone(), "min.insync.replicas", Some("2"));
@@ -1363,7 +1364,7 @@ fn who_is_not_intact_leaves_the_elr_and_is_remembered_while_nobody_leads() {
     lose(&mut world, 1);
     assert_eq!(world.line("t"), "leader=none epoch=1 isr=");
     assert_eq!(known(&world), ids("3,1"));
-    // While the policy is false even the last known leader does not lead.
+    // While unclean elections are disabled, even the last known leader is not elected.
     world.start(2);
     assert_eq!(world.line("t"), "leader=none epoch=1 isr=");
     world.set(resource, "unclean.leader.election.enable", Some("true"));
@@ -1431,12 +1432,12 @@ fn draining_takes_leadership_and_outlives_restarts_and_controllers() {
     let settled = world.image.clone();
     assert_eq!(drain(&mut world, 1, true), ErrorCode::None);
     assert_eq!(world.image, settled, "it is said once");
-    // New partitions too, and elections of the preferred leader.
+    // New partitions and preferred leader elections also avoid the drained broker.
     world.topic("d", "1,2");
     assert_eq!(world.line("d"), "leader=2 epoch=0 isr=1,2");
     let given = kuorum_metadata::control::leaders::rebalance(&world.image, &world.soft, 10);
     assert_eq!(given.response, 0);
-    // Its own restart and another controller change nothing of it.
+    // The broker stays drained across its own restart and a controller failover.
     world.start(1);
     world.new_controller(2, &BTreeMap::new());
     for broker in 1..=3 {
@@ -1445,7 +1446,7 @@ fn draining_takes_leadership_and_outlives_restarts_and_controllers() {
     world.tick();
     assert!(world.image.broker(BrokerId(1)).unwrap().draining);
     assert_eq!(world.line("d"), "leader=2 epoch=0 isr=2");
-    // As the last one alive it leads rather than nobody, and gives back what another can lead.
+    // The drained broker has left the ISR, so it is not elected when the others are fenced.
     world.fence(2);
     world.fence(3);
     assert_eq!(world.line("d"), "leader=none epoch=1 isr=2");

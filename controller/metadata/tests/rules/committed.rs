@@ -1,7 +1,7 @@
-//! What ISR and ELR promise, held against logs: whoever may be elected has everything that was ever
-//! below a high watermark. Brokers here are logs and late readers of the metadata; a leader raises
-//! its high watermark by the rule that brokers follow, from what it knows, which may be old.
-//! min.insync.replicas changes at any time.
+//! Checks the guarantee of the ISR and ELR against modelled logs: every electable replica has all
+//! records that were ever below a high watermark. Each modelled broker has a log and reads the
+//! metadata with a delay, so a leader may advance its high watermark from stale metadata.
+//! `min.insync.replicas` can change at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,29 +20,29 @@ const TOPIC: &str = "t";
 
 #[derive(Clone, Debug)]
 enum Event {
-    /// The process ends; its disk stays.
+    /// The broker's process is killed, and its disk is kept.
     Kill(i32),
     /// A new incarnation with its disk as it was, or with a truncated log, which it reports.
     Start {
         broker: i32,
         kept: Option<usize>,
     },
-    /// It reads so many more entries of the metadata.
+    /// A broker reads this many more metadata entries.
     Learn {
         broker: i32,
         entries: usize,
     },
-    /// One that thinks that it leads writes a record.
+    /// A broker that believes it is the leader appends a record.
     Append(i32),
     /// A follower fetches from the broker that it believes to be the leader.
     Fetch(i32),
-    /// A leader asks for an ISR without these; the answer may be lost.
+    /// A leader proposes an ISR without these replicas. The response may be lost.
     Shrink {
         broker: i32,
         without: Vec<i32>,
         answered: bool,
     },
-    /// A leader asks for an ISR with this one more.
+    /// A leader proposes adding this replica to the ISR.
     Expand {
         broker: i32,
         with: i32,
@@ -77,7 +77,7 @@ fn event() -> impl Strategy<Value = Event> {
 /// A record: the epoch it was written in, and its number.
 type Record = (LeaderEpoch, u32);
 
-/// What a leader knows of its epoch.
+/// A leader's state in its current epoch.
 #[derive(Clone, Debug)]
 struct Leading {
     epoch: LeaderEpoch,
@@ -88,7 +88,7 @@ struct Leading {
     joining: Option<BrokerId>,
     pending: bool,
     start: usize,
-    /// Where the logs of those end that have fetched, and which incarnation it was.
+    /// The broker epoch and log end offset of each follower that has fetched.
     ends: BTreeMap<BrokerId, (BrokerEpoch, usize)>,
 }
 
@@ -96,7 +96,7 @@ struct Leading {
 struct Broker {
     alive: bool,
     image: MetadataImage,
-    /// How many entries of the metadata it has read.
+    /// The number of metadata entries that the broker has read.
     read: usize,
     log: Vec<Record>,
     leading: Option<Leading>,
@@ -165,7 +165,7 @@ impl History {
             }
             if let Some(leading) = &mut broker.leading {
                 let image = &broker.image;
-                // What an earlier incarnation had is hearsay.
+                // Discard the progress that an earlier incarnation reported.
                 leading.ends.retain(|member, (epoch, _)| {
                     let member = image.broker(*member);
                     member.is_none_or(|member| member.epoch <= *epoch)
@@ -265,7 +265,7 @@ impl History {
             return;
         };
         leading.pending = true;
-        // The incarnation that the leader heard from, or else knows of.
+        // Use the broker epoch from the follower's last fetch, or else the one in the image.
         let heard = leading.ends.clone();
         let heard = |member: BrokerId| match heard.get(&member) {
             Some((epoch, _)) => *epoch,
@@ -303,12 +303,12 @@ impl History {
                 leading.settle(result.partition_epoch, &result.isr, &result.elr);
                 self.commit(id);
             }
-            // The metadata will show whether it was applied.
+            // The metadata will show whether the proposal was applied.
             _ => {}
         }
     }
 
-    /// One of those that think that they lead.
+    /// Picks one of the brokers that believe they are the leader.
     fn leader(&self, pick: i32) -> Option<i32> {
         let leading = |(_, broker): &(&i32, &Broker)| broker.alive && broker.leading.is_some();
         let leaders: Vec<i32> = self
@@ -414,7 +414,7 @@ impl History {
             Event::NewController => {
                 let id = self.world.image.controller_id().unwrap() + 1;
                 self.world.new_controller(id, &BTreeMap::new());
-                // Those that live are heard from before anything is decided.
+                // The live brokers send heartbeats before the new controller decides anything.
                 let alive: Vec<i32> = self
                     .brokers
                     .iter()
@@ -468,8 +468,8 @@ proptest! {
             history.step(event);
             history.check();
         }
-        // Nobody was ever elected who lacked something, and once all are back somebody leads,
-        // unless the last one with everything has lost its disk.
+        // No incomplete replica was ever elected. Once all brokers are back the partition has a
+        // leader, unless the last complete replica has lost its disk.
         for id in 1..=BROKERS {
             if !history.brokers[&id].alive {
                 history.step(&Event::Start { broker: id, kept: None });
@@ -481,8 +481,8 @@ proptest! {
     }
 }
 
-/// A leader that hears of a follower's new life must not take what the one before had for what this
-/// one has.
+/// When a follower restarts, the leader must not credit the new incarnation with the progress of
+/// the previous one.
 #[test]
 fn a_fetch_of_an_earlier_life_lets_nobody_join() {
     let start = |kept| Event::Start { broker: 2, kept };
@@ -512,7 +512,7 @@ fn a_fetch_of_an_earlier_life_lets_nobody_join() {
     }
 }
 
-/// Two of three die one after the other, then the last, and the others return first.
+/// Three brokers die one after the other, and the first two return before the last.
 #[test]
 fn last_replica_standing() {
     for (killed, returns, expected) in [

@@ -218,7 +218,8 @@ fn a_controller_with_its_defaults() {
 
 #[test]
 fn one_table_serves_both_roles() {
-    // A key of the other role is passed over, whatever it says; a shared one is checked by both.
+    // A key of the other role is ignored, whatever its value. A shared key is validated by both
+    // roles.
     assert!(broker("admin.allow.unauthenticated=perhaps").is_ok());
     assert!(controller("replica.lag.time.max.ms=soon").is_ok());
     assert!(broker("min.insync.replicas=0").is_err());
@@ -268,11 +269,10 @@ fn throttled_replicas_are_pairs_of_numbers_or_all() {
     }
 }
 
-/// However a value is typed, there is one form of it: in a file, for a topic, for the cluster.
+/// A value is normalized in the same way in a file, a topic config and a cluster config.
 #[test]
 fn values_have_one_spelling() {
-    // (key of the file, key of the topic, as typed, as stored; none if Kafka does not take it
-    // either)
+    // (file key, topic key, value as typed, value as stored or `None` if Kafka rejects it too)
     let rows = [
         (
             "unclean.leader.election.enable",
@@ -353,7 +353,7 @@ fn values_have_one_spelling() {
 
 #[test]
 fn compression_levels_have_the_ranges_of_their_codecs() {
-    // (key, taken, refused, why)
+    // (key, accepted values, rejected values, error message)
     let rows = [
         (
             "compression.gzip.level",
@@ -730,7 +730,7 @@ fn internal_topics_never_elect_uncleanly() {
     assert_eq!(world.line("t"), "leader=2 epoch=2 isr=2");
 }
 
-/// What may be set where. The resource is `topic`, `cluster` or `broker`.
+/// Checks which keys may be set on which resource: `topic`, `cluster` or `broker`.
 #[test]
 fn alter_rows() {
     use ErrorCode::{InvalidConfig, None as Fine, UnknownTopicOrPartition};
@@ -908,7 +908,7 @@ fn operations() {
     use ConfigOpKind::{Append, Delete, Set, Subtract};
     let mut world = World::with_brokers(1);
     world.topic("t", "1");
-    // Appending to what is not set appends to what is in force.
+    // Appending to an unset key appends to its effective value.
     assert!(ops(&mut world, &[("cleanup.policy", Append, Some("compact"))]).is_ok());
     assert_eq!(stored(&world), "cleanup.policy=delete,compact");
     assert!(ops(&mut world, &[("cleanup.policy", Append, Some("compact"))]).is_ok());
@@ -927,7 +927,7 @@ fn operations() {
     );
     assert_eq!(stored(&world), "retention.ms=1");
 
-    // All or none.
+    // The changes apply atomically.
     let mixed = ops(
         &mut world,
         &[
@@ -958,14 +958,14 @@ fn operations() {
     assert_eq!(lags.code(), ErrorCode::InvalidConfig);
     assert_eq!(stored(&world), "retention.ms=1");
 
-    // Nothing new needs no entry.
+    // A request that changes nothing writes no log entry.
     let entries = world.log.len();
     assert!(ops(&mut world, &[("retention.ms", Set, Some("1"))]).is_ok());
     assert_eq!(world.log.len(), entries);
 }
 
-/// MirrorMaker 2 takes back every setting that its source has by default, also those of another
-/// version.
+/// MirrorMaker 2 deletes every config that has its default value in the source cluster, including
+/// keys of other Kafka versions.
 #[test]
 fn taking_back_what_is_unknown_or_unset_changes_nothing() {
     use ConfigOpKind::{Delete, Set};
@@ -1102,7 +1102,7 @@ fn a_broker_has_the_live_settings_of_kafka() {
         let outcome = world.set(one.clone(), name, key.default_value());
         assert_eq!(outcome.is_ok(), key.is_per_broker(), "{name}: {outcome:?}");
     }
-    // Without a default of their own.
+    // These keys have no default of their own.
     for name in [
         "log.flush.interval.ms",
         "log.retention.ms",

@@ -1,6 +1,7 @@
-//! Who leads. The partition has replicas 1,2,3 in that order, leader epoch 5 and partition epoch 7;
-//! who is named under none of `active`, `draining`, `suspect`, `leaving` and `returning` is out.
-//! Whatever a row omits is empty or false; min.insync.replicas is 1 unless `min` says otherwise.
+//! Table tests of leader election. The partition has replicas 1,2,3 in that order, leader epoch 5
+//! and partition epoch 7. A broker that is not listed under `active`, `draining`, `suspect`,
+//! `leaving` or `returning` is unavailable. Whatever a row omits is empty or false, and
+//! `min.insync.replicas` is 1 unless `min` is given.
 
 use kuorum_metadata::PartitionImage;
 use kuorum_metadata::control::election::{ElectionConfig, Eligibility, Policy, change, elect};

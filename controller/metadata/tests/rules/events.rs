@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use crate::world::{World, ids};
 
-/// `type | sentence | cause` of everything after an event.
+/// Formats every event after `after` as `type | message | cause`.
 fn told(world: &World, after: EventId) -> Vec<String> {
     let events = world.history.after(after).unwrap();
     events
@@ -184,8 +184,7 @@ fn a_scenario_and_its_events() {
         }
     }
 
-    // Whoever derives the events of an entry from an image that came through a snapshot derives the
-    // same.
+    // An image restored from a snapshot yields the same events for an entry.
     let mut image = MetadataImage::default();
     let mut again = History::new(10_000, 1 << 24);
     for (offset, batch) in &world.log {
@@ -194,7 +193,7 @@ fn a_scenario_and_its_events() {
         let _ = image.apply_batch(*offset, batch);
     }
     assert!(again.events().eq(world.history.events()));
-    // And from the bytes of a log that was written as JSON.
+    // Every batch also survives a round trip through JSON.
     for (_, batch) in &world.log {
         let text = serde_json::to_string(batch).unwrap();
         assert_eq!(serde_json::from_str::<RecordBatch>(&text).unwrap(), *batch);
@@ -418,7 +417,7 @@ fn ids_grow_with_the_log_and_too_many_are_counted() {
         last = id;
     }
 
-    // One decision about more partitions than an id can count.
+    // One decision affects more partitions than an event id can number.
     let mut world = World::with_brokers(1);
     world.topic("a", "1");
     let many: Vec<MetadataRecord> = (0..70_000)
@@ -496,7 +495,7 @@ fn a_report_is_recorded_once() {
     );
     assert_eq!(report(&mut world, &[1, 2]), 0, "the answer was lost");
     assert_eq!(report(&mut world, &[2, 3]), 1);
-    // The records are safe to apply again, too.
+    // Applying the same records again adds no events.
     let (_, batch) = world.log.last().unwrap().clone();
     world.append(batch);
     assert_eq!(
@@ -506,7 +505,7 @@ fn a_report_is_recorded_once() {
             records + 5
         ))
     );
-    // It outlives a snapshot, and a new incarnation counts anew.
+    // The deduplication state survives a snapshot, and a new incarnation restarts its numbering.
     world.image = snapshot::decode(&snapshot::encode(&world.image)).unwrap();
     assert_eq!(report(&mut world, &[3]), 0);
     world.fence(2);
@@ -525,7 +524,7 @@ fn a_report_is_recorded_once() {
         [format!("salvage_failed | {sentence} | no room")]
     );
 
-    // A topic that is gone by then is named by its id.
+    // A topic that has been deleted meanwhile is named by its id.
     let request = reported(&world, 2, &[(10, truncated(9, 3, false))]);
     let topic_id = world.image.topic("a").unwrap().id;
     world.put(MetadataRecord::RemoveTopic { topic_id });
@@ -690,7 +689,7 @@ fn unknown_informational_records_are_skipped() {
         records: records.iter().copied().cloned().collect(),
     };
     let mut written = serde_json::to_value(batch(&[&told, &removed])).unwrap();
-    // All that an older build looks at.
+    // The fields that an older build reads are unchanged.
     let old = serde_json::to_value(batch(&[&removed])).unwrap();
     for (name, value) in old.as_object().unwrap() {
         assert_eq!(&written[name], value, "{name}");
@@ -699,7 +698,7 @@ fn unknown_informational_records_are_skipped() {
     written["told"].as_array_mut().unwrap().push(later);
     let read: RecordBatch = serde_json::from_value(written).unwrap();
     assert_eq!(read, batch(&[&removed, &told]));
-    // Wherever it stands, the events have the same ids.
+    // The event ids do not depend on the informational record's position in the batch.
     let events = |records: &[MetadataRecord]| derive(&world.image, 50, Timestamp(7), records);
     assert_eq!(events(&[told, removed]), events(&read.records));
 }
@@ -796,7 +795,7 @@ fn a_history_is_bounded_and_says_what_it_dropped() {
     let mut history = History::new(4, 1 << 20);
     assert_eq!(history.after(EventId(0)).unwrap().count(), 0);
     history.push((1..=3).map(numbered));
-    // A restart derives again what is known.
+    // After a restart, known events are derived again and must not be duplicated.
     history.push((1..=5).map(numbered));
     assert_eq!(ids_of(&history), [2, 3, 4, 5]);
     let overrun = Overrun { floor: EventId(1) };
@@ -828,13 +827,13 @@ fn a_history_is_bounded_and_says_what_it_dropped() {
         "what is not wanted is seen"
     );
 
-    // The bound in bytes.
+    // The history is also bounded in bytes.
     let size = serde_json::to_vec(&numbered(1)).unwrap().len() + 1;
     let mut small = History::new(100, size * 3);
     small.push((1..=9).map(numbered));
     assert_eq!(ids_of(&small), [7, 8, 9]);
 
-    // Through a snapshot, and into a build with other bounds.
+    // The history survives a snapshot, even if the reader has other bounds.
     let bytes = history.encode();
     let read = History::decode(&bytes, 4, 1 << 20).unwrap();
     assert_eq!(ids_of(&read), [2, 3, 4, 5]);
@@ -853,7 +852,7 @@ fn a_history_is_bounded_and_says_what_it_dropped() {
         );
     }
 
-    // Behind an image.
+    // The encoded history can follow an image in the same snapshot.
     let image = MetadataImage::default();
     let mut both = snapshot::encode(&image);
     let alone = both.len();

@@ -29,7 +29,7 @@ fn update(world: &mut World, updates: &[(&str, i16, bool)], validate_only: bool)
     outcome
 }
 
-/// A cluster as an earlier version founded it.
+/// Creates a cluster as an earlier release bootstrapped it.
 fn older(brokers: i32) -> World {
     let mut world = World::new();
     for name in ["transaction.version", "kuorum.version"] {
@@ -50,8 +50,8 @@ fn a_new_cluster_has_the_highest_levels() {
     }
 }
 
-/// The levels wanted; then the level of `transaction.version` that was 1 before, and a part of the
-/// refusal.
+/// The requested levels, the resulting level of `transaction.version` (initially 1), and part of
+/// the expected error.
 type Row = (&'static [(&'static str, i16, bool)], i16, &'static str);
 
 #[test]

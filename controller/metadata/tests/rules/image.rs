@@ -1,4 +1,4 @@
-//! The image: the fold of its records, whole or through a snapshot.
+//! Tests of the metadata image, built from all records or from a snapshot.
 
 use std::collections::BTreeMap;
 
@@ -294,7 +294,7 @@ fn a_newer_snapshot_is_refused_by_name() {
     assert_eq!(snapshot::decode(&bytes), Err(SnapshotError::NewerFormat(2)));
 }
 
-/// Checksums and lengths that a hostile writer made right.
+/// The snapshots are forged, with valid checksums and lengths.
 #[test]
 fn a_snapshot_does_not_take_more_memory_than_it_declares() {
     let forge = |text_length: u64, body: &[u8]| {
@@ -322,7 +322,7 @@ fn a_snapshot_does_not_take_more_memory_than_it_declares() {
     ));
 }
 
-/// The language of the log is on disks: a change here is a change of format.
+/// These records are stored on disk, so any change here is a format change.
 #[test]
 fn records_on_disk() {
     let change = PartitionChange {

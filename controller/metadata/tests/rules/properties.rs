@@ -1,5 +1,5 @@
-//! What holds after every entry of every history: brokers that start, die, stall and are wiped,
-//! controllers that change, leaders that propose whatever they like.
+//! Properties that hold after every log entry of random histories, in which brokers start, die,
+//! stall and are wiped, controllers fail over, and leaders make arbitrary proposals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ const TOPICS: [(&str, &str); 3] = [("a", "1,2,3"), ("b", "4,2"), ("c", "3,1,4,2"
 
 #[derive(Clone, Debug)]
 enum Event {
-    /// A new incarnation, with this left of each of its replicas.
+    /// A new incarnation registers, and reports this log state for each of its replicas.
     Restart {
         broker: i32,
         state: LogState,
@@ -42,14 +42,14 @@ enum Event {
     Break {
         broker: i32,
     },
-    /// Its address refuses connections.
+    /// The broker's address refuses connections.
     Refuse {
         broker: i32,
     },
     Pass {
         millis: u64,
     },
-    /// A leader, or somebody who thinks so, proposes an ISR.
+    /// A broker that is or believes it is the leader proposes an ISR.
     Propose {
         broker: i32,
         topic: usize,
@@ -122,7 +122,7 @@ impl History {
         match event {
             Event::Restart { broker, state } => {
                 if let Some(session) = self.sessions.remove(broker) {
-                    // It died, and its sockets with it.
+                    // The previous process died, which closed its session stream.
                     world
                         .soft
                         .session_closed(BrokerId(*broker), session, world.now);
@@ -141,7 +141,7 @@ impl History {
                 let mut request = world.request(*broker);
                 request.directories =
                     vec![DirectoryId(Uuid::from_u128((*broker as u128) << 32 | disk))];
-                // Refused while the earlier one's session is valid.
+                // The registration is rejected while the previous incarnation's session is valid.
                 let _ = world.register(&request);
             }
             Event::Beat {
@@ -233,7 +233,7 @@ impl History {
         }
     }
 
-    /// What holds once time has nothing more to ask for.
+    /// Checks the properties that hold once no timer is due.
     fn quiet(&self) {
         let world = &self.world;
         let eligibility = |id: BrokerId| world.soft.eligibility(&world.image, id);
@@ -275,7 +275,7 @@ impl History {
     }
 }
 
-/// What holds after every entry, and from one to the next.
+/// Checks the properties of each entry, and of the transition between two entries.
 fn check(before: &MetadataImage, after: &MetadataImage, unclean: bool) {
     for (topic, index, partition) in after.partitions() {
         let name = &topic.name;
@@ -295,7 +295,7 @@ fn check(before: &MetadataImage, after: &MetadataImage, unclean: bool) {
             );
         }
         if partition.isr.is_empty() && partition.elr.is_empty() {
-            // Only a replica that is not intact leaves as the last.
+            // The last member leaves the ISR only if its log is not intact.
             assert!(
                 partition.leader.is_none() && !partition.last_known_elr.is_empty(),
                 "{name}"
@@ -397,7 +397,7 @@ proptest! {
             prop_assert_eq!(&before, &history.world.image);
         }
 
-        // The log, a snapshot and the image say the same.
+        // Replaying the log and decoding a snapshot both give the same image.
         let mut replayed = MetadataImage::default();
         for (offset, batch) in &history.world.log {
             let _ = replayed.apply_batch(*offset, batch);
@@ -412,7 +412,7 @@ proptest! {
             prop_assert_eq!(&back, batch);
         }
 
-        // And when everybody is well again, everything is led.
+        // Once all brokers have recovered, every partition has a leader.
         history.world.pass(9000);
         for broker in 1..=BROKERS {
             history.world.start(broker);

@@ -18,7 +18,7 @@ use proptest::prelude::*;
 
 use crate::world::{World, ids, list};
 
-/// What it shows, where the partition begins, and each step with what it leads to.
+/// A scenario's name, the partition's initial state, and each step with its expected result.
 type Story = (
     &'static str,
     &'static str,
@@ -371,7 +371,7 @@ fn propose(world: &mut World, topic: &str, members: &[BrokerId]) -> ErrorCode {
     ErrorCode::from(reply.partitions[0].error)
 }
 
-/// What holds of a partition at any time.
+/// Checks the invariants of a partition.
 fn whole(partition: &PartitionImage, story: &str) {
     let replicas = &partition.replicas;
     assert_eq!(
@@ -415,7 +415,7 @@ fn a_move_under_way_may_be_asked_for_again_with_another_throttle() {
     world.topic("one", "1,2");
     assert!(reassign(&mut world, "one", Some("1,2,3"), true).is_ok());
     let epoch = world.partition("one", 0).partition_epoch;
-    // That the number of replicas may change was said when it began.
+    // The original request allowed the replication factor to change, so a repeat need not.
     for rate in [5_000, 7_000] {
         let again = Reassign {
             throttle: Some(rate),
@@ -429,7 +429,7 @@ fn a_move_under_way_may_be_asked_for_again_with_another_throttle() {
         assert_eq!(now, Some(&rate.to_string()));
     }
     assert_eq!(world.partition("one", 0).partition_epoch, epoch);
-    // Somewhere else is another move.
+    // A different target counts as a new reassignment.
     let other = reassign(&mut world, "one", Some("1,2,3,4"), false);
     assert!(!other.is_ok());
     let shorter = reassign(&mut world, "one", Some("3"), false);
@@ -483,7 +483,7 @@ fn a_throttle_comes_with_the_moves_and_goes_with_the_last_of_them() {
             .broker_number(BrokerId(3), reassignment::LEADER_RATE),
         5000
     );
-    // The first ends by being completed, the second by being cancelled.
+    // The first reassignment completes, and the second is cancelled.
     assert_eq!(
         propose(&mut world, "one", &ids("1,2,3")),
         ErrorCode::NewLeaderElected
@@ -494,7 +494,7 @@ fn a_throttle_comes_with_the_moves_and_goes_with_the_last_of_them() {
     assert!(reassign(&mut world, "two", None, true).is_ok());
     assert_eq!(values(&world, topic("two")), of(&[]));
     assert_eq!(values(&world, ConfigResource::ClusterDefault), of(&[]));
-    // A topic that is deleted on the way takes its throttle with it.
+    // Deleting a topic during its reassignment also removes its throttle.
     assert!(command(&mut world, throttled("two", "4,1"))[0].is_ok());
     world.command(&Command::DeleteTopics(DeleteTopics {
         topics: vec![TopicSelector::Name("two".to_owned())],
@@ -559,7 +559,7 @@ fn all_or_nothing_and_a_dry_run_change_nothing() {
     };
     assert!(command(&mut world, dry)[0].is_ok());
     assert_eq!(world.image.offset(), before);
-    // Without it the good ones go.
+    // Without `all_or_nothing`, the valid partitions are reassigned.
     command(
         &mut world,
         Reassign {
@@ -666,7 +666,7 @@ fn plans_are_balanced_and_move_no_more_than_they_must() {
             "{what}: again"
         );
     }
-    // What lies well stays.
+    // Replicas that are already well placed do not move.
     let world = placed(0, 6);
     let planned = plan(&world.image, &["a".to_owned()], &ids("1,2,3,4,5,6")).unwrap();
     let moved: usize = planned
@@ -754,13 +754,13 @@ fn step(world: &mut World, event: &Event) {
     }
 }
 
-/// From one entry to the next. What is in the ISR is complete; nothing else is.
+/// Checks the transition between two entries. Only ISR members count as complete.
 fn follows(old: &PartitionImage, new: &PartitionImage, events: &[Event]) {
     let told = format!("{old:?}\n→ {new:?}\nafter {events:?}");
     whole(new, &told);
     assert!(!new.isr.is_empty(), "nobody is complete: {told}");
-    // What a leader vouches for in the very entry that completes a move has never been seen in an
-    // ISR before.
+    // The proposal that completes a reassignment may add replicas that were never in the ISR
+    // before.
     let completed = old.is_reassigning() && new.replicas == old.target_replicas();
     let joined = completed && matches!(events.last(), Some(Event::Propose(_)));
     assert!(
@@ -804,7 +804,7 @@ proptest! {
             }
             prop_assert_eq!(&before, &world.image);
         }
-        // When everybody is well again and caught up, what runs comes to its end.
+        // Once all brokers have recovered and caught up, every reassignment completes.
         for broker in 1..=6 {
             step(&mut world, &Event::Start(broker));
         }

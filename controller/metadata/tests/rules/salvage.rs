@@ -1,4 +1,4 @@
-//! Replays of salvaged items: reserved once, done once.
+//! Tests that the replay of a salvaged item is reserved once and completed once.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,7 @@ fn two_partitions(world: &mut World, name: &str) -> TopicId {
     id
 }
 
-/// So many records of the item, all of leader epoch 3.
+/// Requests a replay of this many of the item's records, all in leader epoch 3.
 fn ask(
     image: &MetadataImage,
     item: &str,
@@ -46,7 +46,7 @@ fn ask(
     reserve(image, item, target, partition, records, history)
 }
 
-/// Records from offset 150,000 on: where each epoch's begin among them.
+/// Builds the history of records that start at offset 150,000, with each epoch's start among them.
 fn history(records: u64, epochs: &[(i32, i64)]) -> SalvageHistory {
     let epochs = epochs.iter();
     SalvageHistory {
@@ -67,7 +67,7 @@ fn a_replay_has_one_producer_and_one_end() {
     let again = ask(&world.image, ITEM, wide, 1, 1_000).unwrap();
     assert!(again.is_unchanged());
     assert_eq!(again.response.1, first);
-    // Another item gets another producer, and so does whoever asks for a block.
+    // Another item gets another producer id, and so does the next block of ids.
     let other = ask(&world.image, "other", wide, 0, 10).unwrap();
     let (_, other) = world.commit(other);
     assert_eq!(other.producer_id, ProducerId(first.producer_id.0 + 1));
@@ -138,7 +138,7 @@ fn a_replay_that_is_given_up_goes_on_when_it_is_asked_for() {
     let copy = MetadataImage::from_records(world.image.offset(), &world.image.to_records());
     assert_eq!(copy, world.image, "a snapshot tells of it");
 
-    // Asked of holders of a shorter copy: the longer one is still what is wanted.
+    // A request for a shorter copy does not reduce the reserved record count.
     let decision = ask(&world.image, ITEM, wide, 1, 400).unwrap();
     let (_, again) = world.commit(decision);
     assert_eq!(again.records, 1_000);

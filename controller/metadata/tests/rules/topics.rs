@@ -1,4 +1,4 @@
-//! Topics, partitions, where they go, who leads them on demand, and producer ids.
+//! Tests of topics, partitions, replica placement, requested elections and producer ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -374,7 +374,8 @@ fn more_partitions() {
         ("t", 5, Some("1,2 2,3"), ErrorCode::None),
         ("t", 5, Some("1,2"), ErrorCode::InvalidReplicaAssignment),
         ("t", 4, Some("1,2,3"), ErrorCode::InvalidReplicaAssignment),
-        // Groups and transactions belong to partitions by their number.
+        // Groups and transactions are mapped to partitions by the partition count, so it must not
+        // change.
         ("__consumer_offsets", 5, None, ErrorCode::InvalidRequest),
         ("__transaction_state", 5, None, ErrorCode::InvalidRequest),
     ];
@@ -461,7 +462,7 @@ fn preferred_elections_stay_in_the_isr() {
     let mut record = world.partition("a", 0).to_record(topic_id, 0);
     record.isr = ids("2,3,1");
     world.put(MetadataRecord::Partition(record));
-    // Asked for all, those that need nothing are left out.
+    // A request for all partitions omits those that need no election.
     assert_eq!(
         elect(&mut world, preferred, None),
         [("a".to_owned(), ErrorCode::None)]
@@ -537,7 +538,7 @@ fn producer_id_blocks_never_overlap() {
     assert_eq!(refusal.code, ErrorCode::StaleBrokerEpoch);
 }
 
-/// Brokers of which each says how many replicas it can carry, or nothing, as an old one does.
+/// Creates brokers with these replica limits. `None` is an older broker, which reports no limit.
 fn world_with_limits(limits: &[Option<u32>]) -> World {
     let mut world = World::new();
     for (broker, limit) in (1..).zip(limits) {
@@ -549,7 +550,8 @@ fn world_with_limits(limits: &[Option<u32>]) -> World {
     world
 }
 
-/// What a topic asks for where brokers have these limits, and the answer.
+/// A case's name, the brokers' limits, the partition count, the replication factor and the expected
+/// error.
 type Carried<'a> = (&'a str, &'a [Option<u32>], i32, i16, ErrorCode);
 
 #[test]
@@ -671,7 +673,7 @@ fn a_full_cluster_goes_on() {
         panic!("the reply to another command");
     };
     assert_eq!(results[0].outcome.code(), ErrorCode::PolicyViolation);
-    // Without it no consumer group works.
+    // The offsets topic is exempt, because consumer groups cannot work without it.
     let (code, _) = world.create(&new_topic("__consumer_offsets", 5, 3));
     assert_eq!(code, ErrorCode::None);
 }

@@ -1,5 +1,5 @@
-//! A cluster of numbers: an image, the soft state of its controller, and a clock that is moved by
-//! hand.
+//! A simulated cluster: an image, its controller's in-memory state, and a clock that the test
+//! advances.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub struct World {
     pub random: Random,
     /// All entries so far.
     pub log: Vec<(i64, RecordBatch)>,
-    /// The events of all that is in the log.
+    /// The events derived from the whole log.
     pub history: History,
     incarnations: u128,
 }
@@ -39,7 +39,7 @@ pub fn incarnation(number: u128) -> IncarnationId {
     IncarnationId(Uuid::from_u128(number))
 }
 
-/// The directory a broker begins with.
+/// Returns a broker's initial log directory.
 pub fn home(broker: i32) -> DirectoryId {
     DirectoryId(Uuid::from_u128(0xd000 + broker as u128))
 }
@@ -56,7 +56,7 @@ pub fn list(ids: &[BrokerId]) -> String {
     texts.join(",")
 }
 
-/// A partition in one line.
+/// Formats a partition's state as one line.
 pub fn line(partition: &PartitionImage) -> String {
     let leader = partition
         .leader
@@ -199,7 +199,7 @@ impl World {
         assert!(!self.beat(broker).fenced);
     }
 
-    /// A heartbeat of a broker that knows everything.
+    /// Sends a heartbeat from a broker that has caught up with the metadata.
     pub fn beat(&mut self, broker: i32) -> HeartbeatReply {
         let request = self.heartbeat(broker);
         self.send(&request).unwrap()
@@ -232,7 +232,7 @@ impl World {
         self.now = self.now + Duration::from_millis(millis);
     }
 
-    /// Decides all that time asks for.
+    /// Commits every decision whose timer is due.
     pub fn tick(&mut self) -> Vec<Ticked> {
         let mut ticked = Vec::new();
         while let Some(decision) = tick(&self.image, &self.soft, self.now) {
@@ -242,7 +242,7 @@ impl World {
         ticked
     }
 
-    /// A broker dies and is fenced, while the others go on.
+    /// Lets one broker time out and be fenced, while the others keep sending heartbeats.
     pub fn fence(&mut self, broker: i32) {
         let session = self.open(broker);
         let id = BrokerId(broker);
@@ -318,7 +318,7 @@ impl World {
         results[0].outcome.clone()
     }
 
-    /// Makes a partition exactly so, for tables.
+    /// Appends a record directly, so that a table test can set up any state.
     pub fn put(&mut self, record: MetadataRecord) {
         self.append(RecordBatch {
             controller_epoch: self.image.controller_epoch(),

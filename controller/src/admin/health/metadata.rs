@@ -99,7 +99,7 @@ fn inactive_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
     }
 }
 
-/// Directories that replicas are in and their brokers do not have online.
+/// Returns the directories that hold replicas but that their brokers do not report as online.
 fn offline_directories(image: &MetadataImage) -> Vec<String> {
     let mut offline: BTreeMap<(BrokerId, DirectoryId), usize> = BTreeMap::new();
     for (_, _, partition) in image.partitions() {

@@ -44,7 +44,7 @@ pub(super) fn older_features(image: &MetadataImage) -> Option<HealthNote> {
     })
 }
 
-/// Brokers that hold 80 % of the replicas that they can carry, or more.
+/// Reports brokers that have reached at least 80 % of their replica limit.
 fn nearly_full(image: &MetadataImage) -> Option<HealthNote> {
     let full: Vec<String> = image
         .brokers()

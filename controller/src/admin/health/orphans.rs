@@ -59,7 +59,8 @@ fn report(
         ),
     ];
     reasons.retain(|reason| reason.count > 0);
-    // A power cut can leave a new log without its topic id. Its replica is copied again.
+    // A power cut can leave a new log without its topic id. That replica is then fetched again from
+    // the leader.
     let unidentified = reason("UNIDENTIFIED_LOGS", paths(false), "", "");
     let note = (unidentified.count > 0).then(|| HealthNote {
         code: unidentified.code,

@@ -24,7 +24,7 @@ pub(in crate::admin) struct Checked {
     pub(in crate::admin) id: ControllerId,
     address: String,
     probe: Probe,
-    /// It did not reach the offset that was committed when the check began.
+    /// Whether the voter failed to reach the offset that was committed when the check began.
     is_behind: bool,
 }
 

@@ -134,7 +134,7 @@ fn not_found() -> Response<Bytes> {
     response
 }
 
-/// What `rpc` does with a request that has passed its checks.
+/// Handles a request as `rpc` does after its checks.
 async fn response(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
     let json = match path {
         PATH_APPEND => {

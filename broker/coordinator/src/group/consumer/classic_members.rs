@@ -18,7 +18,8 @@ use crate::step::Response;
 use crate::subscription::{CONSUMER, NamedPartitions, Subscription};
 
 impl ClassicMetadata {
-    /// The subscription of its first protocol. The others differ only in their assignors' data.
+    /// Returns the subscription of the member's first protocol. Its other protocols differ only in
+    /// their assignors' data.
     pub(super) fn subscription(&self) -> Option<Subscription> {
         Subscription::parse(&self.protocols.first()?.metadata)
     }

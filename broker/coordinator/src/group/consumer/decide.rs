@@ -101,7 +101,7 @@ fn subscribed_topics(table: &Table, id: &str, topics: &dyn Topics) -> BTreeSet<T
         .collect()
 }
 
-/// Those of `wanted` that no other member than `id` owns or still has to revoke.
+/// Returns the partitions in `wanted` that no member other than `id` owns or still has to revoke.
 pub(super) fn released(table: &Table, id: &str, mut wanted: Partitions) -> Partitions {
     for (_, other) in table.current.iter().filter(|(other, _)| *other != id) {
         wanted = without(
@@ -350,7 +350,7 @@ pub(super) fn leave(
         let away = Current {
             epoch: STATIC_LEAVE_EPOCH,
             previous_epoch: current.epoch,
-            // Its successor starts at epoch 0 and owns them from then on.
+            // The member that replaces it starts at epoch 0 and inherits the partitions.
             assignment_epochs: flatten(&current.assigned)
                 .map(|at| (at, JOIN_EPOCH))
                 .collect(),

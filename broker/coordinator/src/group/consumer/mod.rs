@@ -465,7 +465,7 @@ impl Consumer {
         Some(&mut timers.commit_connection)
     }
 
-    /// Whether these offsets may be committed: by a member in its epoch, or by anybody while the
+    /// Whether these offsets may be committed: by a member in its epoch, or by any client while the
     /// group has no members. An older epoch is enough for partitions that the member has owned ever
     /// since (KIP-1251), because a heartbeat may raise its epoch while a commit is in flight.
     pub(crate) fn may_commit(
@@ -515,7 +515,7 @@ pub struct Member<'a> {
 }
 
 impl Member<'_> {
-    /// Its partitions, including those that it has not revoked yet.
+    /// The member's partitions, including those that it has not revoked yet.
     pub(crate) fn owned(&self) -> Partitions {
         let mut owned = self.current.assigned.clone();
         for (topic, partitions) in &self.current.pending_revocation {
@@ -524,7 +524,7 @@ impl Member<'_> {
         owned
     }
 
-    /// Its partitions in the encoding of the classic protocol.
+    /// The member's partitions in the encoding of the classic protocol.
     pub(crate) fn classic_assignment(&self, topics: &dyn Topics) -> Bytes {
         let classic = self.value.classic.as_ref();
         let subscription = classic.and_then(ClassicMetadata::subscription);

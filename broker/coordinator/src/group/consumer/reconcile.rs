@@ -82,7 +82,7 @@ pub(super) fn common(one: &Partitions, other: &Partitions) -> Partitions {
     each(one, |topic, partition| has(other, topic, partition))
 }
 
-/// Those of `one` that are not in `other`.
+/// Returns the partitions of `one` that are not in `other`.
 pub(super) fn without(one: &Partitions, other: &Partitions) -> Partitions {
     each(one, |topic, partition| !has(other, topic, partition))
 }

@@ -12,11 +12,11 @@ enum Step {
     Ask(i16, i32, Option<usize>),
     /// A batch's epoch and sequence, its completed verification, and the expected result.
     Write(i16, i32, Option<usize>, Option<ErrorCode>),
-    /// A marker of that epoch.
+    /// A transaction marker with this producer epoch.
     End(i16),
-    /// The same, where each transaction has an epoch of its own.
+    /// A transaction marker that also bumps the producer epoch.
     EndAndRaise(i16),
-    /// Another leader epoch.
+    /// The replica becomes leader in this leader epoch.
     Lead(i32),
 }
 

@@ -84,7 +84,7 @@ fn described(quorum: &QuorumReply) -> PartitionDataResponse {
         replica_id: node_id(voter.id),
         replica_directory_id: voter.directory_id.0,
         log_end_offset: voter.log_end_offset,
-        // Voters do not fetch. This is the last time at which one is known to have been reached.
+        // Voters do not fetch, so report when the voter was last known to be caught up.
         last_fetch_timestamp: voter.caught_up_at.0,
         last_caught_up_timestamp: voter.caught_up_at.0,
     });

@@ -214,7 +214,7 @@ pub(super) struct Cluster<'a> {
     pub(super) listener: &'a str,
     /// Leaders that this broker has lost contact with are omitted from the response.
     pub(super) who: view::Responder,
-    /// Topics that could not be made, and why.
+    /// The topics that could not be auto-created, with their errors.
     pub(super) refused: &'a BTreeMap<String, ErrorCode>,
 }
 

@@ -57,8 +57,9 @@ fn topic(name: &str, number: u128) -> MetadataRecord {
     }
 }
 
-/// Brokers 1 and 2 in service, 3 fenced, 4 only for brokers. `a` has two partitions, `b` one
-/// without a leader, `c` one whose leader clients cannot reach.
+/// Builds an image in which brokers 1 and 2 are active, 3 is fenced, and 4 has only an internal
+/// listener. Topic `a` has two partitions, `b` has one without a leader, and `c` has one whose
+/// leader clients cannot reach.
 pub(super) fn image() -> MetadataImage {
     let mut image = MetadataImage::default();
     let records = [
@@ -165,7 +166,7 @@ mod of_metadata {
             6,
             &[super::topic("d", 13), partition(13, 0, &[2, 1], Some(2))],
         );
-        // Broker 1 responds. It leads a part of `a`, and nobody leads `b`.
+        // Broker 1 responds. It leads a partition of `a`, and `b` has no leader.
         for (topic, lost, expected) in [
             ("a", None, 1),
             ("b", None, 1),
@@ -482,7 +483,7 @@ mod of_brokers {
             (None, &[1], &[], [2, 2]),
             (Some(1), &[], &[1], [2, 2]),
             (Some(1), &[2], &[1], [1, 1]),
-            // Only brokers reach it, or the image does not show it in service yet.
+            // The responding broker has no client listener, or is still fenced in the image.
             (Some(4), &[], &[], [1, 2]),
             (Some(3), &[1, 2], &[], [-1, -1]),
         ];

@@ -88,7 +88,7 @@ pub struct PartitionView {
     pub leader_epoch: i32,
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
-    /// Replicas whose broker is out of service, or whose log directory is.
+    /// The replicas whose broker is unavailable or whose log directory is offline.
     pub offline: Vec<i32>,
 }
 

@@ -14,7 +14,7 @@ use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::{Context, GroupAccess};
 use crate::coordinators::group_configs;
 
-/// From this version on members make their ids themselves.
+/// From this version on, members generate their own ids.
 const CLIENT_MEMBER_ID_SINCE: i16 = 1;
 
 /// Processes a heartbeat and returns the member's epoch and assignment.

@@ -1,4 +1,4 @@
-//! DeleteGroups (API 42): forgets groups that have no members.
+//! DeleteGroups (API 42): deletes groups that have no members.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! DescribeGroups (API 15): who is in a group, and what each was assigned.
+//! DescribeGroups (API 15): returns a group's members and their assignments.
 
 use kuorum_coordinator::GroupDescription;
 use kuorum_protocol::error_code::ErrorCode;

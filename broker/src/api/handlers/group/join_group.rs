@@ -12,9 +12,9 @@ use uuid::Uuid;
 use crate::api::authorizer::Operation;
 use crate::api::context::{Context, GroupAccess};
 
-/// From this version on a new member is to come back with the id that it is given (KIP-394).
+/// From this version on, a new member must rejoin with the id that it is given (KIP-394).
 const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
-/// From this version on a leader understands that there is nothing to assign (KIP-814).
+/// From this version on, a leader can be told to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 
 /// Joins, and waits for the others.

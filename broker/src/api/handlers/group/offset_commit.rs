@@ -99,8 +99,8 @@ pub async fn offset_commit(
     }
 }
 
-/// Whether a partition with this result of [`check`] reports an error of the group instead. Kafka
-/// validates the member before the size of the metadata.
+/// Whether a partition with this result of [`check`] reports the group's error instead of its own.
+/// Kafka validates the member before the size of the metadata.
 pub(super) fn reaches_group(code: i16) -> bool {
     code == 0 || code == ErrorCode::OffsetMetadataTooLarge.code()
 }

@@ -130,7 +130,7 @@ async fn commit(
 }
 
 /// The partition of `__consumer_offsets` that a transaction writes a group's offsets to. A producer
-/// may name a group before anybody has looked up a group coordinator, so this creates the topic.
+/// may name a group before any client has looked up a group coordinator, so this creates the topic.
 pub(crate) async fn offsets_partition(
     cx: &Context,
     group: &GroupAccess<'_>,

@@ -38,7 +38,7 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 /// The `read_committed` isolation level.
 const READ_COMMITTED: i8 = 1;
 
-/// Reads what there is, waiting for `min_bytes` up to `max_wait_ms`.
+/// Reads the available records, waiting up to `max_wait_ms` for `min_bytes`.
 pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<FetchResponse> {
     let requester = Requester::read(cx, &request, version);
     cx.metrics.fetch_requests.inc();
@@ -46,7 +46,7 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         && let Err(error) = cx.authorize_node()
     {
         return match cx.authorizer.is_enabled() {
-            // Kafka's authorizer fails only the partitions.
+            // With an authorizer, Kafka fails only the partitions and not the whole request.
             true => refused(
                 &request,
                 ErrorCode::None,

@@ -24,7 +24,7 @@ pub enum NotServed {
     UnknownPartition,
     /// No topic has this id.
     UnknownTopicId,
-    /// It exists, and its log is not on this broker, or not yet.
+    /// The partition exists, but this broker does not have its log, at least not yet.
     NotHere(LeaderHint),
 }
 

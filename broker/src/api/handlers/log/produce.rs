@@ -157,7 +157,7 @@ enum PartitionError {
     Batch(InvalidBatch),
     /// The transactional id is missing or not authorized.
     NoTransactionalId,
-    /// The transaction's coordinator has refused it, or could not be asked.
+    /// The transaction coordinator rejected the batch, or could not be reached.
     Unverified(ErrorCode),
     Partition(ProduceError),
 }
@@ -439,7 +439,8 @@ impl State {
                     Ok(Ok(Err(error @ ProduceError::Storage(_)))) => {
                         Err(PartitionError::Partition(error))
                     }
-                    // acks=1 promises only the append. An error would make the client repeat it.
+                    // `acks=1` guarantees only the append, and an error would make the client send
+                    // the batch again.
                     _ => Ok(appended),
                 };
             }
@@ -451,7 +452,8 @@ impl State {
         match timeout_at(deadline, parked).await {
             Ok(Ok(Ok(()))) => done,
             Ok(Ok(Err(error))) => Err(PartitionError::Partition(error)),
-            // The partition went away with its waiters; whether the batch survives is unknown.
+            // The partition was dropped along with its waiters, so it is unknown whether the batch
+            // survives.
             Ok(Err(_)) => Err(PartitionError::Partition(ProduceError::TimedOut)),
             Err(_) => Err(PartitionError::Partition(ProduceError::TimedOut)),
         }
@@ -537,7 +539,7 @@ impl PartitionError {
         }
     }
 
-    /// Kafka reports the log's start with most refusals that it finds while it appends.
+    /// Kafka reports the log start offset with most errors that occur during the append.
     fn reports_log_start(&self) -> bool {
         let reached_the_log = match self {
             Self::Batch(invalid) => !matches!(

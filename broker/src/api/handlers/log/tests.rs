@@ -112,7 +112,8 @@ async fn what_is_produced_is_fetched() {
     assert_eq!(partition.aborted_transactions, None);
     assert_eq!(base_offsets(partition), [0, 3]);
 
-    // From the middle of a batch: the whole batch comes, and the client skips.
+    // A fetch from the middle of a batch returns the whole batch, and the client skips the earlier
+    // records.
     let response = fetch(&cx, fetch_request("orders", 0, 1), FETCH).await;
     assert_eq!(base_offsets(the_partition(&response)), [0, 3]);
     let response = fetch(&cx, fetch_request("orders", 0, 3), FETCH).await;
@@ -636,7 +637,7 @@ async fn a_produce_that_is_not_replicated_in_time_says_so() {
     request.timeout_ms = 20;
     let answer = only(settle(produce(&cx, request, PRODUCE).await).await);
     assert_eq!(answer.error_code, ErrorCode::RequestTimedOut.code());
-    // It is in the log, and no consumer sees it.
+    // The record is in the log, but is not visible to consumers.
     let response = fetch(&cx, fetch_request("orders", 0, 0), FETCH).await;
     let partition = the_partition(&response);
     assert_eq!((partition.error_code, partition.high_watermark), (0, 0));
@@ -744,7 +745,7 @@ async fn offsets_outside_the_log() {
         (-1, ErrorCode::OffsetOutOfRange),
         (0, ErrorCode::None),
         (2, ErrorCode::None),
-        // Nobody confirms that this broker still leads.
+        // No controller confirms that this broker still leads.
         (3, ErrorCode::NotLeaderOrFollower),
     ];
     for (offset, expected) in rows {
@@ -1104,7 +1105,7 @@ async fn a_fetch_that_is_cut_short_does_not_wait_for_more() {
     }])
     .await;
     let cx = broker.client();
-    // Two of the first do not fit into a segment.
+    // Two of partition 0's batches do not fit into one segment.
     for (partition, size) in [(0, 600_000), (0, 600_000), (1, 100_000), (1, 100_000)] {
         let long = "x".repeat(size);
         let request = produce_request("orders", partition, -1, batch(&[&long]));
@@ -1158,7 +1159,7 @@ async fn a_client_with_a_replica_id_gets_a_consumers_offsets() {
     .await;
     let written = produce_request("orders", 0, 1, batch(&["a", "b", "c"]));
     settle(produce(&broker.client(), written, PRODUCE).await).await;
-    // The other replica has none of it yet.
+    // The follower has not fetched these records yet.
     for (cx, end) in [(broker.client(), 0), (broker.internal(), 3)] {
         for replica_id in [0, 2] {
             let offsets = ListOffsetsRequest {
@@ -1374,7 +1375,7 @@ fn offset_request(timestamp: i64, current_leader_epoch: i32) -> ListOffsetsReque
     }
 }
 
-/// Where `leader_epoch` ends.
+/// Returns the end offset of `leader_epoch`.
 fn epoch_request(leader_epoch: i32, current_leader_epoch: i32) -> OffsetForLeaderEpochRequest {
     OffsetForLeaderEpochRequest {
         topics: vec![OffsetForLeaderTopic {
@@ -1494,7 +1495,7 @@ async fn the_beginning_can_be_deleted() {
         let mut response = delete_records(&cx, request, 2).await;
         response.topics.remove(0).partitions.remove(0)
     };
-    // before this offset ⇒ error, where the log begins now
+    // (the offset to delete before, expected error, expected log start offset)
     let rows = [
         (4, ErrorCode::OffsetOutOfRange, -1),
         (2, ErrorCode::None, 2),

@@ -104,7 +104,8 @@ fn each_partition(
     }
 }
 
-/// Ends a transaction in one partition: what it returns is done when the marker is on the replicas.
+/// Writes a transaction marker to one partition. The returned future completes when the marker is
+/// replicated.
 fn end_one(
     cx: &Context,
     image: &MetadataImage,
@@ -118,7 +119,7 @@ fn end_one(
         Err(elsewhere) => return ready(Err(elsewhere.into())).boxed(),
     };
     if *topic == CONSUMER_OFFSETS {
-        // What was committed for groups counts when their coordinator knows of the marker.
+        // Transactional offsets take effect only when the group coordinator sees the marker.
         let (cx, index, end) = (cx.clone(), topic.with(index), *end);
         return async move { cx.end_offsets_transaction(index, &end).await }.boxed();
     }

@@ -1,5 +1,5 @@
-//! AddOffsetsToTxn (API 25): the offsets that a group is about to commit become part of a
-//! transaction, as a partition like any other.
+//! AddOffsetsToTxn (API 25): adds the group's partition of `__consumer_offsets` to a transaction,
+//! so that the transaction can commit offsets.
 
 use kuorum_coordinator::transaction::{Add, Producer, Request};
 use kuorum_protocol::error_code::ErrorCode;

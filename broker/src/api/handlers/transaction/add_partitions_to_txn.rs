@@ -1,6 +1,6 @@
-//! AddPartitionsToTxn (API 24): partitions become part of a transaction before something is written
-//! to them. Clients ask so for themselves; since version 4 leaders ask for their clients, and may
-//! only want to know (KIP-890).
+//! AddPartitionsToTxn (API 24): adds partitions to a transaction before they are written to.
+//! Clients send it for themselves. Since version 4, leaders send it on behalf of their clients,
+//! possibly only to verify (KIP-890).
 
 use futures_util::future::join_all;
 use kuorum_coordinator::transaction::{Add, Partitions, Producer, Request};
@@ -19,10 +19,10 @@ use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode, each, sa
 
 /// From this version on clients know PRODUCER_FENCED.
 const PRODUCER_FENCED_SINCE: i16 = 2;
-/// From this version on only brokers ask.
+/// From this version on, only brokers send the request.
 const BROKERS_ONLY_SINCE: i16 = 4;
 
-/// Adds partitions, or looks whether they are there.
+/// Adds partitions to a transaction, or verifies that they were added.
 pub async fn add_partitions_to_txn(
     cx: &Context,
     request: AddPartitionsToTxnRequest,

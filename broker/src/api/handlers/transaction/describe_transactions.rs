@@ -1,4 +1,5 @@
-//! DescribeTransactions (API 65): what transactional ids are doing that this broker coordinates.
+//! DescribeTransactions (API 65): returns the state of transactional ids that this broker
+//! coordinates.
 
 use kuorum_coordinator::transaction::Transaction;
 use kuorum_protocol::error_code::ErrorCode;

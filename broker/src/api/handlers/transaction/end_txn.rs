@@ -1,5 +1,5 @@
-//! EndTxn (API 26): commits or aborts. It is answered when that is decided for good; the partitions
-//! hear of it after that.
+//! EndTxn (API 26): commits or aborts a transaction. The response is sent once the outcome is
+//! committed, and the markers are written afterwards.
 
 use kuorum_coordinator::transaction::{End, Producer, RAISES_EPOCHS, Request};
 use kuorum_protocol::error_code::ErrorCode;
@@ -13,7 +13,7 @@ use crate::coordinators::transactions::producer_of;
 
 /// From this version on clients know PRODUCER_FENCED.
 const PRODUCER_FENCED_SINCE: i16 = 2;
-/// From this version on each end gives the producer a new epoch.
+/// From this version on, each commit or abort bumps the producer epoch.
 const EPOCH_BUMP_SINCE: i16 = 5;
 
 /// Ends a transaction.

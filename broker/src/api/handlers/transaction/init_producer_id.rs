@@ -1,5 +1,5 @@
-//! InitProducerId (API 22): who a producer is. Without a transactional id, one that nobody was
-//! before; with it, the one that fences whoever had the id.
+//! InitProducerId (API 22): assigns a producer id and epoch. Without a transactional id, the
+//! producer id is new. With one, the previous producer of that transactional id is fenced.
 
 use kuorum_coordinator::transaction::{Init, Producer, Request};
 use kuorum_protocol::error_code::ErrorCode;
@@ -43,7 +43,7 @@ pub async fn init_producer_id(
 async fn new(cx: &Context) -> Result<Producer, ErrorCode> {
     let id = cx.producer_ids()?.next().await.map_err(|error| {
         warn!(cause = %error, "a producer id could not be allocated");
-        // Clients ask again; they would give up on most other codes.
+        // Clients retry on this code, but treat most others as fatal.
         ErrorCode::CoordinatorLoadInProgress
     })?;
     let epoch = ProducerEpoch(0);

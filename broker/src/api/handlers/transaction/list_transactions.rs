@@ -12,7 +12,7 @@ use kuorum_protocol::messages::list_transactions::{
 
 use crate::api::context::Context;
 
-/// States that Kafka's coordinators have for a moment, and these never.
+/// Transient states of Kafka's coordinator that Kuorum never enters.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Lists ids, only some if asked.

@@ -158,7 +158,7 @@ impl Fixture {
     }
 }
 
-/// The same producer after an end of its transaction.
+/// Returns the producer with the epoch bump that ends a transaction.
 fn next(who: Producer) -> Producer {
     let epoch = ProducerEpoch(who.epoch.0 + 1);
     Producer { epoch, ..who }

@@ -71,7 +71,7 @@ fn every_fetch_makes_progress_from_any_offset_with_any_size() {
         }
         let end = log.end_offset();
         let all = read(&log, Offset(0), end);
-        // The smaller limits lie in a gap.
+        // The two smaller end offsets are in ranges that compaction removed.
         for until in [end, Offset(60), Offset(20)] {
             for from in 0..until.0 {
                 let offsets = all.iter().map(|(offset, _)| *offset);

@@ -84,8 +84,8 @@ fn offsets(log: &Log<SimDir>, high_watermark: i64) -> Vec<i64> {
 fn nothing_is_stable_before_the_marker_is_on_every_replica() {
     let dir = SimDir::new(1);
     let mut log = open(&dir, CheckpointedState::default()).0;
-    // 0 plain, 1 and 3 of one transaction, 2 and 5 of another, 4 commits the first, 6 aborts the
-    // second.
+    // Offset 0 is not transactional. Offsets 1 and 3 belong to a transaction that commits at 4, and
+    // offsets 2 and 5 to one that aborts at 6.
     for producer in [None, Some(1), Some(2), Some(1)] {
         write(&mut log, producer).unwrap();
     }

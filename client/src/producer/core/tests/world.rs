@@ -176,8 +176,8 @@ impl World {
         }
     }
 
-    /// Ends the transaction if it has failed, and sometimes once it is delivered. The next one has
-    /// a higher epoch.
+    /// Always ends a failed transaction, and sometimes one whose records are delivered. The next
+    /// transaction has a higher epoch.
     fn end_transaction(&mut self, before: usize) {
         let has_failed = self.done[before..]
             .iter()

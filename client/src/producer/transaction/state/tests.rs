@@ -106,7 +106,7 @@ impl Fixture {
     }
 
     fn answer(&mut self, answer: Result<CoordinatorResponse, String>) -> Effect {
-        // The middle of the jitter.
+        // This random value selects the middle of the jitter range.
         self.transactions
             .on_response(self.now, u64::MAX / 2, answer)
     }

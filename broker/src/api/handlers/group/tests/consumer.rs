@@ -260,7 +260,7 @@ async fn protocols_mix_once_the_feature_level_allows_it() {
     assert_eq!(listed().await, "classic");
 }
 
-/// Since version 10 topics go by their ids.
+/// From version 10 on, topics are identified by id.
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_committed_and_found_by_topic_id() {
     let fixture = Fixture::open().await;

@@ -72,7 +72,7 @@ pub(super) enum FetchError {
 /// The result of one pass.
 #[derive(Debug)]
 pub(super) struct Pass {
-    /// In the order in which they were due.
+    /// The results, in the order in which the partitions were read.
     pub(super) reads: Vec<Read>,
     pub(super) bytes: usize,
     /// The latest time for the next pass, or `None` to respond now.
@@ -273,8 +273,8 @@ fn read_one(
     let wait = limit.and_then(|limit| limit.admit(now.monotonic).err());
     let budget = if wait.is_some() { 0 } else { budget };
     let is_near = requester.nearby.contains(&cx.membership.id);
-    // A follower without contact to its leader would stall its consumers forever. But if the leader
-    // is frozen, they are better off here until it is replaced.
+    // A follower that has lost contact with its leader would stall its consumers forever. But if
+    // the leader is frozen, consumers should stay on the follower until a new leader is elected.
     let timeout = cx.config.session_timeout + cx.config.replica_fetch_wait_max + ELECTION_TIME;
     let hears_leader = || {
         let partition = image.partition(hosted.topic_id, hosted.index);

@@ -8,7 +8,8 @@ use super::*;
 use crate::coordinators::transactions::WRITE_TIMEOUT;
 use crate::testing::{change, leader_change, topic_id};
 
-/// One partition has no leader for a while, one too few replicas, and one is deleted.
+/// One partition has no leader for a while, another has too few in-sync replicas, and a third is
+/// deleted.
 #[tokio::test]
 async fn markers_are_retried_until_every_remaining_partition_has_one() {
     let short = Topic {
