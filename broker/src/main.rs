@@ -73,7 +73,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // `{:#}` prints the whole chain of causes on one line.
-            #[allow(clippy::print_stderr)] // logging may not be set up yet
+            #[allow(clippy::print_stderr)] // Logging may not be set up yet.
             {
                 eprintln!("kuorum-broker: {error:#}");
             }
@@ -85,7 +85,7 @@ fn main() -> ExitCode {
 fn format(path: &Path, cluster_id: &str) -> Result<()> {
     let values = config::load(path)?;
     let formatted = broker::format(&values, cluster_id)?;
-    #[allow(clippy::print_stdout)] // this is the command's output
+    #[allow(clippy::print_stdout)] // This is the command's output.
     {
         match formatted.is_empty() {
             true => println!(

@@ -41,7 +41,7 @@ async fn process(
     Ok(run.await??)
 }
 
-/// Where the user lives in the end.
+/// Returns the user's final address.
 async fn story(bootstrap: &str, name: &str, in_order: bool) -> Result<String, Box<dyn Error>> {
     let (topic, dead) = (name.to_owned(), format!("{name}.dead"));
     let (group, replay) = (format!("{name}.movers"), format!("{name}.replay"));

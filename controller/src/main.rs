@@ -79,7 +79,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // `:#` prints the whole error chain on one line.
-            #[allow(clippy::print_stderr)] // nothing else may be set up yet
+            #[allow(clippy::print_stderr)] // Logging may not be set up yet.
             {
                 eprintln!("kuorum-controller: {error:#}");
             }
@@ -153,7 +153,7 @@ fn format_directory(format: &Format) -> Result<()> {
         None => identity::generate_cluster_id(),
     };
     let identity = identity::format(&config.metadata_log_dir, &cluster_id, config.node_id)?;
-    #[allow(clippy::print_stdout)] // this is the command's answer
+    #[allow(clippy::print_stdout)] // This is the command's output.
     {
         println!(
             "formatted {} for controller {} of cluster {}",

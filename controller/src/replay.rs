@@ -46,7 +46,7 @@ const ACKS: i16 = -1;
 /// The name that a replay is kept under, and the topic it goes into.
 type Key = (String, TopicId);
 
-/// How far a replay is.
+/// The progress of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
     /// In progress, with this many records in the target.
@@ -138,7 +138,7 @@ impl Replays {
         };
         drop(running);
         tokio::spawn(async move {
-            // Leaves the list however it ends.
+            // The guard removes the replay from `running`, however the task ends.
             let _guard = RunningGuard {
                 running: Arc::clone(&task.replays.running),
                 key,

@@ -226,7 +226,7 @@ impl Translator<'_> {
         Some(())
     }
 
-    /// After a backslash outside brackets.
+    /// Parses what follows a backslash outside brackets.
     fn escape(&mut self) -> Option<()> {
         match self.next()? {
             'A' => self.item(r"\A"),

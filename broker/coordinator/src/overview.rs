@@ -62,7 +62,7 @@ impl<T> Shard<T> {
             .map(|group| self.overview_of_group(group))
     }
 
-    /// One group, if it is here.
+    /// Returns a group's overview, or `None` if this shard does not have the group.
     pub fn overview_of(&self, group: &str) -> Option<Overview> {
         self.groups
             .get(group)

@@ -41,7 +41,7 @@ pub struct ListedGroup {
     pub kind: Kind,
 }
 
-/// A group and who is in it.
+/// The description of a group and its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
     pub state: State,
@@ -74,7 +74,7 @@ struct Pending<T> {
     number: u64,
     group: String,
     entries: Vec<Entry>,
-    /// Whose transaction it is part of.
+    /// The producer whose transaction contains the write, if any.
     producer: Option<ProducerId>,
     then: Then<T>,
 }

@@ -32,7 +32,7 @@ impl Subscription {
     pub fn parse(metadata: &Bytes) -> Option<Self> {
         let mut input = Decoder::new(metadata.clone());
         let (version, topics) = get_topics(&mut input)?;
-        input.get_bytes().ok()?; // the assignor's own data
+        input.get_bytes().ok()?; // Skip the assignor's user data.
         let mut this = Self {
             version,
             topics,
@@ -43,7 +43,7 @@ impl Subscription {
             this.owned = get_partitions(&mut input)?;
         }
         if version >= 3 {
-            input.get_i32().ok()?; // the generation
+            input.get_i32().ok()?; // Skip the generation.
             this.rack_id = input.get_string().ok()?.filter(|rack| !rack.is_empty());
         }
         Some(this)

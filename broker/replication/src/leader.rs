@@ -544,7 +544,7 @@ impl Leader {
     fn advance_high_watermark(&mut self, now: Monotonic) -> bool {
         let in_sync = self.isr.isr.committed().len();
         if in_sync < self.min_isr() {
-            return false; // KAFKA-15583
+            return false; // The high watermark must not advance below the minimum ISR (KAFKA-15583).
         }
         if self.outsider_may_lead() {
             return false;

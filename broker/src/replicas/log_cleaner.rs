@@ -136,7 +136,7 @@ impl LogCleaner {
                     {
                         return;
                     }
-                    // Reading it again would not help.
+                    // Scanning a damaged segment again would not help.
                     Err(error @ CompactionError::Damaged(_)) => (Horizon::default(), Some(error)),
                     Err(error) => {
                         warn_unscanned(&hosted, &error);

@@ -53,7 +53,7 @@ async fn pay(State(producer): State<Arc<Producer>>, Path(id): Path<Uuid>) -> Pag
     }
 }
 
-/// Who leads the user's partition now.
+/// The current leader of the user's partition.
 async fn leader(producer: &Producer) -> Option<i32> {
     let cluster = producer.cluster();
     let view = cluster.refresh(cluster.view().version, cluster.deadline(WAIT));

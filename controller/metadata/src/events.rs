@@ -72,7 +72,7 @@ pub struct Event {
     pub topic_id: Option<TopicId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<PartitionIndex>,
-    /// The broker it is about.
+    /// The event's broker, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker: Option<BrokerId>,
     /// Why it happened.

@@ -150,7 +150,7 @@ pub enum MetadataRecord {
     SalvageReplay {
         /// The item's id.
         item: String,
-        /// The topic it goes into.
+        /// The topic that the item is replayed into.
         target: TopicId,
         partition: PartitionIndex,
         producer_id: ProducerId,
@@ -323,7 +323,7 @@ pub struct GroupRebalance {
     pub partition: PartitionIndex,
     pub group: String,
     pub generation: i32,
-    /// How many members it has.
+    /// The number of members in the new generation.
     pub members: usize,
     /// What triggered the rebalance, such as a member that joined, left or timed out.
     pub cause: String,
@@ -343,7 +343,7 @@ pub struct FencedProducer {
     pub producer_epoch: ProducerEpoch,
     /// The transaction timeout that the producer exceeded, if that was the cause.
     pub timeout_ms: Option<i32>,
-    /// What led to it.
+    /// Why the producer was fenced.
     pub cause: String,
 }
 
@@ -532,7 +532,7 @@ pub enum BrokerEventKind {
     /// A replica failed to salvage the records it had to truncate after an unclean election. They
     /// may be lost for good.
     SalvageFailed { reason: String },
-    /// A salvaged item is gone.
+    /// A salvaged item was deleted.
     SalvageDeleted {
         /// The item's id.
         item: String,

@@ -252,7 +252,7 @@ pub struct QuorumObserver {
     pub id: BrokerId,
     /// As of its last heartbeat; −1 before the first.
     pub log_end_offset: i64,
-    /// When it was last heard from.
+    /// The time of the broker's last contact.
     pub heard_at: Timestamp,
     /// When the observer was last caught up with the leader, or `NONE` if unknown.
     pub caught_up_at: Timestamp,

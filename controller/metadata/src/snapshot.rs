@@ -33,7 +33,7 @@ pub enum SnapshotError {
     /// A newer version wrote it.
     #[error("the metadata snapshot has format {0}, this build reads {FORMAT}: install a newer one")]
     NewerFormat(u16),
-    /// Bytes are missing or too many.
+    /// The file's length differs from the declared length.
     #[error("the metadata snapshot is {found} bytes long, not {expected}")]
     WrongLength {
         /// The length declared in the envelope.

@@ -44,7 +44,7 @@ pub(super) struct ActiveState {
 pub(super) struct PendingEntry {
     /// The predicted offset of the entry.
     pub offset: i64,
-    /// When the first of them was taken.
+    /// The time of the entry's first decision.
     pub decided_at: Timestamp,
     /// `decided_at` on the monotonic clock.
     pub decided: Monotonic,

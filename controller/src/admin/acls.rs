@@ -86,7 +86,7 @@ pub(super) async fn delete(
         }
         parse_filter(filter)
     })?;
-    // Deciding on the current image first keeps a request that is too large from deleting a part.
+    // Decide on the current image first, so that a request that is too large deletes nothing.
     let mut results = security::delete_acls(&admin.quorum.image(), &filters).response;
     if !request.dry_run && results.iter().all(|result| result.outcome.is_ok()) {
         let CommandReply::DeleteAcls(decided) = admin.decide(Command::DeleteAcls(filters)).await?

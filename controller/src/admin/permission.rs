@@ -121,7 +121,7 @@ pub(super) async fn check(
         .await)
 }
 
-/// Middleware for `/metrics`, which `metrics.authentication` closes.
+/// Middleware for `/metrics`, which requires a login if `metrics.authentication` is set.
 pub(super) async fn check_metrics(
     State(admin): State<Admin>,
     request: Request,

@@ -39,7 +39,7 @@ pub struct LocatedItem {
     pub holders: Vec<BrokerId>,
 }
 
-/// What the brokers hold.
+/// The salvaged items that the brokers reported.
 #[derive(Clone, Debug, Default)]
 pub struct SalvageSurvey {
     /// Items by stored id. An id has several if replicas lost different records at the same offsets

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 pub(crate) struct Kind {
     /// The file's name.
     pub name: &'static str,
-    /// The first word in it.
+    /// The first word of the file's header.
     pub magic: &'static str,
     /// The newest format known here.
     pub version: u16,

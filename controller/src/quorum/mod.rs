@@ -334,7 +334,7 @@ impl Quorum {
         Ok(quorum)
     }
 
-    /// Who this member is.
+    /// Returns this member's identity.
     pub fn identity(&self) -> &Identity {
         &self.inner.identity
     }

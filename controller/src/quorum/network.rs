@@ -191,7 +191,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// One other controller.
+/// A peer controller.
 #[derive(Clone, Debug)]
 pub struct Peer {
     network: Network,

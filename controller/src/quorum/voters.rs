@@ -15,7 +15,7 @@ const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
 /// The result of probing a voter's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Probe {
-    /// The voter itself.
+    /// The expected voter responded.
     Voter(ControllerInfo),
     /// Another controller, described for an operator.
     Other(String),

@@ -257,7 +257,7 @@ async fn acls_hide_topics_and_changes_name_their_actor() {
             count
         );
     }
-    // The stream ends with the permission.
+    // The stream ends when the permission is revoked.
     stream.text().await.unwrap();
 
     assert_eq!(api.call("mallory", "GET /topics", Value::Null).await.0, 401);

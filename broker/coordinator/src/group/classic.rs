@@ -45,7 +45,7 @@ pub struct Join {
     pub id_required: bool,
     /// Whether the client supports `skip_assignment` as a returning static leader (v9+).
     pub may_skip_assignment: bool,
-    /// What makes a new member id unique.
+    /// The suffix that makes a new member id unique.
     pub unique: String,
 }
 

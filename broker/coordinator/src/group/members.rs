@@ -38,7 +38,7 @@ impl Kind {
     }
 }
 
-/// Who is in a group.
+/// A group's members.
 #[derive(Clone, Debug)]
 pub enum Members<T> {
     Classic(Classic<T>),

@@ -87,7 +87,7 @@ pub struct MemberValue {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClassicMetadata {
     pub session_timeout_ms: i32,
-    /// In the order of its preference.
+    /// The member's protocols, in order of preference.
     pub protocols: Vec<Protocol>,
 }
 

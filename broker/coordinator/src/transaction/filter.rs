@@ -30,7 +30,7 @@ impl Filter {
         compile(expression, Alphabet::Unicode)
     }
 
-    /// Whether an id is wanted.
+    /// Whether a transactional id matches the filter.
     pub fn matches(&self, id: &str, known: &Transaction, now: Timestamp) -> bool {
         let age = Duration::from_millis(now.millis_since(known.started_at).max(0).cast_unsigned());
         (self.states.is_empty() || self.states.contains(&known.state))

@@ -170,7 +170,7 @@ fn unescape_name(escaped: &str) -> Result<String, AuthError> {
     Ok(name)
 }
 
-/// Nobody may act as another user.
+/// Rejects an authorization id other than the user's own name.
 fn check_authzid(authzid: Option<&str>, user: &str) -> Result<(), AuthError> {
     if authzid.is_none_or(|id| id == user) {
         Ok(())

@@ -11,7 +11,7 @@ use crate::api::services::BrokerServices;
 /// The login state of a connection.
 #[derive(Debug)]
 pub(super) enum Login {
-    /// Its identity is fixed.
+    /// The connection's identity is final.
     Done,
     /// The connection is anonymous, and each request's client id tells whether it comes from a
     /// node.

@@ -23,9 +23,9 @@ use crate::api::services::BrokerServices;
 
 /// What to do with a frame, decided before it is decoded.
 pub(super) enum Route {
-    /// Pass it to its API's handler.
+    /// Pass the frame to its API's handler.
     Handler,
-    /// It belongs to a SASL exchange.
+    /// The frame belongs to a SASL exchange.
     Login,
     Close(&'static str),
 }

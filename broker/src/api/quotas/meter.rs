@@ -66,7 +66,7 @@ impl Meter {
                 _ => None,
             },
             request_time: match request {
-                // Kafka exempts these too.
+                // Kafka also exempts produces with `acks=0` from this quota.
                 Request::Produce(produce) if produce.acks == 0 => None,
                 _ => limit(QuotaKey::RequestPercentage),
             },

@@ -64,7 +64,7 @@ impl<D: Dir> Log<D> {
     ///
     /// # Errors
     /// `Storage`. A failed flush means lost data, so it fails the log permanently.
-    #[allow(clippy::needless_pass_by_value)] // a job is finished once
+    #[allow(clippy::needless_pass_by_value)] // Taking the job by value ensures that it is finished only once.
     pub fn finish_flush(
         &mut self,
         job: FlushJob<D>,

@@ -62,7 +62,7 @@ pub(crate) struct Init {
     days: u16,
 }
 
-/// What a run has done.
+/// The results of one run of the command.
 #[derive(Debug, Default, Serialize)]
 struct Summary {
     directory: PathBuf,

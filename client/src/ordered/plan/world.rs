@@ -16,7 +16,7 @@ const RECORDS: i64 = 40;
 /// A bug to inject into the processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mutation {
-    /// Commits what it has read.
+    /// Commits the records that were read, even if they are unfinished.
     CommitsUndone,
     /// Commits up to the last finished record, even if earlier ones are unfinished.
     SkipsHoles,
@@ -30,7 +30,7 @@ enum Mutation {
 #[derive(Debug, Default)]
 struct Log {
     keys: Vec<Key>,
-    /// Handled or set aside, ever.
+    /// The offsets that were ever processed or dead-lettered.
     done: BTreeSet<i64>,
     /// The offsets finished since the partition was last assigned, at offset `start`.
     fresh: BTreeSet<i64>,

@@ -102,7 +102,7 @@ impl Kind {
 /// The default of a config key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyDefault {
-    /// This value.
+    /// The default value, as text.
     Is(&'static str),
     /// No default value. The code falls back to another setting.
     Null,

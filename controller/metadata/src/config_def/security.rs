@@ -22,7 +22,7 @@ const AUTHORIZERS: [&str; 3] = [
 /// What happens to a request that the ACLs do not allow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AuthorizerMode {
-    /// It is denied.
+    /// The request is denied.
     #[default]
     Enforce,
     /// The request is allowed, and recorded in the audit log.

@@ -39,9 +39,9 @@ pub enum Eligibility {
 /// Whether a replica outside ISR ∪ ELR may lead when no other can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// No: the partition waits.
+    /// Not allowed: the partition stays leaderless.
     Clean,
-    /// Yes: records may be lost.
+    /// Allowed, although records may be lost.
     Unclean,
     /// Allowed at an operator's request, even if all records may be lost.
     Manual,

@@ -9,7 +9,7 @@ use super::{Event, EventKind};
 /// Selects events. An empty field matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
-    /// Names of kinds.
+    /// The names of the event kinds to match.
     pub kinds: BTreeSet<String>,
     pub topic: Option<String>,
     pub partition: Option<PartitionIndex>,

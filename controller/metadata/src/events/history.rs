@@ -16,9 +16,9 @@ use crate::snapshot::{self, SnapshotError};
 pub struct History {
     events: VecDeque<(Arc<Event>, usize)>,
     bytes: usize,
-    /// Events up to this one are gone.
+    /// The id of the last evicted event.
     floor: EventId,
-    /// The last event ever pushed.
+    /// The id of the last event pushed.
     end: EventId,
     /// How many events are kept.
     max_events: usize,

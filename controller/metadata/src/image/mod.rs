@@ -162,7 +162,7 @@ pub struct SalvageReplayImage {
     pub acknowledged: u64,
     /// Whether the replay was stopped. It resumes when requested again.
     pub stopped: bool,
-    /// How it ended, if it has.
+    /// The replay's result, once it has finished.
     pub replayed: Option<SalvageReplayedImage>,
 }
 

@@ -52,7 +52,7 @@ impl Table {
         }
     }
 
-    /// Tombstones for everything in it.
+    /// Returns a tombstone for every entry of the table.
     pub fn tombstones(&self) -> Vec<ConsumerRecord> {
         let ids = |ids: Vec<&String>, of: fn(String) -> ConsumerRecord| -> Vec<ConsumerRecord> {
             ids.into_iter().cloned().map(of).collect()

@@ -19,7 +19,7 @@ use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
 use crate::api::pending_writes::await_own_writes;
 
-/// "Up to the high watermark".
+/// The offset that requests deletion up to the high watermark.
 const TO_THE_HIGH_WATERMARK: i64 = -1;
 
 /// Upper bound on the request's timeout.

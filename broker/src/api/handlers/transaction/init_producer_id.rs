@@ -15,7 +15,7 @@ use crate::coordinators::transactions::producer_of;
 /// From this version on clients know PRODUCER_FENCED.
 const PRODUCER_FENCED_SINCE: i16 = 4;
 
-/// Hands out an id, or the next epoch.
+/// Returns a new producer id, or the next epoch of an existing one.
 pub async fn init_producer_id(
     cx: &Context,
     request: InitProducerIdRequest,

@@ -15,7 +15,7 @@ use crate::api::context::Context;
 /// Transient states of Kafka's coordinator that Kuorum never enters.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// Lists ids, only some if asked.
+/// Lists the transactional ids that match the request's filters.
 pub async fn list_transactions(
     cx: &Context,
     request: ListTransactionsRequest,
