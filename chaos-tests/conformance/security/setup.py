@@ -189,7 +189,8 @@ def files() -> None:
     for name, kind in (("jks", "jks"), ("pkcs12", "pkcs12"), ("pem", "pkcs12")):
         write_login(name, certificate_login(kind), "MTLS")
     write_login("streams", password_login("streams"), NAME="books")
-    write_login("connect", password_login("connect"), NAME="files")
+    # The workers are Java. The test reads their topic with librdkafka, as another user.
+    write_login("connect", (password_login("connect")[0], password_login("app")[1]), NAME="files")
     # The story of Kafka's tools creates this user.
     write_login("alice", password_login("alice", password="secret"))
     write_login("wrong-scram", password_login("app", password="wrong"))
