@@ -2,12 +2,12 @@
 //!
 //! Invariant: offsets are reset, and groups deleted, only while the group has no members.
 
-mod asked;
+mod requests;
 mod description;
 mod lag;
 mod members;
 mod reset;
-mod watched;
+mod progress;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use kuorum_client::TopicPartition;
 use kuorum_protocol::messages::describe_groups::DescribedGroup;
 
-use self::asked::Brokers;
+use self::requests::Brokers;
 use self::description::{Description, readings};
 use self::lag::Lag;
 use crate::failure::Failure;
@@ -104,7 +104,7 @@ fn members_of(count: usize) -> String {
 
 impl List {
     async fn run(&self, brokers: &Brokers, global: &Global) -> Result<(), Failure> {
-        let (listed, watched) = tokio::join!(brokers.list(), watched::all(global));
+        let (listed, watched) = tokio::join!(brokers.list(), progress::all(global));
         let (mut groups, silent) = listed?;
         let watched = match groups.is_empty() {
             true => Ok(BTreeMap::new()),
@@ -190,7 +190,7 @@ impl Describe {
         let read = members.iter().flat_map(|member| &member.partitions);
         let all: BTreeSet<TopicPartition> = committed.keys().chain(read).cloned().collect();
         let (logs, missing) = brokers.logs(all).await?;
-        let watched = watched::one(global, &self.group).await;
+        let watched = progress::one(global, &self.group).await;
         let watched = watched.and_then(|found| found.of(brokers.cluster_id()));
         let detail = watched.as_ref().ok();
         let counted = detail.map_or(&[][..], |detail| &detail.partitions);

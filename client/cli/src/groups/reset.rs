@@ -10,7 +10,7 @@ use clap::{ArgGroup, Args};
 use kuorum_client::{StartAt, TopicPartition};
 use serde::Serialize;
 
-use super::asked::Brokers;
+use super::requests::Brokers;
 use super::{empty_or_refused, no_group};
 use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, table};
