@@ -14,14 +14,14 @@ use serde::de::DeserializeOwned;
 use crate::Global;
 use crate::failure::Failure;
 use crate::output::note;
-use crate::waiting::SILENCE;
+use crate::waiting::NOTE_DELAY;
 
 /// Retry backoff when the response specifies none.
-const PAUSE: Duration = Duration::from_millis(300);
+const RETRY_BACKOFF: Duration = Duration::from_millis(300);
 /// How long a GET waits for one controller before trying the next. Quadruples each round.
-const PATIENCE: Duration = Duration::from_secs(3);
+const FIRST_GET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of the liveness check.
-const ALIVE: Duration = Duration::from_secs(1);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts building an HTTP client that uses no proxy and loads no system certificates.
 pub(crate) fn http_client() -> reqwest::ClientBuilder {
@@ -49,7 +49,7 @@ impl Admin {
         let client = http_client()
             .connect_timeout(Duration::from_secs(2).min(global.timeout()))
             .build()
-            .map_err(|error| Failure::usage(format!("cannot speak HTTP: {error}")))?;
+            .map_err(|error| Failure::usage(format!("cannot create an HTTP client: {error}")))?;
         let timeout = global.timeout();
         Ok(Self {
             addresses,
@@ -61,12 +61,16 @@ impl Admin {
 
     /// Reads one resource.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        read(self.ask(Method::GET, path, None::<&()>).await?).await
+        read(self.request(Method::GET, path, None::<&()>).await?).await
     }
 
     /// Reads one resource, trying each controller at most once.
     pub(crate) async fn get_now<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        read(self.ask_for(1, Method::GET, path, None::<&()>).await?).await
+        read(
+            self.request_in_rounds(1, Method::GET, path, None::<&()>)
+                .await?,
+        )
+        .await
     }
 
     /// Reads a whole list, page by page.
@@ -76,7 +80,7 @@ impl Admin {
         loop {
             let path = match &token {
                 None => path.to_owned(),
-                Some(token) => format!("{path}?page_token={}", escaped(token)),
+                Some(token) => format!("{path}?page_token={}", percent_encoded(token)),
             };
             let page: Page<T> = self.get(&path).await?;
             items.extend(page.items);
@@ -94,31 +98,34 @@ impl Admin {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, Failure> {
-        read(self.ask(method, path, Some(body)).await?).await
+        read(self.request(method, path, Some(body)).await?).await
     }
 
     /// Sends a request without a body and ignores the response body.
-    pub(crate) async fn order(&self, method: Method, path: &str) -> Result<(), Failure> {
-        self.ask(method, path, None::<&()>).await.map(drop)
+    pub(crate) async fn execute(&self, method: Method, path: &str) -> Result<(), Failure> {
+        self.request(method, path, None::<&()>).await.map(drop)
     }
 
     /// Reads a resource as raw bytes.
     pub(crate) async fn bytes(&self, path: &str) -> Result<Vec<u8>, Failure> {
-        let response = self.ask(Method::GET, path, None::<&()>).await?;
+        let response = self.request(Method::GET, path, None::<&()>).await?;
         let bytes = response.bytes().await.map_err(|error| {
-            Failure::unreachable(format!("the answer broke off: {}", causes(&error)))
+            Failure::unreachable(format!("the response was cut off: {}", causes(&error)))
         })?;
         Ok(bytes.into())
     }
 
     /// Deletes a resource. Sends no body, because the server would reject one.
     pub(crate) async fn delete(&self, path: &str) -> Result<(), Failure> {
-        self.order(Method::DELETE, path).await
+        self.execute(Method::DELETE, path).await
     }
 
     /// Deletes a resource and parses the response.
-    pub(crate) async fn delete_told<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
-        read(self.ask(Method::DELETE, path, None::<&()>).await?).await
+    pub(crate) async fn delete_and_read<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<T, Failure> {
+        read(self.request(Method::DELETE, path, None::<&()>).await?).await
     }
 
     /// Opens the event stream at `path` after event `last_id`, trying the controllers in order from
@@ -129,14 +136,14 @@ impl Admin {
         last_id: i64,
         turn: usize,
     ) -> Result<Response, Failure> {
-        let mut tries = Tries::of(&self.addresses);
-        let mut told = false;
+        let mut attempts = Attempts::of(&self.addresses);
+        let mut reported = false;
         let mut turn = turn;
         loop {
             let left = self.deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Err(Failure::unreachable(format!(
-                    "no stream within {:?}: {tries}",
+                    "no stream within {:?}: {attempts}",
                     self.timeout
                 )));
             }
@@ -154,66 +161,66 @@ impl Admin {
                     if !problem.retriable {
                         return Err(refusal(&problem));
                     }
-                    Outcome::Answer(problem.detail)
+                    Outcome::Retriable(problem.detail)
                 }
                 Ok(Err(error)) => Outcome::of(&error),
-                Err(_) => Outcome::Silence("no answer".to_owned()),
+                Err(_) => Outcome::TimedOut("no answer".to_owned()),
             };
-            tries.note(at, outcome);
-            self.explain(&tries, &mut told);
+            attempts.note(at, outcome);
+            self.explain(&attempts, &mut reported);
             turn += 1;
-            tokio::time::sleep(PAUSE.min(left)).await;
+            tokio::time::sleep(RETRY_BACKOFF.min(left)).await;
         }
     }
 
     /// Sends a request to each controller in turn until one can serve it.
-    async fn ask(
+    async fn request(
         &self,
         method: Method,
         path: &str,
         body: Option<&impl Serialize>,
     ) -> Result<Response, Failure> {
-        self.ask_for(u32::MAX, method, path, body).await
+        self.request_in_rounds(u32::MAX, method, path, body).await
     }
 
     /// Sends a request to each controller in turn, for at most `rounds` rounds.
-    async fn ask_for(
+    async fn request_in_rounds(
         &self,
         rounds: u32,
         method: Method,
         path: &str,
         body: Option<&impl Serialize>,
     ) -> Result<Response, Failure> {
-        let mut tries = Tries::of(&self.addresses);
-        let mut told = false;
-        let mut patience = PATIENCE;
+        let mut attempts = Attempts::of(&self.addresses);
+        let mut reported = false;
+        let mut attempt_timeout = FIRST_GET_TIMEOUT;
         let mut round = 0;
         loop {
             round += 1;
-            let mut pause = PAUSE;
+            let mut pause = RETRY_BACKOFF;
             for (at, address) in self.addresses.iter().enumerate() {
                 let left = self.deadline.saturating_duration_since(Instant::now());
                 if left.is_zero() {
                     return Err(Failure::unreachable(format!(
-                        "no answer within {:?}: {tries}{}",
+                        "no answer within {:?}: {attempts}{}",
                         self.timeout,
-                        tries.hint()
+                        attempts.hint()
                     )));
                 }
                 // A paused controller accepts connections but never responds, so check liveness
                 // first. Each controller gets a share of the remaining time.
                 let share = left / u32::try_from(self.addresses.len() - at).unwrap_or(1);
-                if let Err(error) = self.greet(address, share).await {
-                    tries.note(at, Outcome::of(&error));
+                if let Err(error) = self.check_liveness(address, share).await {
+                    attempts.note(at, Outcome::of(&error));
                     if rounds > 1 {
-                        self.explain(&tries, &mut told);
+                        self.explain(&attempts, &mut reported);
                     }
                     continue;
                 }
                 let left = self.deadline.saturating_duration_since(Instant::now());
                 let others = self.addresses.len() > 1;
                 let wait = match others && method == Method::GET {
-                    true => patience.min(left),
+                    true => attempt_timeout.min(left),
                     false => left,
                 };
                 let url = format!("{address}{BASE_PATH}{path}");
@@ -221,15 +228,15 @@ impl Admin {
                 if let Some(body) = body {
                     request = request.json(body);
                 }
-                let answer = tokio::time::timeout(wait, request.send()).await;
-                let Ok(answer) = answer else {
-                    tries.note(at, Outcome::Silence(format!("no answer within {wait:?}")));
+                let response = tokio::time::timeout(wait, request.send()).await;
+                let Ok(response) = response else {
+                    attempts.note(at, Outcome::TimedOut(format!("no answer within {wait:?}")));
                     continue;
                 };
-                let response = match answer {
+                let response = match response {
                     Ok(response) => response,
                     Err(error) if error.is_connect() || method == Method::GET => {
-                        tries.note(at, Outcome::of(&error));
+                        attempts.note(at, Outcome::of(&error));
                         continue;
                     }
                     Err(error) => {
@@ -245,44 +252,59 @@ impl Admin {
                 let status = response.status();
                 let problem = problem(response).await;
                 // Only these statuses guarantee that the request was not executed.
-                let unheard = matches!(
+                let not_executed = matches!(
                     status,
                     StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
                 );
-                if !(unheard && problem.retriable) {
+                if !(not_executed && problem.retriable) {
                     return Err(refusal(&problem));
                 }
-                tries.note(at, Outcome::Answer(problem.detail));
-                pause = problem.retry_after_ms.map_or(PAUSE, Duration::from_millis);
+                attempts.note(at, Outcome::Retriable(problem.detail));
+                pause = problem
+                    .retry_after_ms
+                    .map_or(RETRY_BACKOFF, Duration::from_millis);
             }
             let left = self.deadline.saturating_duration_since(Instant::now());
             if round >= rounds {
-                return Err(Failure::unreachable(format!("{tries}{}", tries.hint())));
+                return Err(Failure::unreachable(format!(
+                    "{attempts}{}",
+                    attempts.hint()
+                )));
             }
-            self.explain(&tries, &mut told);
-            patience = (patience * 4).min(self.timeout);
+            self.explain(&attempts, &mut reported);
+            attempt_timeout = (attempt_timeout * 4).min(self.timeout);
             tokio::time::sleep(pause.min(left)).await;
         }
     }
 
     /// Prints a progress note once: after a second, or as soon as every connection attempt has
     /// failed.
-    fn explain(&self, tries: &Tries, told: &mut bool) {
+    fn explain(&self, attempts: &Attempts, reported: &mut bool) {
         let left = self.deadline.saturating_duration_since(Instant::now());
-        if *told || !(tries.nobody() || self.timeout.saturating_sub(left) >= SILENCE) {
+        if *reported
+            || !(attempts.none_connected() || self.timeout.saturating_sub(left) >= NOTE_DELAY)
+        {
             return;
         }
-        *told = true;
+        *reported = true;
         note(&format!(
-            "still trying, for {:?} at most … ({tries}); --admin or KUORUM_ADMIN says where controllers are",
+            "still trying, for {:?} at most … ({attempts}); set the controllers' addresses with --admin or KUORUM_ADMIN",
             self.timeout
         ));
     }
 
     /// Checks that an HTTP server responds at `address`.
-    async fn greet(&self, address: &str, patience: Duration) -> Result<(), reqwest::Error> {
-        let question = self.client.get(format!("{address}/livez"));
-        question.timeout(ALIVE.min(patience)).send().await.map(drop)
+    async fn check_liveness(
+        &self,
+        address: &str,
+        attempt_timeout: Duration,
+    ) -> Result<(), reqwest::Error> {
+        let request = self.client.get(format!("{address}/livez"));
+        request
+            .timeout(LIVENESS_TIMEOUT.min(attempt_timeout))
+            .send()
+            .await
+            .map(drop)
     }
 }
 
@@ -290,33 +312,33 @@ impl Admin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Outcome {
     /// No request was sent yet.
-    Unasked,
+    NotTried,
     /// The connection could not be established.
     NoConnection(String),
     /// The connection was accepted and closed without an HTTP response.
-    HungUp(String),
+    Closed(String),
     /// The connection was accepted, but the request timed out.
-    Silence(String),
+    TimedOut(String),
     /// The controller returned a retriable error.
-    Answer(String),
+    Retriable(String),
 }
 
 impl Outcome {
     fn of(error: &reqwest::Error) -> Self {
         match (error.is_connect(), error.is_timeout()) {
-            (true, _) => Self::NoConnection(format!("cannot connect: {}", root(error))),
-            (false, true) => Self::Silence("no answer in time".to_owned()),
-            (false, false) => Self::HungUp(causes(error)),
+            (true, _) => Self::NoConnection(format!("cannot connect: {}", root_cause(error))),
+            (false, true) => Self::TimedOut("no answer in time".to_owned()),
+            (false, false) => Self::Closed(causes(error)),
         }
     }
 
     fn text(&self) -> &str {
         match self {
-            Self::Unasked => "not asked",
+            Self::NotTried => "not tried",
             Self::NoConnection(text)
-            | Self::HungUp(text)
-            | Self::Silence(text)
-            | Self::Answer(text) => text,
+            | Self::Closed(text)
+            | Self::TimedOut(text)
+            | Self::Retriable(text) => text,
         }
     }
 }
@@ -324,16 +346,16 @@ impl Outcome {
 /// The latest outcome for each controller. Displays the controllers' errors if any responded, and
 /// otherwise the failure at each address.
 #[derive(Debug)]
-struct Tries<'a> {
+struct Attempts<'a> {
     outcomes: Vec<(&'a str, Outcome)>,
 }
 
-impl<'a> Tries<'a> {
+impl<'a> Attempts<'a> {
     fn of(addresses: &'a [String]) -> Self {
         let outcomes = addresses.iter();
         Self {
             outcomes: outcomes
-                .map(|address| (address.as_str(), Outcome::Unasked))
+                .map(|address| (address.as_str(), Outcome::NotTried))
                 .collect(),
         }
     }
@@ -343,7 +365,7 @@ impl<'a> Tries<'a> {
     }
 
     /// Whether the connection failed at every address.
-    fn nobody(&self) -> bool {
+    fn none_connected(&self) -> bool {
         let mut outcomes = self.outcomes.iter();
         outcomes.all(|(_, outcome)| matches!(outcome, Outcome::NoConnection(_)))
     }
@@ -351,14 +373,14 @@ impl<'a> Tries<'a> {
     /// Returns a wrong-port hint if every reachable address closed the connection without a
     /// response.
     fn hint(&self) -> &'static str {
-        let hung_up = |outcome: &Outcome| matches!(outcome, Outcome::HungUp(_));
+        let is_closed = |outcome: &Outcome| matches!(outcome, Outcome::Closed(_));
         let mut outcomes = self.outcomes.iter().map(|(_, outcome)| outcome);
         let foreign = outcomes
             .clone()
-            .all(|outcome| hung_up(outcome) || matches!(outcome, Outcome::NoConnection(_)));
-        match foreign && outcomes.any(hung_up) {
+            .all(|outcome| is_closed(outcome) || matches!(outcome, Outcome::NoConnection(_)));
+        match foreign && outcomes.any(is_closed) {
             true => {
-                "; that is no admin API: is it a broker's port for Kafka clients? The local cluster's admin API is at ports \
+                "; that is not the admin API: is it a broker's port for Kafka clients? The local cluster's admin API is at ports \
                  9132 to 9134"
             }
             false => "",
@@ -366,22 +388,28 @@ impl<'a> Tries<'a> {
     }
 }
 
-impl fmt::Display for Tries<'_> {
+impl fmt::Display for Attempts<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let is_answer = |outcome: &Outcome| matches!(outcome, Outcome::Answer(_));
-        let answered = self.outcomes.iter().any(|(_, outcome)| is_answer(outcome));
+        let is_response = |outcome: &Outcome| matches!(outcome, Outcome::Retriable(_));
+        let responded = self
+            .outcomes
+            .iter()
+            .any(|(_, outcome)| is_response(outcome));
         // Group addresses that have the same outcome.
-        let mut told: Vec<(Vec<&str>, &str)> = Vec::new();
+        let mut reported: Vec<(Vec<&str>, &str)> = Vec::new();
         for (address, outcome) in &self.outcomes {
-            if (answered && !is_answer(outcome)) || *outcome == Outcome::Unasked {
+            if (responded && !is_response(outcome)) || *outcome == Outcome::NotTried {
                 continue;
             }
-            match told.iter_mut().find(|(_, text)| *text == outcome.text()) {
+            match reported
+                .iter_mut()
+                .find(|(_, text)| *text == outcome.text())
+            {
                 Some((addresses, _)) => addresses.push(address),
-                None => told.push((vec![address], outcome.text())),
+                None => reported.push((vec![address], outcome.text())),
             }
         }
-        for (index, (addresses, text)) in told.iter().enumerate() {
+        for (index, (addresses, text)) in reported.iter().enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             write!(f, "{separator}{}: {text}", addresses.join(", "))?;
         }
@@ -400,12 +428,12 @@ pub(crate) fn addresses(text: &str) -> Result<Vec<String>, Failure> {
             true => given.to_owned(),
             false => format!("http://{given}"),
         };
-        let is_sound = reqwest::Url::parse(&address).is_ok_and(|url| {
+        let is_valid = reqwest::Url::parse(&address).is_ok_and(|url| {
             url.scheme() == "http" && url.host_str().is_some_and(|host| !host.is_empty())
         });
-        if !is_sound {
+        if !is_valid {
             return Err(Failure::usage(format!(
-                "--admin: {given:?} is no address of a controller, like http://localhost:9132"
+                "--admin: {given:?} is not a controller's address, such as http://localhost:9132"
             )));
         }
         addresses.push(address.trim_end_matches('/').to_owned());
@@ -418,12 +446,12 @@ pub(crate) fn addresses(text: &str) -> Result<Vec<String>, Failure> {
 
 /// Converts an error response to a `Failure` that lists the invalid fields.
 fn refusal(problem: &Problem) -> Failure {
-    let said_already = |error: &FieldError| problem.detail.ends_with(&error.detail);
+    let is_in_detail = |error: &FieldError| problem.detail.ends_with(&error.detail);
     let message = match problem.errors.as_slice() {
         // The detail already contains the only field error.
-        [error] if said_already(error) => format!("{}: {}", problem.code, problem.detail),
+        [error] if is_in_detail(error) => format!("{}: {}", problem.code, problem.detail),
         errors => {
-            let mut message = match errors.iter().any(said_already) {
+            let mut message = match errors.iter().any(is_in_detail) {
                 true => format!("{}:", problem.code),
                 false => format!("{}: {}", problem.code, problem.detail),
             };
@@ -469,7 +497,7 @@ async fn read<T: DeserializeOwned>(response: Response) -> Result<T, Failure> {
     response
         .json()
         .await
-        .map_err(|error| Failure::unreachable(format!("unreadable answer: {}", causes(&error))))
+        .map_err(|error| Failure::unreachable(format!("unreadable response: {}", causes(&error))))
 }
 
 /// Formats an error with its chain of sources.
@@ -484,7 +512,7 @@ fn causes(error: &dyn std::error::Error) -> String {
 }
 
 /// Returns the message of an error's root cause.
-pub(crate) fn root(error: &dyn std::error::Error) -> String {
+pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;
@@ -493,7 +521,7 @@ pub(crate) fn root(error: &dyn std::error::Error) -> String {
 }
 
 /// Percent-encodes a name for use as a path segment or query value.
-pub(crate) fn escaped(name: &str) -> String {
+pub(crate) fn percent_encoded(name: &str) -> String {
     name.bytes()
         .map(|byte| match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
@@ -509,7 +537,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_checked_before_anybody_is_asked() {
+    fn addresses_are_validated() {
         let rows: &[(&str, Option<&[&str]>)] = &[
             ("localhost:9132", Some(&["http://localhost:9132"])),
             ("http://a:1/, b:2,", Some(&["http://a:1", "http://b:2"])),
@@ -531,13 +559,13 @@ mod tests {
     }
 
     #[test]
-    fn of_all_that_was_tried_the_most_telling_is_said() {
+    fn the_most_informative_outcome_is_shown() {
         let refused = || Outcome::NoConnection("cannot connect: connection refused".to_owned());
-        let quorum = || Outcome::Answer("no majority of the controllers is up".to_owned());
-        let reset = || Outcome::HungUp("connection reset".to_owned());
-        let silent = || Outcome::Silence("no answer within 3s".to_owned());
-        // Each row has the outcomes at the addresses a, b and c, whether nothing listens, whether
-        // the server is not an admin API, and the expected message.
+        let quorum = || Outcome::Retriable("no majority of the controllers is up".to_owned());
+        let reset = || Outcome::Closed("connection reset".to_owned());
+        let silent = || Outcome::TimedOut("no answer within 3s".to_owned());
+        // (what came of it at a, b and c, whether nobody is there, whether it is no admin API, what
+        // is said)
         let rows = [
             (
                 [refused(), refused(), refused()],
@@ -558,7 +586,7 @@ mod tests {
                 "a, c: no majority of the controllers is up",
             ),
             (
-                [refused(), silent(), Outcome::Unasked],
+                [refused(), silent(), Outcome::NotTried],
                 false,
                 false,
                 "a: cannot connect: connection refused; b: no answer within 3s",
@@ -577,14 +605,14 @@ mod tests {
             ),
         ];
         let addresses = ["a", "b", "c"].map(str::to_owned);
-        for (outcomes, nobody, foreign, said) in rows {
-            let mut tries = Tries::of(&addresses);
+        for (outcomes, none_connected, foreign, message) in rows {
+            let mut attempts = Attempts::of(&addresses);
             for (at, outcome) in outcomes.iter().enumerate() {
-                tries.note(at, outcome.clone());
+                attempts.note(at, outcome.clone());
             }
-            assert_eq!(tries.to_string(), said);
-            assert_eq!(tries.nobody(), nobody, "{said}");
-            assert_eq!(!tries.hint().is_empty(), foreign, "{said}");
+            assert_eq!(attempts.to_string(), message);
+            assert_eq!(attempts.none_connected(), none_connected, "{message}");
+            assert_eq!(!attempts.hint().is_empty(), foreign, "{message}");
         }
     }
 
@@ -604,8 +632,8 @@ mod tests {
                     continue;
                 }
                 let read = socket.read(&mut request).await.unwrap_or(0);
-                let answer = "HTTP/1.1 200 OK\r\ncontent-length: 1\r\nconnection: close\r\n\r\n7";
-                let _ = socket.write_all(answer.as_bytes()).await;
+                let response = "HTTP/1.1 200 OK\r\ncontent-length: 1\r\nconnection: close\r\n\r\n7";
+                let _ = socket.write_all(response.as_bytes()).await;
                 if request[..read].starts_with(b"GET /api/v1/seven ") {
                     return;
                 }
@@ -619,14 +647,14 @@ mod tests {
             output: crate::output::Output::Json,
         })
         .expect("an address");
-        let answer: u32 = admin.get("/seven").await.expect("an answer at last");
-        assert_eq!(answer, 7);
+        let response: u32 = admin.get("/seven").await.expect("an answer at last");
+        assert_eq!(response, 7);
         server.await.expect("it ended");
     }
 
     #[test]
-    fn a_refusal_says_each_sentence_once() {
-        let said = |detail: &str, errors: &[(&str, &str)]| {
+    fn a_field_error_is_not_repeated() {
+        let message = |detail: &str, errors: &[(&str, &str)]| {
             refusal(&Problem {
                 kind: String::new(),
                 title: String::new(),
@@ -659,13 +687,13 @@ mod tests {
             ),
             ("no", &[("/a", "bad")], "NO: no\n  /a: bad"),
         ] {
-            assert_eq!(said(detail, errors), expected);
+            assert_eq!(message(detail, errors), expected);
         }
     }
 
     #[test]
     fn names_are_one_segment() {
-        assert_eq!(escaped("bank-transfers_1.x"), "bank-transfers_1.x");
-        assert_eq!(escaped("../a b?é"), "..%2Fa%20b%3F%C3%A9");
+        assert_eq!(percent_encoded("bank-transfers_1.x"), "bank-transfers_1.x");
+        assert_eq!(percent_encoded("../a b?é"), "..%2Fa%20b%3F%C3%A9");
     }
 }

@@ -143,11 +143,11 @@ impl Bench {
                 | (_, result, _) => result,
             }
         })?;
-        let room = producer
+        let headroom = producer
             .own
             .delivery_timeout
             .saturating_sub(producer.own.linger);
-        producer.client.request_timeout = producer.client.request_timeout.min(room);
+        producer.client.request_timeout = producer.client.request_timeout.min(headroom);
         Ok((producer, consumer))
     }
 }

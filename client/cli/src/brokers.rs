@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::Global;
 use crate::admin::Admin;
 use crate::failure::Failure;
-use crate::output::{Output, confirmed, counted, json, note, or_dash, say, table};
+use crate::output::{Output, confirm, counted, json, note, or_dash, print_line, table};
 use crate::time;
 
 /// List, describe, drain and unregister brokers
@@ -65,7 +65,7 @@ impl Brokers {
             Self::Drain { id } => set_draining(&admin, global, id, "drain").await,
             Self::Undrain { id } => set_draining(&admin, global, id, "undrain").await,
             Self::Unregister { id, yes } => {
-                confirmed(
+                confirm(
                     &format!("The cluster will forget broker {id}, until it registers again."),
                     yes,
                 )?;
@@ -74,7 +74,7 @@ impl Brokers {
                 admin.delete(&format!("/brokers/{id}")).await?;
                 match global.output {
                     Output::Json => json(&json!({ "unregistered": id })),
-                    Output::Table => say(&format!("broker {id} is unregistered")),
+                    Output::Table => print_line(&format!("broker {id} is unregistered")),
                 }
             }
         }
@@ -91,11 +91,11 @@ async fn set_draining(
     let broker: Broker = admin.send(Method::POST, &path, &json!({})).await?;
     match (global.output, broker.draining) {
         (Output::Json, _) => json(&broker)?,
-        (Output::Table, true) => say(&format!(
+        (Output::Table, true) => print_line(&format!(
             "broker {id} is draining; it leads {}",
             broker.leaders
         ))?,
-        (Output::Table, false) => say(&format!("broker {id} may lead again"))?,
+        (Output::Table, false) => print_line(&format!("broker {id} may lead again"))?,
     }
     match (broker.draining, broker.leaders) {
         (true, 1..) => note(&format!(
@@ -151,22 +151,22 @@ fn state(broker: &Broker) -> String {
 }
 
 fn describe(broker: &Broker) -> Result<(), Failure> {
-    say(&format!("broker {}  {}", broker.id, state(broker)))?;
-    say(&format!("  epoch        {}", broker.broker_epoch))?;
-    say(&format!("  incarnation  {}", broker.incarnation_id))?;
-    say(&format!("  version      {}", broker.version))?;
-    say(&format!("  rack         {}", or_dash(broker.rack.as_ref())))?;
-    say(&format!("  http         {}", broker.http))?;
+    print_line(&format!("broker {}  {}", broker.id, state(broker)))?;
+    print_line(&format!("  epoch        {}", broker.broker_epoch))?;
+    print_line(&format!("  incarnation  {}", broker.incarnation_id))?;
+    print_line(&format!("  version      {}", broker.version))?;
+    print_line(&format!("  rack         {}", or_dash(broker.rack.as_ref())))?;
+    print_line(&format!("  http         {}", broker.http))?;
     for listener in &broker.listeners {
-        say(&format!(
+        print_line(&format!(
             "  listener     {}  {}:{}  {}",
             listener.name, listener.host, listener.port, listener.security_protocol
         ))?;
     }
     for directory in &broker.directories {
-        say(&format!("  directory    {directory}"))?;
+        print_line(&format!("  directory    {directory}"))?;
     }
-    say(&format!(
+    print_line(&format!(
         "  partitions   leads {}, holds {}, in sync {}",
         broker.leaders, broker.replicas, broker.in_sync
     ))

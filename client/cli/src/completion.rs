@@ -5,7 +5,7 @@ use clap_complete::Shell;
 
 use crate::Cli;
 use crate::failure::Failure;
-use crate::output::exactly;
+use crate::output::print_raw;
 
 #[derive(Debug, Args)]
 #[command(after_help = "To load it, add a line to the shell's startup file:
@@ -22,6 +22,6 @@ impl Completion {
         // Generate into a buffer, because the generator panics on a closed pipe.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "kuorum", &mut script);
-        exactly(&String::from_utf8_lossy(&script))
+        print_raw(&String::from_utf8_lossy(&script))
     }
 }

@@ -21,10 +21,10 @@ use kuorum_protocol::{ErrorCode, RequestMessage};
 use reqwest::Method;
 
 use crate::Global;
-use crate::admin::{Admin, escaped};
+use crate::admin::{Admin, percent_encoded};
 use crate::assignments;
 use crate::failure::Failure;
-use crate::output::{Output, json, note, or_dash, say, table};
+use crate::output::{Output, json, note, or_dash, print_line, table};
 use crate::{topics, waiting};
 
 /// Kafka's config resource types.
@@ -63,7 +63,7 @@ pub(crate) struct Configs {
         long,
         requires = "alter",
         value_name = "NAME=VALUE,…",
-        help = "What to set; a list may stand in brackets: cleanup.policy=[compact,delete]"
+        help = "Settings to set; a list may be in brackets: cleanup.policy=[compact,delete]"
     )]
     add_config: Vec<String>,
     /// Settings to remove; each reverts to the fallback value that --describe shows
@@ -132,19 +132,19 @@ impl Configs {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let entity = self.entity()?;
         let patch = self.patch()?;
-        let asked = match (&self.bootstrap_server, &entity) {
-            (Some(servers), _) => Asked::Brokers(Box::new(Wire::new(servers, global)?)),
+        let backend = match (&self.bootstrap_server, &entity) {
+            (Some(servers), _) => Backend::Brokers(Box::new(KafkaBackend::new(servers, global)?)),
             // Only a broker knows its own config file, which also holds the limits for groups.
-            (None, Entity::Broker(_) | Entity::Group(_) | Entity::AllGroups) => {
-                Asked::Brokers(Box::new(Wire::new(global.target.bootstrap()?, global)?))
-            }
-            (None, _) => Asked::Controllers(Admin::new(global)?),
+            (None, Entity::Broker(_) | Entity::Group(_) | Entity::AllGroups) => Backend::Brokers(
+                Box::new(KafkaBackend::new(global.target.bootstrap()?, global)?),
+            ),
+            (None, _) => Backend::Controllers(Admin::new(global)?),
         };
         if let Some(patch) = patch {
-            asked.alter(&entity, &patch).await?;
+            backend.alter(&entity, &patch).await?;
             let replicas = match &entity {
                 Entity::Topic(name) if patch.set.contains_key("min.insync.replicas") => {
-                    asked.replicas(name).await
+                    backend.replicas(name).await
                 }
                 _ => None,
             };
@@ -154,18 +154,18 @@ impl Configs {
             } else {
                 "changed"
             };
-            return say(&format!("{} {done}", entity.shown()));
+            return print_line(&format!("{} {done}", entity.shown()));
         }
         let mut shown = BTreeMap::new();
-        for entity in asked.entities(entity).await? {
-            let mut entries = asked.describe(&entity).await?;
+        for entity in backend.entities(entity).await? {
+            let mut entries = backend.describe(&entity).await?;
             entries.retain(|entry| self.all || entry.source == entity.own_source());
             shown.insert(entity.shown(), entries);
         }
         match global.output {
             Output::Json => json(&shown),
             Output::Table if shown.values().all(Vec::is_empty) => {
-                note("nothing is set; --all shows what is in force");
+                note("nothing is set; --all shows the effective values");
                 Ok(())
             }
             Output::Table => table(
@@ -212,7 +212,7 @@ impl Configs {
             (EntityType::Brokers, Some(id), _) => id
                 .parse()
                 .map(Entity::Broker)
-                .map_err(|_| Failure::usage(format!("{id:?} is no broker id"))),
+                .map_err(|_| Failure::usage(format!("{id:?} is not a broker id"))),
             (EntityType::Brokers, None, _) => Ok(Entity::ClusterDefault),
         }
     }
@@ -237,12 +237,12 @@ impl Configs {
 }
 
 /// Where config requests are sent.
-enum Asked {
+enum Backend {
     Controllers(Admin),
-    Brokers(Box<Wire>),
+    Brokers(Box<KafkaBackend>),
 }
 
-impl Asked {
+impl Backend {
     /// Expands `AllTopics` and `AllGroups` into individual entities.
     async fn entities(&self, entity: Entity) -> Result<Vec<Entity>, Failure> {
         match (entity, self) {
@@ -266,7 +266,7 @@ impl Asked {
         let Self::Controllers(admin) = self else {
             return None;
         };
-        let path = format!("/topics/{}", escaped(topic));
+        let path = format!("/topics/{}", percent_encoded(topic));
         let topic: Topic = admin.get_now(&path).await.ok()?;
         Some(topic.most_replicas.unwrap_or(topic.replication_factor))
     }
@@ -291,7 +291,7 @@ impl Asked {
 
 fn path(entity: &Entity) -> Result<String, Failure> {
     match entity {
-        Entity::Topic(name) => Ok(format!("/topics/{}/configs", escaped(name))),
+        Entity::Topic(name) => Ok(format!("/topics/{}/configs", percent_encoded(name))),
         Entity::ClusterDefault => Ok("/cluster/configs".to_owned()),
         Entity::Broker(_) | Entity::AllTopics | Entity::Group(_) | Entity::AllGroups => Err(
             Failure::usage("the settings of one broker or group need --bootstrap-server"),
@@ -300,12 +300,12 @@ fn path(entity: &Entity) -> Result<String, Failure> {
 }
 
 /// A client for config requests over the Kafka protocol.
-struct Wire {
+struct KafkaBackend {
     cluster: Cluster,
     timeout: std::time::Duration,
 }
 
-impl Wire {
+impl KafkaBackend {
     fn new(servers: &str, global: &Global) -> Result<Self, Failure> {
         let config = ConsumerConfig::new(servers)?.with("client.id", "kuorum-cli")?;
         let cluster = kuorum_client::Consumer::new(config).cluster().clone();
@@ -316,7 +316,7 @@ impl Wire {
     }
 
     /// Sends a request to the broker that `entity` names, or else to any broker.
-    async fn ask<Q: RequestMessage>(
+    async fn request<Q: RequestMessage>(
         &self,
         entity: &Entity,
         request: &Q,
@@ -340,7 +340,7 @@ impl Wire {
         let request = ListConfigResourcesRequest {
             resource_types: vec![GROUP],
         };
-        let response = self.ask(&Entity::AllGroups, &request).await?;
+        let response = self.request(&Entity::AllGroups, &request).await?;
         check(&Entity::AllGroups, response.error_code, None)?;
         let groups = response.config_resources.into_iter();
         Ok(groups.map(|it| Entity::Group(it.resource_name)).collect())
@@ -357,7 +357,7 @@ impl Wire {
             include_synonyms: true,
             include_documentation: false,
         };
-        let response: DescribeConfigsResponse = self.ask(entity, &request).await?;
+        let response: DescribeConfigsResponse = self.request(entity, &request).await?;
         let result = response.results.into_iter().next().ok_or_else(empty)?;
         check(entity, result.error_code, result.error_message)?;
         let own = entity.own_source();
@@ -385,14 +385,14 @@ impl Wire {
             }],
             validate_only: patch.dry_run,
         };
-        let response: IncrementalAlterConfigsResponse = self.ask(entity, &request).await?;
+        let response: IncrementalAlterConfigsResponse = self.request(entity, &request).await?;
         let result = response.responses.into_iter().next().ok_or_else(empty)?;
         check(entity, result.error_code, result.error_message)
     }
 }
 
 fn empty() -> Failure {
-    Failure::refused("the broker's answer is empty")
+    Failure::refused("the broker's response is empty")
 }
 
 fn check(entity: &Entity, code: i16, message: Option<String>) -> Result<(), Failure> {
@@ -454,7 +454,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_falls_back_to_the_next_place_that_has_one() {
+    fn a_value_falls_back_to_the_next_source() {
         let synonym = |name: &str, value: &str, source| DescribeConfigsSynonym {
             name: name.to_owned(),
             value: Some(value.to_owned()),

@@ -17,19 +17,19 @@ use kuorum_client::{
 };
 
 use crate::assignments;
-use crate::failure::{Exit, Failure, WHY_NOT};
+use crate::failure::{Exit, Failure, STATUS_HINT};
 use crate::format::{Format, to_json};
-use crate::output::{Output, note, unread, written};
+use crate::output::{Output, note, stdout_closed, written};
 use crate::{Bootstrap, Global, time, waiting};
 
 /// Timeout of one poll. The stop conditions are checked between polls.
-const POLL: Duration = Duration::from_millis(250);
+const POLL_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How long to retry an unknown topic, since a new topic takes time to reach all brokers.
-const TO_BE_KNOWN: Duration = Duration::from_secs(1);
+const UNKNOWN_TOPIC_GRACE: Duration = Duration::from_secs(1);
 
 /// How long to wait for all end offsets before reading the partitions whose ends are known.
-const AT_ONCE: Duration = Duration::from_secs(1);
+const END_OFFSETS_WAIT: Duration = Duration::from_secs(1);
 
 /// How soon added partitions are found. The usual five minutes would look like a fault to someone
 /// who watches the output.
@@ -118,7 +118,7 @@ impl Consume {
             .collect();
         if config.own.group_id.is_some() {
             if !self.partition.is_empty() || self.offset.is_some() || self.from_time.is_some() {
-                let message = "a group says itself which partitions are read from where; `kuorum groups reset` changes that";
+                let message = "-p, --offset and --from-time cannot be used with a group; `kuorum groups reset` changes its offsets";
                 return Err(Failure::usage(message));
             }
             // Applies only to partitions without a committed offset.
@@ -128,9 +128,7 @@ impl Consume {
             return self.read_as_member(config, &topics, &format, global).await;
         }
         let [topic] = topics[..] else {
-            return Err(Failure::usage(
-                "several topics are read with -G GROUP, or by several commands",
-            ));
+            return Err(Failure::usage("reading several topics needs -G GROUP"));
         };
         let start = self.start()?;
         let consumer = Consumer::new(config.clone());
@@ -161,7 +159,7 @@ impl Consume {
         tokio::select! {
             result = self.read_all(&mut consumer, partitions, start, format, global) => result,
             _ = tokio::signal::ctrl_c() => Ok(()),
-            () = unread() => Ok(()),
+            () = stdout_closed() => Ok(()),
         }
     }
 
@@ -195,9 +193,9 @@ impl Consume {
                 .await;
         }
         let mut all_ends = BTreeMap::new();
-        for patience in [AT_ONCE.min(global.timeout()), global.timeout()] {
+        for timeout in [END_OFFSETS_WAIT.min(global.timeout()), global.timeout()] {
             let (ends, missing) = consumer
-                .offsets_found(&partitions, StartAt::End, patience)
+                .offsets_found(&partitions, StartAt::End, timeout)
                 .await;
             let known: Vec<TopicPartition> = ends.keys().cloned().collect();
             partitions.retain(|partition| !ends.contains_key(partition));
@@ -217,9 +215,9 @@ impl Consume {
                 all_ends.extend(ends);
             }
             match missing {
-                None => return is_there(start.0, &all_ends),
+                None => return check_offset(start.0, &all_ends),
                 Some(_) if left == 0 => return Ok(()),
-                Some(error) if patience == global.timeout() || !error.is_retriable() => {
+                Some(error) if timeout == global.timeout() || !error.is_retriable() => {
                     let Failure { exit, message } = error.into();
                     return Err(Failure {
                         exit: match all_ends.is_empty() {
@@ -253,7 +251,7 @@ impl Consume {
     fn idle_limit(&self, global: &Global) -> Option<Duration> {
         // Without `--exit` or `--timeout`, read until interrupted.
         global
-            .said_timeout()
+            .explicit_timeout()
             .or_else(|| self.exit.then(|| global.timeout()))
     }
 
@@ -272,7 +270,7 @@ impl Consume {
             (false, None) => {}
         }
         if !silent.is_empty() {
-            message.push_str(&format!("; {silent} cannot be read: {WHY_NOT}"));
+            message.push_str(&format!("; {silent} cannot be read: {STATUS_HINT}"));
         }
         if self.exit || self.count.is_some() {
             return Err(Failure::unreachable(message));
@@ -299,12 +297,12 @@ impl Consume {
             if self.exit && is_at_end(consumer, &ends)? {
                 break;
             }
-            let records = match consumer.poll(POLL).await {
+            let records = match consumer.poll(POLL_TIMEOUT).await {
                 Ok(records) => records,
                 Err(error) => return Err(error.into()),
             };
             for (partition, reset) in consumer.take_resets() {
-                note(&told(&partition, reset));
+                note(&describe_notice(&partition, reset));
                 if reset.recreated && self.exit {
                     let new = consumer
                         .offsets(&[partition], StartAt::End, global.timeout())
@@ -350,7 +348,7 @@ impl Consume {
 
 /// Returns a topic's partition count. An unknown topic is retried for a second.
 async fn partitions_of(cluster: &Cluster, topic: &str, timeout: Duration) -> Result<i32, Failure> {
-    let first = TO_BE_KNOWN.min(timeout);
+    let first = UNKNOWN_TOPIC_GRACE.min(timeout);
     let known = match cluster.topic(topic, cluster.deadline(first)).await {
         Err(ClientError::UnknownTopic(topic)) => {
             return Err(Failure::refused(format!("there is no topic {topic}")));
@@ -410,7 +408,7 @@ async fn begin_at(
 }
 
 /// Fails if `start` is an offset beyond the end of every partition.
-fn is_there(start: StartAt, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
+fn check_offset(start: StartAt, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), Failure> {
     let StartAt::Offset(offset) = start else {
         return Ok(());
     };
@@ -428,19 +426,18 @@ fn is_there(start: StartAt, ends: &BTreeMap<TopicPartition, i64>) -> Result<(), 
 }
 
 /// Formats the note for a position that was reset because it is no longer in the log.
-fn told(partition: &TopicPartition, reset: PositionReset) -> String {
+fn describe_notice(partition: &TopicPartition, reset: PositionReset) -> String {
     let offset = reset.offset;
     match reset.cut_at {
         None if reset.recreated => format!(
-            "{partition}: the topic was deleted and created again; reading goes on at the \
-             beginning of the new one"
+            "{partition}: the topic was deleted and created again; resuming at its beginning"
         ),
         Some(cut_at) => format!(
-            "{partition}: the log was cut at {cut_at} by an unclean election, and what was read from there to {offset} is not in \
-             it any more; reading goes on at {cut_at} (`kuorum salvage list` shows what was set aside)"
+            "{partition}: an unclean election truncated the log at {cut_at}, so the records read from there to \
+             {offset} are gone; resuming at {cut_at} (`kuorum salvage list` shows the salvaged records)"
         ),
         None => format!(
-            "{partition}: offset {offset} is not in the log; reading goes on where auto.offset.reset says"
+            "{partition}: offset {offset} is not in the log; resuming as set by auto.offset.reset"
         ),
     }
 }

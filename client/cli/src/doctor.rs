@@ -14,11 +14,11 @@ use serde_json::json;
 
 use self::rules::{Check, Finding, Level};
 use crate::failure::Failure;
-use crate::output::{Output, counted, json, say, table};
+use crate::output::{Output, counted, json, print_line, table};
 use crate::{Bootstrap, Global};
 
 /// How long each probe waits unless `--timeout` is given.
-const PATIENCE: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -36,7 +36,7 @@ pub(crate) struct Doctor {
 
 impl Doctor {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let patience = global.said_timeout().unwrap_or(PATIENCE);
+        let timeout = global.explicit_timeout().unwrap_or(PROBE_TIMEOUT);
         let set = &global.target.settings;
         let has_brokers =
             self.bootstrap.bootstrap_server.is_some() || set.bootstrap_server.is_some();
@@ -46,11 +46,10 @@ impl Doctor {
         let mut findings = Vec::new();
         let mut view = None;
         if has_brokers || !has_admin {
-            view =
-                brokers::examine(self.bootstrap.servers(global)?, patience, &mut findings).await?;
+            view = brokers::probe(self.bootstrap.servers(global)?, timeout, &mut findings).await?;
         }
         if has_admin || !has_brokers {
-            nodes::examine(global, view.as_deref(), patience, &mut findings).await?;
+            nodes::probe(global, view.as_deref(), timeout, &mut findings).await?;
         }
         for (check, needs) in [
             (Check::Clocks, "needs a controller that answers at --admin"),
@@ -99,12 +98,12 @@ fn show(findings: &[Finding]) -> Result<(), Failure> {
             ]
         }),
     )?;
-    let mut said = Vec::new();
+    let mut shown = Vec::new();
     for advice in findings.iter().filter_map(|finding| finding.advice) {
-        if !said.contains(&advice) {
-            said.push(advice);
-            say("")?;
-            say(advice)?;
+        if !shown.contains(&advice) {
+            shown.push(advice);
+            print_line("")?;
+            print_line(advice)?;
         }
     }
     Ok(())

@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use crate::Global;
 use crate::failure::Failure;
 use crate::format::{header_json, insert_bytes};
-use crate::output::{Output, counted, exactly, note, say};
+use crate::output::{Output, counted, note, print_line, print_raw};
 
 /// The directory in which controllers keep the metadata log.
 const METADATA: &str = "__cluster_metadata";
@@ -42,7 +42,7 @@ impl DumpLog {
         let mut damaged = Vec::new();
         for path in self.files()? {
             if global.output == Output::Table {
-                say(&format!("{}:", path.display()))?;
+                print_line(&format!("{}:", path.display()))?;
             }
             let bytes = fs::read(&path).map_err(|error| {
                 Failure::usage(format!("cannot read {}: {error}", path.display()))
@@ -137,7 +137,7 @@ impl Dump {
             if rest.iter().all(|byte| *byte == 0) {
                 // Segments are preallocated with zeros, and trimmed on a clean close.
                 if self.output == Output::Table {
-                    say(&format!(
+                    print_line(&format!(
                         "  {} bytes from {at} on are allocated and not written",
                         rest.len()
                     ))?;
@@ -180,7 +180,7 @@ impl Dump {
 
     fn batch(&self, batch: &BatchView<'_>, at: usize, sound: bool) -> Result<(), Failure> {
         match self.output {
-            Output::Json => exactly(
+            Output::Json => print_raw(
                 &json!({
                     "kind": "batch",
                     "position": at,
@@ -243,7 +243,7 @@ impl Dump {
                     line.push_str("  ");
                     line.push_str(mark);
                 }
-                say(&line)
+                print_line(&line)
             }
         }
     }
@@ -300,14 +300,14 @@ impl Dump {
                     object.insert("headers".to_owned(), headers.collect());
                 }
             }
-            return exactly(&Value::Object(object).to_string());
+            return print_raw(&Value::Object(object).to_string());
         }
         let text = |bytes: Option<&Bytes>| match bytes {
             None => "null".to_owned(),
             Some(bytes) => String::from_utf8_lossy(bytes).escape_debug().to_string(),
         };
         match marker {
-            Some(marker) => say(&format!("    {}  {marker}", record.offset)),
+            Some(marker) => print_line(&format!("    {}  {marker}", record.offset)),
             None => {
                 let mut line = format!(
                     "    {}  {}  key {}  value {}",
@@ -323,7 +323,7 @@ impl Dump {
                         text(value.as_ref())
                     ));
                 }
-                say(&line)
+                print_line(&line)
             }
         }
     }
@@ -337,7 +337,7 @@ impl Dump {
         };
         if self.output == Output::Json {
             let entry = json!({ "kind": "entry", "offset": record.offset, "entry": entry });
-            exactly(&entry.to_string())?;
+            print_raw(&entry.to_string())?;
             return Ok(Ok(()));
         }
         let log_id = &entry["log_id"];
@@ -347,7 +347,7 @@ impl Dump {
             Value::Object(object) => object.keys().next().map_or("", String::as_str),
             _ => "",
         };
-        say(&format!(
+        print_line(&format!(
             "    index {}  term {}  by controller {}  {}",
             log_id["index"],
             log_id["leader_id"]["term"],
@@ -357,7 +357,7 @@ impl Dump {
         let decided = &payload["Normal"];
         if self.records && !decided.is_null() {
             for record in decided["records"].as_array().into_iter().flatten() {
-                say(&format!("      {record}"))?;
+                print_line(&format!("      {record}"))?;
             }
         }
         Ok(Ok(()))
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_from_preallocation() {
+    fn damage_is_distinguished_from_preallocation() {
         let good = [batch(0, "a"), batch(1, "b")].concat();
         let entry =
             r#"{"log_id":{"leader_id":{"term":2,"node_id":1},"index":0},"payload":"Blank"}"#;

@@ -10,9 +10,9 @@ use kuorum_admin_api::{
 use reqwest::Method;
 
 use crate::Global;
-use crate::admin::{Admin, escaped};
+use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
-use crate::output::{Output, confirmed, counted, json, list, note, or_dash, table};
+use crate::output::{Output, confirm, counted, json, list, note, or_dash, table};
 use crate::time;
 
 /// Elect preferred leaders, or unclean ones
@@ -64,9 +64,10 @@ impl ElectLeaders {
                     let admin = Admin::new(global)?;
                     let mut leaderless = false;
                     for index in &self.partition {
-                        let path = format!("/topics/{}/partitions/{index}", escaped(&topic));
+                        let path =
+                            format!("/topics/{}/partitions/{index}", percent_encoded(&topic));
                         let detail: PartitionDetail = admin.get(&path).await?;
-                        note(&at_stake(&detail.partition));
+                        note(&describe_loss(&detail.partition));
                         leaderless |= detail.partition.leader.is_none();
                     }
                     if !leaderless {
@@ -77,7 +78,7 @@ impl ElectLeaders {
                         };
                     }
                 }
-                confirmed(
+                confirm(
                     &format!(
                         "Records of {topic} that the elected replica does not have will be lost, acknowledged or not."
                     ),
@@ -136,7 +137,7 @@ impl ElectLeaders {
             let mut led = report.items.iter();
             if led.all(|item| item.error.as_deref().is_some_and(not_needed)) {
                 note(
-                    "nobody was elected and nothing is lost: an unclean election is only for partitions without a leader",
+                    "no leader was elected and nothing is lost: an unclean election is only for partitions without a leader",
                 );
             }
         }
@@ -163,13 +164,13 @@ impl ElectLeaders {
 }
 
 /// Describes the data that an unclean election of this partition would lose, as far as known.
-fn at_stake(partition: &Partition) -> String {
+fn describe_loss(partition: &Partition) -> String {
     let name = format!("{}-{}", partition.topic, partition.partition);
     if let Some(leader) = partition.leader {
-        return format!("{name}: broker {leader} leads it, so nobody is elected.");
+        return format!("{name}: broker {leader} leads it, so no election is needed.");
     }
-    let Some(heir) = partition.unclean_heir else {
-        return format!("{name}: no replica is alive, so nobody can be elected.");
+    let Some(candidate) = partition.unclean_heir else {
+        return format!("{name}: no replica is alive, so no leader can be elected.");
     };
     let complete: Vec<i32> = [&partition.isr[..], &partition.elr[..]].concat();
     let instead = match complete.is_empty() {
@@ -179,15 +180,15 @@ fn at_stake(partition: &Partition) -> String {
             list(&complete).replace(',', " or ")
         ),
     };
-    if partition.unfilled.contains(&heir) {
+    if partition.unfilled.contains(&candidate) {
         return format!(
-            "{name}: broker {heir} would lead. Its log began with nothing, and it has not caught up since: what it has not copied is lost, \
+            "{name}: broker {candidate} would lead. Its log started empty, and it has not caught up since: what it has not copied is lost, \
              perhaps everything.{instead}"
         );
     }
     let (Some(end), Some(ms_ago)) = (partition.log_end_offset, partition.known_ms_ago) else {
         return format!(
-            "{name}: broker {heir} would lead. How much is lost is not known: nobody had asked the leader before.{instead}"
+            "{name}: broker {candidate} would lead. How much is lost is not known: the leader's log end offset was never reported.{instead}"
         );
     };
     let age = time::span(ms_ago);
@@ -195,28 +196,28 @@ fn at_stake(partition: &Partition) -> String {
     let had = partition
         .replica_states
         .iter()
-        .find(|replica| replica.broker == heir)
+        .find(|replica| replica.broker == candidate)
         .and_then(|replica| replica.leo);
     let lost = match had {
         Some(had) if had >= end => {
-            format!("so did that of broker {heir}, which would lead")
+            format!("so did that of broker {candidate}, which would lead")
         }
         Some(had) => {
             let below = |end: i64| end.saturating_sub(had).max(0);
             let acknowledged = partition.high_watermark.map_or(0, below);
             format!(
-                "the log of broker {heir}, which would lead, ended at {had}: at least {} would be lost, {acknowledged} of them below the \
+                "the log of broker {candidate}, which would lead, ended at {had}: at least {} would be lost, {acknowledged} of them below the \
                  high watermark, unless it fetched them since",
                 counted(below(end).unsigned_abs(), "record", "records")
             )
         }
         None => format!(
-            "what broker {heir}, which would lead, has of that is not known: what it lacks is lost"
+            "what broker {candidate}, which would lead, has of that is not known: what it lacks is lost"
         ),
     };
     format!(
         "{name}: as known {age} ago, the log ended at {end} (high watermark {watermark}); {lost}. Whatever was written after \
-         that is lost, and nobody knows how much that is.{instead}"
+         that is lost, and its amount is unknown.{instead}"
     )
 }
 
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_at_stake_is_said_before_it_is_asked() {
+    fn the_possible_loss_is_described_before_the_prompt() {
         use ReplicaState::{Offline, OutOfSync};
         let known = partition(&[
             (1, Offline, None),
@@ -283,7 +284,7 @@ mod tests {
                     "which would lead, ended at 80",
                     "at least 20 records",
                     "10 of them below",
-                    "after that is lost, and nobody knows how much",
+                    "after that is lost, and its amount is unknown",
                     "if broker 1 or 2 comes back",
                 ][..],
             ),
@@ -297,7 +298,7 @@ mod tests {
                     known_ms_ago: None,
                     ..known.clone()
                 },
-                &["broker 3 would lead", "nobody had asked"][..],
+                &["broker 3 would lead", "was never reported"][..],
             ),
             (
                 Partition {
@@ -319,7 +320,7 @@ mod tests {
             ),
         ];
         for (partition, parts) in rows {
-            let text = at_stake(&partition);
+            let text = describe_loss(&partition);
             for part in parts {
                 assert!(text.contains(part), "{part:?} is missing in {text}");
             }

@@ -12,25 +12,25 @@ use kuorum_admin_api::{Event, EventOrder, EventPage, EventQuery, Topic};
 
 use self::fold::{Line, Lines};
 use crate::Global;
-use crate::admin::{Admin, escaped};
+use crate::admin::{Admin, percent_encoded};
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, exactly, json, note, say, table, unread};
+use crate::output::{Output, json, note, print_line, print_raw, stdout_closed, table};
 use crate::time;
 
 /// How many events are shown by default.
-const LAST: usize = 50;
+const DEFAULT_COUNT: usize = 50;
 /// How many past events `--follow` shows by default.
-const LAST_BEFORE_FOLLOWING: usize = 10;
+const DEFAULT_COUNT_WITH_FOLLOW: usize = 10;
 /// Idle timeout of the stream. Controllers send a keep-alive every 15 seconds.
-const SILENCE: Duration = Duration::from_secs(45);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long events of internal topics are buffered for merging before they are shown.
-const GATHER: Duration = Duration::from_secs(1);
+const MERGE_DELAY: Duration = Duration::from_secs(1);
 /// Minimum page size when several events may be merged into one line.
-const FOLDED_AT_ONCE: usize = 200;
+const MIN_FOLDED_PAGE: usize = 200;
 /// How long to wait before another controller is asked.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Maximum size of a frame.
-const FRAME_BYTES: usize = 1024 * 1024;
+const MAX_FRAME_BYTES: usize = 1024 * 1024;
 
 /// List or follow cluster events
 #[derive(Debug, Args)]
@@ -69,21 +69,21 @@ pub(crate) struct Events {
 impl Events {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let query = self.query()?;
-        let most = self.last.unwrap_or(match (&self.since, self.after) {
-            (None, None) if self.follow => LAST_BEFORE_FOLLOWING,
-            (None, None) => LAST,
+        let max = self.last.unwrap_or(match (&self.since, self.after) {
+            (None, None) if self.follow => DEFAULT_COUNT_WITH_FOLLOW,
+            (None, None) => DEFAULT_COUNT,
             _ => usize::MAX,
         });
         let admin = Admin::new(global)?;
         // JSON output and `--topic` show every event unmerged.
         let folds = global.output == Output::Table && query.topic.is_none();
-        let (lines, dropped_through) = newest(&admin, &query, most, folds).await?;
+        let (lines, dropped_through) = newest(&admin, &query, max, folds).await?;
         if lines.is_empty()
             && let Some(topic) = &query.topic
-            && let Err(failure) = known(&admin, topic).await
+            && let Err(failure) = check_topic_exists(&admin, topic).await
         {
             let and_then = match self.follow {
-                true => "; it is waited for",
+                true => "; waiting for it",
                 false => "",
             };
             note(&format!("{}{and_then}", failure.message));
@@ -100,7 +100,7 @@ impl Events {
                     json(&events)
                 }
                 Output::Table if lines.is_empty() => {
-                    note("no event is kept that matches");
+                    note("no retained event matches");
                     Ok(())
                 }
                 Output::Table => table(
@@ -126,7 +126,7 @@ impl Events {
         let seen = lines.last().map_or(dropped_through, |line| line.event.id);
         tokio::select! {
             ended = follow(global, &query, seen, folds) => ended,
-            () = unread() => Ok(()),
+            () = stdout_closed() => Ok(()),
         }
     }
 
@@ -158,7 +158,7 @@ fn path(query: &EventQuery) -> Result<String, Failure> {
     let fields = fields.as_object().into_iter().flatten();
     let parts: Vec<String> = fields
         .map(|(name, value)| match value.as_str() {
-            Some(text) => format!("{name}={}", escaped(text)),
+            Some(text) => format!("{name}={}", percent_encoded(text)),
             None => format!("{name}={value}"),
         })
         .collect();
@@ -169,8 +169,8 @@ fn path(query: &EventQuery) -> Result<String, Failure> {
 }
 
 /// Fails if the topic does not exist. A deleted topic may still have events.
-async fn known(admin: &Admin, topic: &str) -> Result<(), Failure> {
-    let path = format!("/topics/{}", escaped(topic));
+async fn check_topic_exists(admin: &Admin, topic: &str) -> Result<(), Failure> {
+    let path = format!("/topics/{}", percent_encoded(topic));
     match admin.get_now::<Topic>(&path).await {
         Err(failure) if failure.exit == Exit::Refused => Err(failure),
         _ => Ok(()),
@@ -182,22 +182,22 @@ async fn known(admin: &Admin, topic: &str) -> Result<(), Failure> {
 async fn newest(
     admin: &Admin,
     query: &EventQuery,
-    most: usize,
+    max: usize,
     folds: bool,
 ) -> Result<(Vec<Line>, i64), Failure> {
-    let least = if folds { FOLDED_AT_ONCE } else { 1 };
+    let min = if folds { MIN_FOLDED_PAGE } else { 1 };
     let mut events: Vec<Event> = Vec::new();
     let mut query = EventQuery {
         order: Some(EventOrder::Desc),
         ..query.clone()
     };
     loop {
-        query.page_size = Some(most.saturating_sub(events.len()).clamp(least, 1000));
+        query.page_size = Some(max.saturating_sub(events.len()).clamp(min, 1000));
         let page: EventPage = admin.get(&path(&query)?).await?;
         events.extend(page.items);
         query.page_token = page.next_page_token;
         let is_all = query.page_token.is_none();
-        if events.len() < most && !is_all {
+        if events.len() < max && !is_all {
             continue;
         }
         let oldest_ms = events.last().map_or(0, |event| event.at_ms);
@@ -206,9 +206,9 @@ async fn newest(
             true => fold::folded(oldest_first),
             false => fold::each(oldest_first),
         };
-        let is_enough = lines.len() >= most;
-        lines.drain(..lines.len().saturating_sub(most));
-        if is_all || (is_enough && fold::are_whole(&lines, oldest_ms)) {
+        let is_enough = lines.len() >= max;
+        lines.drain(..lines.len().saturating_sub(max));
+        if is_all || (is_enough && fold::are_complete(&lines, oldest_ms)) {
             return Ok((lines, page.dropped_through));
         }
     }
@@ -220,9 +220,9 @@ fn show(line: &Line, output: Output) -> Result<(), Failure> {
         Output::Json => {
             let text = serde_json::to_string(event)
                 .map_err(|error| Failure::usage(format!("cannot write JSON: {error}")))?;
-            exactly(&text)
+            print_raw(&text)
         }
-        Output::Table => say(&format!(
+        Output::Table => print_line(&format!(
             "{}  {}  {}  {} ({})",
             event.id,
             time::text(event.at_ms),
@@ -248,18 +248,18 @@ async fn follow(
     let path = path(&query)?;
     let mut seen = seen;
     let mut turn = 0;
-    let mut gathered = Gathered::default();
+    let mut buffer = MergeBuffer::default();
     loop {
         let mut response = Admin::new(global)?.stream(&path, seen, turn).await?;
         let begun = Instant::now();
         let mut frames = Frames::default();
         let why = loop {
-            let chunk = tokio::time::timeout(SILENCE, response.chunk());
-            let chunk = match gathered.shown_during(chunk).await? {
+            let chunk = tokio::time::timeout(IDLE_TIMEOUT, response.chunk());
+            let chunk = match buffer.shown_during(chunk).await? {
                 Ok(Ok(Some(chunk))) => chunk,
-                Ok(Ok(None)) => break "it was ended".to_owned(),
+                Ok(Ok(None)) => break "the controller closed it".to_owned(),
                 Ok(Err(error)) => break error.to_string(),
-                Err(_) => break format!("nothing was heard for {SILENCE:?}"),
+                Err(_) => break format!("nothing was received for {IDLE_TIMEOUT:?}"),
             };
             for frame in frames.read(&chunk)? {
                 match frame.name.as_str() {
@@ -268,7 +268,7 @@ async fn follow(
                             Failure::unreachable(format!("unreadable event: {error}"))
                         })?;
                         match folds {
-                            true => gathered.take(event)?,
+                            true => buffer.take(event)?,
                             false => fold::each([event])
                                 .iter()
                                 .try_for_each(|line| show(line, global.output))?,
@@ -284,30 +284,30 @@ async fn follow(
             }
         };
         note(&format!(
-            "the stream of events broke: {why}; going on after {seen}"
+            "the event stream was interrupted: {why}; resuming after {seen}"
         ));
         turn += 1;
-        if begun.elapsed() < PAUSE {
-            tokio::time::sleep(PAUSE).await;
+        if begun.elapsed() < RETRY_BACKOFF {
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 }
 
 /// Events buffered briefly so that similar ones can be merged.
 #[derive(Debug, Default)]
-struct Gathered {
+struct MergeBuffer {
     lines: Lines,
     /// When the buffered lines must be shown.
     due: Option<Instant>,
 }
 
-impl Gathered {
+impl MergeBuffer {
     /// Shows the event at once, or holds it back.
     fn take(&mut self, event: Event) -> Result<(), Failure> {
         match self.lines.take(event) {
             Some(line) => show(&line, Output::Table),
             None => {
-                self.due.get_or_insert(Instant::now() + GATHER);
+                self.due.get_or_insert(Instant::now() + MERGE_DELAY);
                 Ok(())
             }
         }
@@ -353,8 +353,8 @@ impl Frames {
             let text: Vec<u8> = self.rest.drain(..end + 2).collect();
             frames.push(frame(&String::from_utf8_lossy(&text)));
         }
-        if self.rest.len() > FRAME_BYTES {
-            return Err(Failure::unreachable("the stream of events is none"));
+        if self.rest.len() > MAX_FRAME_BYTES {
+            return Err(Failure::unreachable("the response is not an event stream"));
         }
         Ok(frames)
     }
@@ -409,7 +409,7 @@ mod tests {
             assert_eq!(found, expected, "chunks of {size}");
         }
         let mut frames = Frames::default();
-        assert!(frames.read(&vec![b'x'; FRAME_BYTES + 1]).is_err());
+        assert!(frames.read(&vec![b'x'; MAX_FRAME_BYTES + 1]).is_err());
     }
 
     #[test]

@@ -70,10 +70,10 @@ impl Failure {
 }
 
 /// Hint shown when brokers do not respond.
-const WHOM_TO_ASK: &str = "`kuorum status` says who is up; brokers are looked for at --bootstrap-server or KUORUM_BOOTSTRAP";
+const BROKERS_HINT: &str =
+    "check --bootstrap-server or KUORUM_BOOTSTRAP; `kuorum status` shows which brokers are up";
 /// Hint shown when a partition cannot be written or read.
-pub(crate) const WHY_NOT: &str =
-    "`kuorum status` says what is wrong, with which partitions, and what to do";
+pub(crate) const STATUS_HINT: &str = "`kuorum status` shows the affected partitions and what to do";
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
@@ -98,9 +98,9 @@ impl From<ClientError> for Failure {
         };
         let message = match &error {
             ClientError::Unreachable { .. } | ClientError::Call(_) => {
-                format!("{error}; {WHOM_TO_ASK}")
+                format!("{error}; {BROKERS_HINT}")
             }
-            ClientError::NoLeader { .. } => format!("{error}; {WHY_NOT}"),
+            ClientError::NoLeader { .. } => format!("{error}; {STATUS_HINT}"),
             _ => error.to_string(),
         };
         Self { exit, message }
@@ -117,11 +117,11 @@ impl From<ConsumeError> for Failure {
 }
 
 /// Returns a troubleshooting hint for a produce error.
-pub(crate) fn where_to_look(error: &ProduceError) -> Option<&'static str> {
+pub(crate) fn produce_hint(error: &ProduceError) -> Option<&'static str> {
     match error {
-        ProduceError::NoMetadata { .. } => Some(WHOM_TO_ASK),
-        ProduceError::Timeout { .. } => Some(WHY_NOT),
-        ProduceError::Refused { code, .. } if code.is_retriable() => Some(WHY_NOT),
+        ProduceError::NoMetadata { .. } => Some(BROKERS_HINT),
+        ProduceError::Timeout { .. } => Some(STATUS_HINT),
+        ProduceError::Refused { code, .. } if code.is_retriable() => Some(STATUS_HINT),
         _ => None,
     }
 }
@@ -140,7 +140,7 @@ impl From<ProduceError> for Failure {
             | ProduceError::Authentication { .. }
             | ProduceError::Fenced(_) => Exit::Refused,
         };
-        let message = match where_to_look(&error) {
+        let message = match produce_hint(&error) {
             Some(hint) => format!("{error}; {hint}"),
             None => error.to_string(),
         };

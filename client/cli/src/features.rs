@@ -11,7 +11,7 @@ use reqwest::Method;
 use crate::Global;
 use crate::admin::Admin;
 use crate::failure::Failure;
-use crate::output::{Output, confirmed, json, note, table};
+use crate::output::{Output, confirm, json, note, table};
 
 const PATH: &str = "/cluster/features";
 
@@ -57,7 +57,7 @@ impl Features {
                 note(&format!("{names} can be set; nothing was changed"));
             } else {
                 upgrade(global, levels.clone(), true).await?;
-                confirmed(
+                confirm(
                     &format!("With {names}, older versions may no longer run."),
                     yes,
                 )?;

@@ -49,7 +49,7 @@ impl Format {
                         plain.push(b'%');
                         continue;
                     }
-                    other => return Err(wrong(&format!("%{} means nothing", shown(other)))),
+                    other => return Err(wrong(&format!("%{} is not supported", shown(other)))),
                 },
                 '\\' => {
                     plain.push(match chars.next() {
@@ -61,9 +61,11 @@ impl Format {
                         Some('x') => {
                             let digits: String = chars.by_ref().take(2).collect();
                             u8::from_str_radix(&digits, 16)
-                                .map_err(|_| wrong(&format!("\\x{digits} is no byte")))?
+                                .map_err(|_| wrong(&format!("\\x{digits} is not a byte")))?
                         }
-                        other => return Err(wrong(&format!("\\{} means nothing", shown(other)))),
+                        other => {
+                            return Err(wrong(&format!("\\{} is not supported", shown(other))));
+                        }
                     });
                     continue;
                 }
@@ -122,7 +124,7 @@ pub(crate) fn separator(text: &str) -> Result<Bytes, String> {
     let mut separator = Vec::new();
     let mut rest = text;
     while let Some(char) = rest.chars().next() {
-        let escaped = match rest.as_bytes() {
+        let percent_encoded = match rest.as_bytes() {
             [b'\\', b't', ..] => Some((b'\t', 2)),
             [b'\\', b'0', ..] => Some((0, 2)),
             [b'\\', b'x', ..] => {
@@ -132,7 +134,7 @@ pub(crate) fn separator(text: &str) -> Result<Bytes, String> {
             }
             _ => None,
         };
-        let length = match escaped {
+        let length = match percent_encoded {
             Some((byte, length)) => {
                 separator.push(byte);
                 length

@@ -2,12 +2,12 @@
 //!
 //! Invariant: offsets are reset, and groups deleted, only while the group has no members.
 
-mod requests;
 mod description;
 mod lag;
 mod members;
-mod reset;
 mod progress;
+mod requests;
+mod reset;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +15,13 @@ use clap::{Args, Subcommand};
 use kuorum_client::TopicPartition;
 use kuorum_protocol::messages::describe_groups::DescribedGroup;
 
-use self::requests::Brokers;
 use self::description::{Description, readings};
 use self::lag::Lag;
+use self::requests::Brokers;
 use crate::failure::Failure;
-use crate::output::{Output, confirmed, counted, json, list, note, or_dash, say, table, visible};
+use crate::output::{
+    Output, confirm, counted, json, list, note, or_dash, print_line, table, visible,
+};
 use crate::{Bootstrap, Global};
 
 /// List, describe, reset and delete consumer groups
@@ -63,12 +65,13 @@ pub(crate) struct Delete {
 
 /// Explains why a dead process is still a member. It quotes the default, because brokers do not
 /// expose members' session timeouts.
-const ENDED: &str = "One that was killed counts until its session ends: for up to 45 s by default";
+const SESSION_HINT: &str =
+    "A killed member remains until its session expires, after 45 s by default";
 
 const ESTIMATED: &str = "note: lag is an upper bound where offsets were counted instead of records";
 
 /// How many members are named in an error.
-const NAMED: usize = 10;
+const MAX_MEMBERS_NAMED: usize = 10;
 
 impl Groups {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
@@ -88,7 +91,7 @@ impl Groups {
                 Self::Delete(command) => command.run(&brokers).await,
             }
         };
-        brokers.patiently(work).await
+        brokers.with_progress_note(work).await
     }
 }
 
@@ -152,7 +155,7 @@ impl List {
         }
         if let Err(failure) = watched {
             note(&format!(
-                "note: lag, and which groups are stuck, is not known: {}",
+                "note: lag and stuck groups are unknown: {}",
                 failure.message
             ));
         }
@@ -173,9 +176,9 @@ impl List {
 /// Returns an explanation for group states in which nothing is consumed.
 fn meaning(state: &str) -> Option<&'static str> {
     match state {
-        "PreparingRebalance" | "CompletingRebalance" => Some(
-            "the members are sharing the partitions out anew; who reads what is known when they are done",
-        ),
+        "PreparingRebalance" | "CompletingRebalance" => {
+            Some("the group is rebalancing; assignments are shown when it has finished")
+        }
         _ => None,
     }
 }
@@ -185,7 +188,7 @@ impl Describe {
         let Some((coordinator, group)) = brokers.describe(&self.group).await? else {
             return Err(no_group(&self.group));
         };
-        let (members, unread) = members::of(&group);
+        let (members, stdout_closed) = members::of(&group);
         let committed = brokers.committed(&self.group).await?;
         let read = members.iter().flat_map(|member| &member.partitions);
         let all: BTreeSet<TopicPartition> = committed.keys().chain(read).cloned().collect();
@@ -213,13 +216,13 @@ impl Describe {
         match global.output {
             Output::Json => json(&description)?,
             Output::Table => {
-                say(&description.title())?;
+                print_line(&description.title())?;
                 if let Some(why) = &description.stuck {
-                    say(&stuck(why))?;
+                    print_line(&stuck(why))?;
                 }
                 let rows = description.rows();
                 if !rows.is_empty() {
-                    say("")?;
+                    print_line("")?;
                     table(&description.columns(), rows)?;
                 }
             }
@@ -239,16 +242,16 @@ impl Describe {
         if let Some(meaning) = meaning(&description.state) {
             note(&format!("note: {meaning}"));
         }
-        if !unread.is_empty() {
+        if !stdout_closed.is_empty() {
             note(&format!(
-                "note: what {} reads is in a form of its own",
-                visible(&unread.join(", "))
+                "note: the assignment of {} is not in the consumer protocol's format",
+                visible(&stdout_closed.join(", "))
             ));
         }
         match missing {
             None => Ok(()),
             Some(error) => Err(Failure::partial(format!(
-                "not all ends are known: {}",
+                "some end offsets are unknown: {}",
                 Failure::from(error).message
             ))),
         }
@@ -271,14 +274,17 @@ impl Delete {
         }
         if !free.is_empty() {
             let names: Vec<&str> = free.iter().map(|group| group.as_str()).collect();
-            confirmed(
-                &format!("How far {} has read will be forgotten.", names.join(", ")),
+            confirm(
+                &format!(
+                    "The committed offsets of {} will be deleted.",
+                    names.join(", ")
+                ),
                 self.yes,
             )?;
         }
         for group in free {
             match brokers.delete(group).await {
-                Ok(()) => say(&format!("{group} deleted"))?,
+                Ok(()) => print_line(&format!("{group} deleted"))?,
                 Err(failure) => failures.push(failure),
             }
         }
@@ -307,7 +313,7 @@ fn empty_or_refused(group: &DescribedGroup, so: &str) -> Result<(), Failure> {
     let mut names: Vec<String> = group
         .members
         .iter()
-        .take(NAMED)
+        .take(MAX_MEMBERS_NAMED)
         .map(members::name)
         .collect();
     let others = group.members.len() - names.len();
@@ -315,7 +321,7 @@ fn empty_or_refused(group: &DescribedGroup, so: &str) -> Result<(), Failure> {
         names.push(format!("{others} more"));
     }
     Err(Failure::refused(format!(
-        "group {} has {}, so {so}: stop {} first. {ENDED}",
+        "group {} has {}, so {so}: stop {} first. {SESSION_HINT}",
         group.group_id,
         members_of(group.members.len()),
         names.join(", ")
@@ -325,7 +331,7 @@ fn empty_or_refused(group: &DescribedGroup, so: &str) -> Result<(), Failure> {
 fn no_group(group: &str) -> Failure {
     let hint = match group.trim() {
         clean if clean != group => format!("did you mean {clean}?"),
-        _ => "`kuorum groups list` shows those that are there".to_owned(),
+        _ => "`kuorum groups list` shows the existing groups".to_owned(),
     };
     Failure::refused(format!("there is no group {group:?}; {hint}"))
 }
@@ -335,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_in_a_group_is_named() {
+    fn the_members_of_a_group_are_named() {
         use kuorum_protocol::messages::describe_groups::DescribedGroupMember;
         let member = |index: usize| DescribedGroupMember {
             member_id: format!("m{index}"),
@@ -357,18 +363,18 @@ mod tests {
                 ..DescribedGroup::default()
             };
             let refusal = empty_or_refused(&group, "it stays").err();
-            let said = refusal.map(|failure| failure.message);
-            assert_eq!(said.is_some(), expected.is_some(), "{count}: {said:?}");
-            let (said, expected) = (said.unwrap_or_default(), expected.unwrap_or_default());
-            let said = said.trim_end_matches(ENDED);
-            assert!(said.ends_with(expected), "{count}: {said}");
+            let shown = refusal.map(|failure| failure.message);
+            assert_eq!(shown.is_some(), expected.is_some(), "{count}: {shown:?}");
+            let (shown, expected) = (shown.unwrap_or_default(), expected.unwrap_or_default());
+            let shown = shown.trim_end_matches(SESSION_HINT);
+            assert!(shown.ends_with(expected), "{count}: {shown}");
         }
     }
 
     #[test]
-    fn a_name_out_of_a_file_with_crlf_is_seen_through() {
-        let said = no_group("hg\r").message;
-        assert_eq!(said, r#"there is no group "hg\r"; did you mean hg?"#);
+    fn a_name_with_a_trailing_cr_gets_a_suggestion() {
+        let shown = no_group("hg\r").message;
+        assert_eq!(shown, r#"there is no group "hg\r"; did you mean hg?"#);
         assert!(no_group("hg").message.contains("groups list"));
     }
 }

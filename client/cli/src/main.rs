@@ -57,8 +57,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Options common to all commands.
 #[derive(Clone, Debug, Args)]
 struct Global {
-    /// Where the controllers serve the admin API; several separated by commas, of which any that
-    /// answers is enough. By default those of the profile or KUORUM_ADMIN, or else localhost:9132
+    /// The controllers' admin API addresses, separated by commas; one that is reachable is
+    /// enough. By default those of the profile or KUORUM_ADMIN, or else localhost:9132
     /// to 9134
     #[arg(long, global = true)]
     admin: Option<String>,
@@ -86,11 +86,11 @@ impl Global {
     fn timeout(&self) -> Duration {
         let of_profile = self.target.settings.timeout;
         let of_profile = of_profile.map(|seconds| Duration::from_secs(seconds.get().into()));
-        self.said_timeout().or(of_profile).unwrap_or(TIMEOUT)
+        self.explicit_timeout().or(of_profile).unwrap_or(TIMEOUT)
     }
 
     /// The timeout, if the command line names one.
-    fn said_timeout(&self) -> Option<Duration> {
+    fn explicit_timeout(&self) -> Option<Duration> {
         self.timeout.map(Duration::from_secs)
     }
 }
@@ -214,35 +214,35 @@ fn tip(error: &clap::Error) -> Option<&'static str> {
     let of_groups = usage.contains("kuorum groups");
     match (error.kind(), argument) {
         (ErrorKind::UnknownArgument, "--bootstrap-server" | "-b") => Some(
-            "\nThis command asks the controllers, not the brokers: --admin http://HOST:PORT or KUORUM_ADMIN says where they are. \
+            "\nThis command uses the controllers, not the brokers: set --admin http://HOST:PORT or KUORUM_ADMIN. \
              Only produce, consume, groups, configs, doctor and bench take --bootstrap-server.",
         ),
         (ErrorKind::UnknownArgument, "--topic" | "-t") if of_topics => {
-            Some("\nThe topic's name stands by itself: kuorum topics describe payments")
+            Some("\nThe topic's name is a positional argument: kuorum topics describe payments")
         }
         (
             ErrorKind::UnknownArgument,
             "--list" | "--create" | "--describe" | "--delete" | "--alter",
-        ) if of_topics => {
-            Some("\nThese are words without dashes: kuorum topics create payments --partitions 3")
-        }
+        ) if of_topics => Some(
+            "\nThese are subcommands, without dashes: kuorum topics create payments --partitions 3",
+        ),
         (ErrorKind::UnknownArgument, "--group" | "-g") if of_groups => {
-            Some("\nThe group's name stands by itself: kuorum groups describe billing")
+            Some("\nThe group's name is a positional argument: kuorum groups describe billing")
         }
         (
             ErrorKind::UnknownArgument,
             "--list" | "--describe" | "--delete" | "--reset-offsets" | "--all-groups",
         ) if of_groups => Some(
-            "\nThese are words without dashes: kuorum groups list, kuorum groups describe billing",
+            "\nThese are subcommands, without dashes: kuorum groups list, kuorum groups describe billing",
         ),
         (ErrorKind::UnknownArgument, "--transactional-id") => Some(
-            "\nThe transactional.id stands by itself: kuorum transactions describe transfers-1",
+            "\nThe transactional.id is a positional argument: kuorum transactions describe transfers-1",
         ),
         (ErrorKind::UnknownArgument, argument) if names_topic && !argument.starts_with('-') => {
             Some("\nThe topic is named with -t: kuorum produce -t payments")
         }
         (ErrorKind::InvalidValue, argument) if argument.starts_with("--output") => Some(
-            "\n-o says how answers are written. Where consume begins is said by --from-beginning, --from-end, --offset or \
+            "\n-o sets the output format. Set the start position with --from-beginning, --from-end, --offset or \
              --from-time.",
         ),
         _ => None,
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_so_that_it_can_be_mended() {
+    fn usage_errors_say_how_to_fix_them() {
         let rows: &[(&str, &[&str], &[&str])] = &[
             (
                 "topics list --bootstrap-server localhost:9092",
@@ -301,17 +301,17 @@ mod tests {
                 &[],
             ),
             ("status -b localhost:9092", &["KUORUM_ADMIN"], &[]),
-            ("topics create --topic t", &["stands by itself"], &[]),
+            ("topics create --topic t", &["positional argument"], &[]),
             ("topics --list", &["without dashes"], &[]),
             ("produce t", &["named with -t"], &[]),
             ("consume", &["required", "TOPIC"], &[]),
             ("consume -G g", &["required", "TOPIC"], &[]),
             ("consume -G g t --offset 5", &["cannot be used with"], &[]),
             ("groups --list", &["without dashes"], &[]),
-            ("groups describe --group g", &["stands by itself"], &[]),
+            ("groups describe --group g", &["positional argument"], &[]),
             (
                 "transactions describe --transactional-id a",
-                &["stands by itself"],
+                &["positional argument"],
                 &[],
             ),
             ("transactions abort", &["required", "ID", "--topic"], &[]),

@@ -58,7 +58,7 @@ pub(crate) fn written(result: io::Result<()>) -> Result<(), Failure> {
 
 /// Completes when the reader of stdout closes the pipe. An idle command would otherwise not notice
 /// until its next write.
-pub(crate) async fn unread() {
+pub(crate) async fn stdout_closed() {
     reader_gone(&io::stdout()).await;
 }
 
@@ -76,12 +76,12 @@ async fn reader_gone(written_to: &impl AsFd) {
 }
 
 /// Writes a line for people to stdout.
-pub(crate) fn say(line: &str) -> Result<(), Failure> {
-    exactly(&visible(line))
+pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
+    print_raw(&visible(line))
 }
 
 /// Writes text for programs to stdout, as it is.
-pub(crate) fn exactly(text: &str) -> Result<(), Failure> {
+pub(crate) fn print_raw(text: &str) -> Result<(), Failure> {
     written(writeln!(io::stdout().lock(), "{text}"))
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn exactly(text: &str) -> Result<(), Failure> {
 pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
     let text = serde_json::to_string_pretty(value)
         .map_err(|error| Failure::usage(format!("cannot write JSON: {error}")))?;
-    exactly(&text)
+    print_raw(&text)
 }
 
 /// Writes a table, with borders only if stdout is a terminal.
@@ -109,19 +109,19 @@ pub(crate) fn table(
     }
     let text = table.to_string();
     let lines: Vec<_> = text.lines().map(str::trim_end).collect();
-    exactly(&lines.join("\n"))
+    print_raw(&lines.join("\n"))
 }
 
 /// Shortens a long name for a table cell, keeping its beginning and end.
 pub(crate) fn shortened(name: &str) -> String {
-    const MOST: usize = 48;
+    const MAX_CHARS: usize = 48;
     let letters: Vec<char> = name.chars().collect();
-    if letters.len() <= MOST {
+    if letters.len() <= MAX_CHARS {
         return name.to_owned();
     }
     let (begins, ends) = (
-        &letters[..MOST / 2],
-        &letters[letters.len() - MOST / 2 + 1..],
+        &letters[..MAX_CHARS / 2],
+        &letters[letters.len() - MAX_CHARS / 2 + 1..],
     );
     let begins = begins.iter().copied();
     begins.chain(['…']).chain(ends.iter().copied()).collect()
@@ -150,18 +150,18 @@ pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
 
 /// Prompts for confirmation unless `yes` is set. Fails without prompting if stdin is not a
 /// terminal.
-pub(crate) fn confirmed(question: &str, yes: bool) -> Result<(), Failure> {
+pub(crate) fn confirm(prompt: &str, yes: bool) -> Result<(), Failure> {
     if yes {
         return Ok(());
     }
     if !io::stdin().is_terminal() {
-        return Err(Failure::usage(format!("{question} Say --yes to go on.")));
+        return Err(Failure::usage(format!("{prompt} Add --yes to continue.")));
     }
-    let question = visible(question);
-    let _ = write!(io::stderr().lock(), "{question} Go on? [y/N] ");
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    match answer.trim() {
+    let prompt = visible(prompt);
+    let _ = write!(io::stderr().lock(), "{prompt} Continue? [y/N] ");
+    let mut reply = String::new();
+    io::stdin().read_line(&mut reply)?;
+    match reply.trim() {
         "y" | "Y" | "yes" => Ok(()),
         _ => Err(Failure::refused("nothing was changed")),
     }
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_do_not_steer_the_terminal() {
+    fn control_characters_are_escaped() {
         for (name, shown) in [
             ("billing", "billing"),
             ("billing\r", r"billing\r"),
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_goes_is_noticed_without_writing() {
+    async fn a_closed_pipe_is_noticed_without_writing() {
         let (reader, mut writer) = io::pipe().unwrap();
         writer.write_all(b"unread").unwrap();
         assert!(reader_gone(&writer).now_or_never().is_none());

@@ -23,7 +23,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::assignments;
-use crate::failure::{Exit, Failure, where_to_look};
+use crate::failure::{Exit, Failure, produce_hint};
 use crate::format::separator;
 use crate::output::{Output, counted, note};
 use crate::{Bootstrap, Global, waiting};
@@ -32,15 +32,15 @@ use crate::{Bootstrap, Global, waiting};
 const READ_AHEAD: usize = 1024;
 /// Maximum lines in flight, counted from the oldest pending one. The producer's buffer also bounds
 /// them.
-const MAX_OPEN: usize = 100_000;
+const MAX_IN_FLIGHT: usize = 100_000;
 /// How many failures are reported individually.
-const TOLD: u64 = 10;
+const MAX_REPORTED_FAILURES: u64 = 10;
 /// A longer line is refused instead of filling the memory.
 const MAX_LINE: u64 = 100 * 1024 * 1024;
 /// Time limit for counting the remaining input after sending has stopped.
-const COUNTING: Duration = Duration::from_secs(2);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a newly created topic may take to appear in a broker's metadata.
-const TO_BE_KNOWN: Duration = Duration::from_millis(200);
+const UNKNOWN_TOPIC_GRACE: Duration = Duration::from_millis(200);
 
 /// Write lines as records
 #[derive(Debug, Args)]
@@ -114,9 +114,9 @@ impl Produce {
                 Failure::usage(format!("cannot read {}: {error}", path.display()))
             })?),
         };
-        let patience = config.own.max_block;
+        let timeout = config.own.max_block;
         let producer = Producer::new(config)?;
-        let writing = Box::pin(self.write(&producer, source, &headers, patience, global));
+        let writing = Box::pin(self.write(&producer, source, &headers, timeout, global));
         waiting::for_brokers(producer.cluster(), writing).await
     }
 
@@ -125,7 +125,7 @@ impl Produce {
         producer: &Producer,
         source: Box<dyn Read + Send>,
         headers: &[(String, Option<Bytes>)],
-        patience: Duration,
+        timeout: Duration,
         global: &Global,
     ) -> Result<(), Failure> {
         let mut lines = read_lines(source, self.cut());
@@ -142,7 +142,7 @@ impl Produce {
                 Some(outcome) = open.next(), if !open.is_empty() => {
                     self.count(outcome, &mut tally, &progress, global.output)?;
                 }
-                line = lines.recv(), if open.len() < MAX_OPEN => match line {
+                line = lines.recv(), if open.len() < MAX_IN_FLIGHT => match line {
                     None => break,
                     Some(Err(why)) => {
                         unreadable = Some(why);
@@ -159,7 +159,7 @@ impl Produce {
                             }
                         };
                         let sent = match std::mem::take(&mut first) {
-                            true => self.send_first(producer, record, patience).await,
+                            true => self.send_first(producer, record, timeout).await,
                             false => producer.send(record).await,
                         };
                         refused = sent.as_ref().is_err_and(refuses_all);
@@ -198,18 +198,18 @@ impl Produce {
         &self,
         producer: &Producer,
         record: ProducerRecord,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<Delivery, ProduceError> {
         let cluster = producer.cluster();
         let may_create = cluster.config().allow_auto_create_topics != Some(false);
-        let is_new = may_create && self.is_new(cluster, patience).await?;
+        let is_new = may_create && self.is_new(cluster, timeout).await?;
         let sent = producer.send(record).await?;
         if is_new && let Some(topic) = cluster.view().topics.get(&self.topic) {
             let partitions = counted(topic.partitions.len() as u64, "partition", "partitions");
             let replicas = topic.partitions.first().map_or(0, |one| one.replicas.len());
             let replicas = counted(replicas as u64, "replica", "replicas");
             note(&format!(
-                "there was no topic {}: it is made, with {partitions} and {replicas}",
+                "topic {} did not exist and was created with {partitions} and {replicas}",
                 self.topic
             ));
         }
@@ -217,7 +217,7 @@ impl Produce {
     }
 
     /// Whether the topic does not exist yet. Checks twice, in case it was created a moment ago.
-    async fn is_new(&self, cluster: &Cluster, patience: Duration) -> Result<bool, ProduceError> {
+    async fn is_new(&self, cluster: &Cluster, timeout: Duration) -> Result<bool, ProduceError> {
         let request = MetadataRequest {
             topics: Some(vec![MetadataRequestTopic {
                 name: Some(self.topic.clone()),
@@ -227,8 +227,8 @@ impl Produce {
             ..MetadataRequest::default()
         };
         let begin = tokio::time::Instant::now();
-        let deadline = begin + patience;
-        for pause in [TO_BE_KNOWN, Duration::ZERO] {
+        let deadline = begin + timeout;
+        for pause in [UNKNOWN_TOPIC_GRACE, Duration::ZERO] {
             let answer = cluster.ask_any(&request, deadline, |_| None).await;
             let answer = answer.map_err(|error| ProduceError::NoMetadata {
                 topic: self.topic.clone(),
@@ -264,11 +264,11 @@ impl Produce {
         config.own.delivery_timeout = global.timeout();
         config.own.max_block = global.timeout();
         assignments::properties(&self.property, |name, value| config.set(name, value))?;
-        let room = config
+        let headroom = config
             .own
             .delivery_timeout
             .saturating_sub(config.own.linger);
-        config.client.request_timeout = config.client.request_timeout.min(room);
+        config.client.request_timeout = config.client.request_timeout.min(headroom);
         config.validate()?;
         Ok(config)
     }
@@ -325,23 +325,23 @@ impl Produce {
                     timestamp,
                 } = place;
                 match (output, self.verbose) {
-                    (Output::Json, _) => print_place(&json!({
+                    (Output::Json, _) => print_offset(&json!({
                         "topic": &*topic, "partition": partition, "offset": offset, "timestamp": timestamp,
                     }).to_string()),
-                    (Output::Table, true) => print_place(&format!("{topic}-{partition}@{offset}")),
+                    (Output::Table, true) => print_offset(&format!("{topic}-{partition}@{offset}")),
                     (Output::Table, false) => Ok(()),
                 }
             }
             Err(error) => {
                 tally.failed += 1;
-                if tally.failed <= TOLD {
+                if tally.failed <= MAX_REPORTED_FAILURES {
                     let why = error.to_string();
                     let why = match why.starts_with("not acknowledged") {
                         true => why,
                         false => format!("not acknowledged: {why}"),
                     };
                     progress.suspend(|| note(&format!("line {line}: {why}")));
-                } else if tally.failed == TOLD + 1 {
+                } else if tally.failed == MAX_REPORTED_FAILURES + 1 {
                     progress.suspend(|| note("further failures are only counted"));
                 }
                 tally.first_failure.get_or_insert(error);
@@ -376,7 +376,7 @@ impl Tally {
             note(&counted(written, "record written", "records written"));
             return Ok(());
         };
-        let hint = where_to_look(&error).map_or(String::new(), |hint| format!("; {hint}"));
+        let hint = produce_hint(&error).map_or(String::new(), |hint| format!("; {hint}"));
         let exit = match written {
             0 => Failure::from(error).exit,
             _ => Exit::Partial,
@@ -389,7 +389,7 @@ impl Tally {
 
 /// Prints a record's position. Ignores a closed pipe, as after `| head`, so that producing
 /// continues.
-fn print_place(line: &str) -> Result<(), Failure> {
+fn print_offset(line: &str) -> Result<(), Failure> {
     match writeln!(io::stdout().lock(), "{line}") {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => Ok(written?),
@@ -411,7 +411,7 @@ async fn count_rest(lines: &mut mpsc::Receiver<Result<Bytes, String>>) -> u64 {
         }
     };
     // Interactive or endless input would never finish.
-    let _ = tokio::time::timeout(COUNTING, counting).await;
+    let _ = tokio::time::timeout(COUNT_TIMEOUT, counting).await;
     count
 }
 
@@ -462,13 +462,13 @@ fn read_lines(source: Box<dyn Read + Send>, cut: Cut) -> mpsc::Receiver<Result<B
 fn next_line(reader: &mut impl BufRead, cut: Cut, is_first: bool) -> Result<Option<Bytes>, String> {
     let mut line = Vec::new();
     let read = reader.take(MAX_LINE).read_until(b'\n', &mut line);
-    let read = read.map_err(|error| format!("cannot read on: {error}"))?;
+    let read = read.map_err(|error| format!("cannot read the input: {error}"))?;
     if read == 0 {
         return Ok(None);
     }
     if read as u64 == MAX_LINE && line.last() != Some(&b'\n') {
         return Err(format!(
-            "cannot read on: a line is longer than {MAX_LINE} bytes"
+            "cannot read the input: a line is longer than {MAX_LINE} bytes"
         ));
     }
     let line = Bytes::from(line);
@@ -480,7 +480,7 @@ fn next_line(reader: &mut impl BufRead, cut: Cut, is_first: bool) -> Result<Opti
     if !is_first {
         return Ok(Some(line.slice_ref(text::line(&line))));
     }
-    let unless = "if it is no text of lines, --raw takes it as it is";
+    let unless = "if the input is binary, use --raw";
     let text = text::strip_bom(&line).map_err(|error| format!("{error}; {unless}"))?;
     if text::has_only_cr(text) {
         return Err(format!(
@@ -510,7 +510,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_said_of_input_that_was_given_up() {
+    fn unsent_input_is_reported() {
         for (written, failed, exit, message) in [
             (
                 0,
@@ -552,7 +552,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn lines_are_what_people_mean() {
+    async fn line_endings_and_byte_order_marks_are_stripped() {
         let utf16: Vec<u8> = "\u{feff}a|1\n"
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
@@ -597,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_what_stands_before_the_separator() {
+    fn the_key_precedes_the_separator() {
         type KeyAndValue<'a> = Option<(&'a [u8], Option<&'a [u8]>)>;
         let rows: [(&[&str], &[u8], KeyAndValue<'_>); 9] = [
             (&["-k", "|"], b"a|1|2", Some((b"a", Some(b"1|2")))),

@@ -223,7 +223,7 @@ fn read_profiles(name: &str, table: &Table, profiles: &mut Profiles, problems: &
     }
     let is_prefix = !table.is_empty() && table.values().all(Value::is_table);
     if !is_prefix && profiles.insert(name.to_owned(), profile).is_some() {
-        problems.push(format!("profile {name:?} is there twice"));
+        problems.push(format!("profile {name:?} is defined twice"));
     }
 }
 

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use crate::Global;
 use crate::admin::Admin;
 use crate::failure::Failure;
-use crate::output::{Output, counted, json, list, note, or_dash, say, table};
+use crate::output::{Output, counted, json, list, note, or_dash, print_line, table};
 
 /// Move replicas to other brokers
 #[derive(Debug, Subcommand)]
@@ -65,7 +65,7 @@ pub(crate) struct Run {
     /// Partitions may get more or fewer replicas than they have
     #[arg(long)]
     allow_replication_factor_change: bool,
-    /// Say what would be moved, and move nothing
+    /// Only show what would be moved
     #[arg(long)]
     dry_run: bool,
 }
@@ -117,9 +117,9 @@ impl Reassignments {
                     dry_run: true,
                     ..ReassignmentRequest::default()
                 };
-                ask(&admin, &request, global.output).await
+                submit(&admin, &request, global.output).await
             }
-            Self::Run(run) => ask(&admin, &run.request()?, global.output).await,
+            Self::Run(run) => submit(&admin, &run.request()?, global.output).await,
             Self::List => {
                 let (moving, throttle, unreachable) = moving(&admin).await?;
                 match global.output {
@@ -181,18 +181,22 @@ impl Cancel {
                 .delete(&format!("/reassignments/{topic}/{index}"))
                 .await
             {
-                Ok(()) => note(&format!("{topic}-{index} goes back to where it was")),
+                Ok(()) => note(&format!("{topic}-{index} reverts to its original replicas")),
                 Err(failure) => failed.push(failure),
             }
         }
         let (all, count) = (partitions.len(), failed.len());
         match failed.into_iter().next() {
-            None => say(&counted(all as u64, "move taken back", "moves taken back")),
+            None => print_line(&counted(
+                all as u64,
+                "reassignment cancelled",
+                "reassignments cancelled",
+            )),
             Some(first) if count == all => Err(first),
             Some(first) => {
                 first.report();
                 Err(Failure::partial(format!(
-                    "{} not taken back",
+                    "{} not cancelled",
                     counted(count as u64, "move was", "moves were")
                 )))
             }
@@ -200,7 +204,11 @@ impl Cancel {
     }
 }
 
-async fn ask(admin: &Admin, request: &ReassignmentRequest, output: Output) -> Result<(), Failure> {
+async fn submit(
+    admin: &Admin,
+    request: &ReassignmentRequest,
+    output: Output,
+) -> Result<(), Failure> {
     let report: ReassignmentReport = admin.send(Method::POST, "/reassignments", request).await?;
     match output {
         Output::Json => json(&report)?,
@@ -227,12 +235,12 @@ async fn ask(admin: &Admin, request: &ReassignmentRequest, output: Output) -> Re
             }),
         )?,
     }
-    note(&told(&report));
+    note(&summary(&report));
     Ok(())
 }
 
 /// Summarizes a reassignment report in one line.
-fn told(report: &ReassignmentReport) -> String {
+fn summary(report: &ReassignmentReport) -> String {
     let (under_way, others): (Vec<_>, Vec<_>) =
         report.items.iter().partition(|item| item.under_way);
     let under_way = under_way.len();
@@ -247,13 +255,13 @@ fn told(report: &ReassignmentReport) -> String {
     let reordered = here.len() - there;
     let of = |count: usize| counted(count as u64, "partition", "partitions");
     if report.items.len() == there {
-        return "everything lies there already".to_owned();
+        return "all replicas are already in place".to_owned();
     }
     let mut parts = Vec::new();
     match (new, report.dry_run) {
         (0, _) => {}
         (new, true) => parts.push(format!("{} would move", of(new))),
-        (new, false) => parts.push(format!("{} on the move", of(new))),
+        (new, false) => parts.push(format!("{} moving", of(new))),
     }
     match (reordered, report.dry_run) {
         (0, _) => {}
@@ -261,13 +269,13 @@ fn told(report: &ReassignmentReport) -> String {
         (_, false) => parts.push(format!("{} in a new order of preference", of(reordered))),
     }
     if under_way > 0 {
-        parts.push(format!("{} under way already", of(under_way)));
+        parts.push(format!("{} already in progress", of(under_way)));
     }
     if there > 0 {
-        parts.push(format!("{} there already", of(there)));
+        parts.push(format!("{} already in place", of(there)));
     }
     if let Some(throttle) = report.throttle {
-        let limit = format!("{throttle} bytes a second, broker and direction");
+        let limit = format!("{throttle} bytes per second, per broker and direction");
         parts.push(match report.dry_run {
             true => format!("the limit would be {limit}"),
             false => format!("the limit is {limit}"),
@@ -276,7 +284,7 @@ fn told(report: &ReassignmentReport) -> String {
     match report.dry_run {
         true => parts.push("nothing was changed".to_owned()),
         false if new + under_way == 0 => {}
-        false => parts.push("kuorum reassignments list shows how far".to_owned()),
+        false => parts.push("kuorum reassignments list shows the progress".to_owned()),
     }
     parts.join("; ")
 }
@@ -307,7 +315,7 @@ fn show(
     unreachable: &[i32],
 ) -> Result<(), Failure> {
     if moving.is_empty() {
-        return say("nothing is on the move");
+        return print_line("no reassignment is in progress");
     }
     table(
         &[
@@ -355,7 +363,7 @@ fn show(
     )?;
     if let Some(rate) = throttle {
         note(&format!(
-            "limited to {rate} bytes a second, broker and direction"
+            "limited to {rate} bytes per second, per broker and direction"
         ));
     }
     if !unreachable.is_empty() {
@@ -416,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_a_move() {
+    fn a_reassignment_is_summarized() {
         let item = |under_way| PlannedReassignment {
             topic: "t".to_owned(),
             partition: 0,
@@ -427,25 +435,25 @@ mod tests {
             under_way,
         };
         for (items, throttle, dry_run, expected) in [
-            (&[][..], None, false, "everything lies there already"),
+            (&[][..], None, false, "all replicas are already in place"),
             (
                 &[false],
                 None,
                 false,
-                "1 partition on the move; kuorum reassignments list shows how far",
+                "1 partition moving; kuorum reassignments list shows the progress",
             ),
             (
                 &[true, true],
                 Some(7),
                 false,
-                "2 partitions under way already; the limit is 7 bytes a second, broker and direction; kuorum reassignments \
-                 list shows how far",
+                "2 partitions already in progress; the limit is 7 bytes per second, per broker and direction; kuorum reassignments \
+                 list shows the progress",
             ),
             (
                 &[false, true],
                 None,
                 true,
-                "1 partition would move; 1 partition under way already; nothing was changed",
+                "1 partition would move; 1 partition already in progress; nothing was changed",
             ),
         ] {
             let report = ReassignmentReport {
@@ -453,11 +461,11 @@ mod tests {
                 throttle,
                 dry_run,
             };
-            assert_eq!(told(&report), expected);
+            assert_eq!(summary(&report), expected);
         }
         // No data moves if the replicas are unchanged or only reordered.
         for (replicas, expected) in [
-            (&[1, 2][..], "everything lies there already"),
+            (&[1, 2][..], "all replicas are already in place"),
             (&[2, 1], "1 partition in a new order of preference"),
         ] {
             let report = ReassignmentReport {
@@ -471,7 +479,7 @@ mod tests {
                 throttle: None,
                 dry_run: false,
             };
-            assert_eq!(told(&report), expected);
+            assert_eq!(summary(&report), expected);
         }
     }
 

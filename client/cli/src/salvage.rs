@@ -14,16 +14,18 @@ use kuorum_admin_api::{
 };
 use reqwest::Method;
 
-use crate::admin::{Admin, escaped};
+use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
-use crate::output::{Output, confirmed, counted, exactly, json, list, note, or_dash, say, table};
+use crate::output::{
+    Output, confirm, counted, json, list, note, or_dash, print_line, print_raw, table,
+};
 use crate::time::rfc3339;
 use crate::{Global, topics};
 
 /// Bytes fetched per request in a segment export.
 const CHUNK: u64 = 4 * 1024 * 1024;
 /// Appended to the error when a broker did not report its items.
-const HIDDEN: &str = "there may be more";
+const INCOMPLETE_HINT: &str = "there may be more";
 
 /// Show, export, replay and delete records truncated after an unclean election
 #[derive(Debug, Subcommand)]
@@ -105,7 +107,7 @@ impl Salvage {
 }
 
 fn path_of(id: &str) -> String {
-    format!("/salvage/{}", escaped(id))
+    format!("/salvage/{}", percent_encoded(id))
 }
 
 /// `broker 1`, `brokers 1 and 2`, `brokers 1, 2 and 3`; `no broker`.
@@ -137,7 +139,7 @@ async fn list_items(global: &Global) -> Result<(), Failure> {
     loop {
         let path = match &token {
             None => "/salvage".to_owned(),
-            Some(token) => format!("/salvage?page_token={}", escaped(token)),
+            Some(token) => format!("/salvage?page_token={}", percent_encoded(token)),
         };
         let page: SalvagePage = admin.get(&path).await?;
         items.extend(page.items);
@@ -149,7 +151,7 @@ async fn list_items(global: &Global) -> Result<(), Failure> {
     }
     match global.output {
         Output::Json => json(&items)?,
-        Output::Table if items.is_empty() => note("nothing is set aside"),
+        Output::Table if items.is_empty() => note("there are no salvaged items"),
         Output::Table => table(
             &[
                 "ID",
@@ -166,7 +168,7 @@ async fn list_items(global: &Global) -> Result<(), Failure> {
             items.iter().map(row),
         )?,
     }
-    partial(unreachable, HIDDEN)
+    partial(unreachable, INCOMPLETE_HINT)
 }
 
 fn row(item: &SalvageItem) -> Vec<String> {
@@ -210,20 +212,20 @@ impl Show {
             Output::Json => json(&detail)?,
             Output::Table => {
                 for (name, value) in lines(item) {
-                    say(&format!("{name:<10} {value}"))?;
+                    print_line(&format!("{name:<10} {value}"))?;
                 }
             }
         }
         if self.records > 0 {
             let mut left = self.records;
             each_record(global, &path, |line| {
-                exactly(&line)?;
+                print_raw(&line)?;
                 left -= 1;
                 Ok(left > 0)
             })
             .await?;
         }
-        partial(detail.unreachable_brokers, HIDDEN)
+        partial(detail.unreachable_brokers, INCOMPLETE_HINT)
     }
 }
 
@@ -267,8 +269,8 @@ fn sentence(replay: &SalvageReplay) -> String {
     let (target, partition) = (&replay.target, replay.partition);
     let state = match (replay.state, replay.finished_at) {
         (ReplayState::Done, Some(at)) => format!("done at {}", rfc3339(at)),
-        (ReplayState::Stopped, _) => "then it stopped: ask for the replay again".to_owned(),
-        _ => "and it goes on".to_owned(),
+        (ReplayState::Stopped, _) => "then it stopped: run the replay again".to_owned(),
+        _ => "still running".to_owned(),
     };
     format!("{records} replayed into {target}, partition {partition}, {state}")
 }
@@ -283,7 +285,7 @@ async fn each_record(
     loop {
         let path = match &token {
             None => format!("{path}/records"),
-            Some(token) => format!("{path}/records?page_token={}", escaped(token)),
+            Some(token) => format!("{path}/records?page_token={}", percent_encoded(token)),
         };
         // Each page gets its own deadline.
         let page: SalvageRecords = Admin::new(global)?.get(&path).await?;
@@ -313,7 +315,7 @@ impl Export {
         let file = self.file(item);
         if file.exists() && !self.force {
             return Err(Failure::usage(format!(
-                "{} is there already: say --force to replace it",
+                "{} already exists: add --force to replace it",
                 file.display()
             )));
         }
@@ -332,7 +334,7 @@ impl Export {
             Ok::<String, Failure>(what)
         };
         match written.await {
-            Ok(what) => say(&format!("{}: {what}", file.display()))?,
+            Ok(what) => print_line(&format!("{}: {what}", file.display()))?,
             Err(failure) => {
                 // Remove the incomplete export.
                 let _ = fs::remove_file(&unfinished);
@@ -344,7 +346,7 @@ impl Export {
                 "note: {}",
                 item.damage
                     .as_deref()
-                    .unwrap_or("not all that was cut could be set aside")
+                    .unwrap_or("some truncated records could not be salvaged")
             ));
         }
         Ok(())
@@ -424,7 +426,7 @@ impl Replay {
                 }
                 return match global.output {
                     Output::Json => json(&replay),
-                    Output::Table => say(&sentence(&replay)),
+                    Output::Table => print_line(&sentence(&replay)),
                 };
             }
             note(&sentence(&replay));
@@ -436,7 +438,7 @@ impl Replay {
 /// keep their timestamps.
 async fn expiry(admin: &Admin, id: &str, target: &str) -> Result<Option<String>, Failure> {
     let detail: SalvageDetail = admin.get(&path_of(id)).await?;
-    let path = format!("/topics/{}/configs", escaped(target));
+    let path = format!("/topics/{}/configs", percent_encoded(target));
     let configs: Vec<ConfigEntry> = admin.list(&path).await?;
     let value = |name| topics::value(&configs, name).unwrap_or_default();
     let retention = value("retention.ms").parse::<u64>().ok();
@@ -459,9 +461,9 @@ async fn expiry(admin: &Admin, id: &str, target: &str) -> Result<Option<String>,
 
 impl Delete {
     async fn run(self, global: &Global) -> Result<(), Failure> {
-        confirmed(
+        confirm(
             &format!(
-                "{} will be deleted; what is not replayed or exported is gone for good.",
+                "{} will be deleted; what is not replayed or exported is lost permanently.",
                 self.ids.join(", ")
             ),
             self.yes,
@@ -469,10 +471,10 @@ impl Delete {
         let admin = Admin::new(global)?;
         let mut unreachable = Vec::new();
         for id in &self.ids {
-            let deleted: SalvageDeleted = admin.delete_told(&path_of(id)).await?;
+            let deleted: SalvageDeleted = admin.delete_and_read(&path_of(id)).await?;
             match global.output {
                 Output::Json => json(&deleted)?,
-                Output::Table => say(&format!(
+                Output::Table => print_line(&format!(
                     "{id} deleted from {}",
                     named(&deleted.deleted_from)
                 ))?,

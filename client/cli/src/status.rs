@@ -9,7 +9,7 @@ use crate::Global;
 use crate::admin::Admin;
 use crate::brokers;
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, json, note, or_dash, say, table};
+use crate::output::{Output, json, note, or_dash, print_line, table};
 
 /// Show the cluster's health, its controllers and its brokers
 #[derive(Debug, Args)]
@@ -70,24 +70,24 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
     } else {
         "not healthy"
     };
-    say(&format!("cluster {}: {word}", quorum.cluster_id))?;
+    print_line(&format!("cluster {}: {word}", quorum.cluster_id))?;
     for reason in &health.reasons {
-        say("")?;
-        say(&format!(
+        print_line("")?;
+        print_line(&format!(
             "{} ({}): {}",
             reason.code, reason.count, reason.cause
         ))?;
         if !reason.sample.is_empty() {
-            say(&format!("  {}", sample(&reason.sample, reason.count)))?;
+            print_line(&format!("  {}", sample(&reason.sample, reason.count)))?;
         }
-        say(&format!("  {}", reason.cure))?;
+        print_line(&format!("  {}", reason.cure))?;
     }
     for chosen in &health.notes {
-        say("")?;
-        say(&format!("note: {}", chosen.meaning))?;
-        say(&format!("  {}", sample(&chosen.sample, chosen.count)))?;
+        print_line("")?;
+        print_line(&format!("note: {}", chosen.meaning))?;
+        print_line(&format!("  {}", sample(&chosen.sample, chosen.count)))?;
     }
-    say("")?;
+    print_line("")?;
     table(
         &["CONTROLLER", "ROLE", "ADDRESS", "END", "LAG"],
         quorum.voters.iter().map(|voter| {
@@ -109,7 +109,7 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
     )?;
     match brokers {
         Some(brokers) => {
-            say("")?;
+            print_line("")?;
             brokers::show(brokers)
         }
         None => Ok(()),

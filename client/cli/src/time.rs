@@ -15,7 +15,7 @@ pub(crate) fn parse(text: &str, now_ms: i64) -> Result<i64, Failure> {
     };
     moment.or_else(|| date_and_time(text)).ok_or_else(|| {
         Failure::usage(format!(
-            "{text:?} is no time: give seconds or milliseconds since 1970, 2026-01-31T12:00:00Z, or 10m for ten minutes ago{hint}"
+            "{text:?} is not a time: give seconds or milliseconds since 1970, 2026-01-31T12:00:00Z, or 10m for ten minutes ago{hint}"
         ))
     })
 }

@@ -13,10 +13,10 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::Global;
-use crate::admin::{Admin, escaped};
+use crate::admin::{Admin, percent_encoded};
 use crate::assignments;
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, confirmed, counted, json, list, note, or_dash, say, table};
+use crate::output::{Output, confirm, counted, json, list, note, or_dash, print_line, table};
 use crate::time;
 
 /// Create, list, describe, delete and grow topics
@@ -96,7 +96,7 @@ pub(crate) struct Add {
     /// The new total number of partitions
     #[arg(long, visible_alias = "partitions")]
     count: i32,
-    /// Only say what would happen
+    /// Only show what would happen
     #[arg(long)]
     dry_run: bool,
     /// Skip the confirmation prompt
@@ -148,7 +148,7 @@ impl Create {
                     && failure.exit == Exit::Refused
                     && failure.message.starts_with("TOPIC_ALREADY_EXISTS") =>
             {
-                note(&format!("topic {} is there already", self.name));
+                note(&format!("topic {} already exists", self.name));
                 return Ok(());
             }
             Err(failure) => return Err(failure),
@@ -156,7 +156,7 @@ impl Create {
         note_of_settings(&set, Some(topic.replication_factor));
         match output {
             Output::Json => json(&topic),
-            Output::Table => say(&format!(
+            Output::Table => print_line(&format!(
                 "{} {}: {}, {} each{}",
                 topic.name,
                 if self.dry_run {
@@ -214,7 +214,7 @@ impl List {
 
 impl Describe {
     async fn run(self, admin: &Admin, output: Output) -> Result<(), Failure> {
-        let path = format!("/topics/{}", escaped(&self.name));
+        let path = format!("/topics/{}", percent_encoded(&self.name));
         let topic: Topic = admin.get(&path).await?;
         let (partitions, unreachable) = partitions(admin, &path).await?;
         let configs: Vec<ConfigEntry> = admin.list(&format!("{path}/configs")).await?;
@@ -228,7 +228,7 @@ impl Describe {
                 "unreachable_brokers": unreachable,
             }))?,
             Output::Table => {
-                say(&format!(
+                print_line(&format!(
                     "{}  id {}  {}  {} each",
                     topic.name,
                     topic.topic_id,
@@ -236,9 +236,9 @@ impl Describe {
                     replicas_of(&topic)
                 ))?;
                 for line in settings(&configs, fewest) {
-                    say(&format!("  {line}"))?;
+                    print_line(&format!("  {line}"))?;
                 }
-                say("")?;
+                print_line("")?;
                 let (columns, rows) = rows(&partitions, is_compacted(&configs), &unreachable);
                 table(&columns, rows)?;
             }
@@ -253,7 +253,7 @@ impl Describe {
         }
         let brokers = list(&unreachable);
         Err(Failure::partial(format!(
-            "no answer from broker {brokers}: what only it knows is missing"
+            "no answer from broker {brokers}: the details that it reports are missing"
         )))
     }
 }
@@ -262,7 +262,7 @@ impl Epochs {
     async fn run(self, admin: &Admin, output: Output) -> Result<(), Failure> {
         let list = format!(
             "/topics/{}/partitions/{}/epochs",
-            escaped(&self.name),
+            percent_encoded(&self.name),
             self.partition
         );
         let mut epochs: Vec<Epoch> = Vec::new();
@@ -270,7 +270,7 @@ impl Epochs {
         let unreachable = loop {
             let path = match &token {
                 None => list.clone(),
-                Some(token) => format!("{list}?page_token={}", escaped(token)),
+                Some(token) => format!("{list}?page_token={}", percent_encoded(token)),
             };
             let page: EpochPage = admin.get(&path).await?;
             epochs.extend(page.items);
@@ -299,7 +299,7 @@ impl Epochs {
         match unreachable.as_slice() {
             [] => Ok(()),
             brokers => Err(Failure::partial(format!(
-                "no answer from broker {}: where the epochs begin is missing",
+                "no answer from broker {}: the epochs' start offsets are missing",
                 crate::output::list(brokers)
             ))),
         }
@@ -423,7 +423,7 @@ async fn partitions(admin: &Admin, topic: &str) -> Result<(Vec<Partition>, Vec<i
     loop {
         let path = match &token {
             None => format!("{topic}/partitions"),
-            Some(token) => format!("{topic}/partitions?page_token={}", escaped(token)),
+            Some(token) => format!("{topic}/partitions?page_token={}", percent_encoded(token)),
         };
         let page: PartitionPage = admin.get(&path).await?;
         items.extend(page.items);
@@ -525,9 +525,9 @@ fn warn(configs: &[ConfigEntry], replicas: usize) {
 /// Returns an extra warning for deleting an internal topic.
 fn also_lost(topic: &str) -> String {
     let lost = match topic {
-        "__consumer_offsets" => "every consumer group forgets how far it has read",
+        "__consumer_offsets" => "every consumer group loses its committed offsets",
         "__transaction_state" => {
-            "open transactions will hang, and producers with a transactional.id have to begin anew"
+            "open transactions will hang, and producers with a transactional.id must be restarted"
         }
         _ => return String::new(),
     };
@@ -537,15 +537,18 @@ fn also_lost(topic: &str) -> String {
 impl Delete {
     async fn run(self, admin: &Admin) -> Result<(), Failure> {
         let names = self.names.join(", ");
-        let mut question = format!("All records of {names} will be deleted.");
+        let mut prompt = format!("All records of {names} will be deleted.");
         for name in &self.names {
-            question.push_str(&also_lost(name));
+            prompt.push_str(&also_lost(name));
         }
-        confirmed(&question, self.yes)?;
+        confirm(&prompt, self.yes)?;
         let mut failures = Vec::new();
         for name in &self.names {
-            match admin.delete(&format!("/topics/{}", escaped(name))).await {
-                Ok(()) => say(&format!("{name} deleted"))?,
+            match admin
+                .delete(&format!("/topics/{}", percent_encoded(name)))
+                .await
+            {
+                Ok(()) => print_line(&format!("{name} deleted"))?,
                 Err(failure) => {
                     note(&format!("{name}: {}", failure.message));
                     failures.push(failure.exit);
@@ -565,7 +568,7 @@ impl Delete {
 
 impl Add {
     async fn run(self, admin: &Admin, global: &Global) -> Result<(), Failure> {
-        let path = format!("/topics/{}/partitions", escaped(&self.name));
+        let path = format!("/topics/{}/partitions", percent_encoded(&self.name));
         let request = |dry_run: bool| AddPartitions {
             count: self.count,
             dry_run,
@@ -584,7 +587,7 @@ impl Add {
         let report = if self.dry_run {
             plan
         } else {
-            confirmed("This cannot be undone.", self.yes)?;
+            confirm("This cannot be undone.", self.yes)?;
             // Restart the timeout, because the prompt may have taken a long time.
             Admin::new(global)?
                 .send(Method::POST, &path, &request(false))
@@ -592,8 +595,8 @@ impl Add {
         };
         match (global.output, report.dry_run) {
             (Output::Json, _) => json(&report),
-            (Output::Table, true) => say("nothing was changed"),
-            (Output::Table, false) => say(&format!(
+            (Output::Table, true) => print_line("nothing was changed"),
+            (Output::Table, false) => print_line(&format!(
                 "{} has {}",
                 report.topic,
                 partitions_of(report.partitions_after.unsigned_abs() as usize)
@@ -607,7 +610,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_that_do_not_do_what_they_say() {
+    fn misleading_settings_get_a_note() {
         for (key, value, replicas, words) in [
             ("cleanup.policy", "compact", Some(3), None),
             (
@@ -629,7 +632,7 @@ mod tests {
     }
 
     #[test]
-    fn what_decides_over_loss_is_always_shown() {
+    fn durability_settings_are_always_shown() {
         let entry = |name: &str, value: &str, source| ConfigEntry {
             name: name.to_owned(),
             value: Some(value.to_owned()),

@@ -13,9 +13,11 @@ use kuorum_admin_api::{
 use reqwest::Method;
 
 use crate::Global;
-use crate::admin::{Admin, escaped};
+use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
-use crate::output::{Output, confirmed, counted, json, list, note, or_dash, say, shortened, table};
+use crate::output::{
+    Output, confirm, counted, json, list, note, or_dash, print_line, shortened, table,
+};
 use crate::time;
 
 /// List, describe and abort transactions, and find hanging ones
@@ -109,7 +111,7 @@ impl List {
         let open_for = self.open_for.or(is_open.then_some(0));
         let open_for = open_for.map(|ms| format!("&open_for_ms={ms}"));
         let state = self.state.as_deref();
-        let state = state.map(|state| format!("&state={}", escaped(state)));
+        let state = state.map(|state| format!("&state={}", percent_encoded(state)));
         [open_for, state].into_iter().flatten().collect()
     }
 
@@ -134,7 +136,7 @@ impl List {
             unreachable.extend(page.unreachable_brokers);
             missing.extend(page.missing_partitions);
             match page.next_page_token {
-                Some(next) => token = format!("page_token={}", escaped(&next)),
+                Some(next) => token = format!("page_token={}", percent_encoded(&next)),
                 None => break,
             }
         }
@@ -189,16 +191,16 @@ fn title(item: &Transaction) -> String {
 
 impl Describe {
     async fn run(&self, global: &Global) -> Result<(), Failure> {
-        let path = format!("/transactions/{}", escaped(&self.id));
+        let path = format!("/transactions/{}", percent_encoded(&self.id));
         let detail: TransactionDetail = Admin::new(global)?.get(&path).await?;
         if global.output == Output::Json {
             return json(&detail);
         }
-        say(&title(&detail.transaction))?;
+        print_line(&title(&detail.transaction))?;
         if detail.topics.is_empty() {
             return Ok(());
         }
-        say("")?;
+        print_line("")?;
         let rows = detail.topics.iter();
         table(
             &["TOPIC", "PARTITIONS"],
@@ -225,11 +227,11 @@ async fn find_hanging(global: &Global) -> Result<(), Failure> {
                 ],
                 found.items.iter().map(row),
             )?;
-            say("")?;
-            say("This ends what holds consumers back:")?;
+            print_line("")?;
+            print_line("To unblock the consumers, run:")?;
             let cures: BTreeSet<&str> = found.items.iter().map(|item| &*item.cure).collect();
             for cure in cures {
-                say(&format!("  {cure}"))?;
+                print_line(&format!("  {cure}"))?;
             }
         }
     }
@@ -250,16 +252,16 @@ fn row(item: &HangingTransaction) -> Vec<String> {
 
 impl Abort {
     async fn run(&self, global: &Global) -> Result<(), Failure> {
-        let (question, path, done) = match (&self.id, &self.topic) {
+        let (prompt, path, done) = match (&self.id, &self.topic) {
             (Some(id), _) => {
-                let transactions = format!("/transactions/{}", escaped(id));
+                let transactions = format!("/transactions/{}", percent_encoded(id));
                 let detail: TransactionDetail = Admin::new(global)?.get(&transactions).await?;
                 let count = detail.transaction.partitions as u64;
                 let partitions = counted(count, "partition", "partitions");
                 (
                     format!(
-                        "What {id} has written to {partitions} since its transaction began will not count, and its producer has to \
-                         begin anew."
+                        "What {id} has written to {partitions} in its open transaction will be aborted, and its \
+                         producer will be fenced."
                     ),
                     format!("{transactions}/abort"),
                     format!("the transaction of {id} is aborted"),
@@ -271,10 +273,10 @@ impl Abort {
                     self.partition.unwrap_or_default(),
                     self.start_offset.unwrap_or_default(),
                 );
-                let place = format!("/topics/{}/partitions/{partition}", escaped(topic));
+                let place = format!("/topics/{}/partitions/{partition}", percent_encoded(topic));
                 (
                     format!(
-                        "What the transaction has written to {topic}-{partition} from offset {start} on will not count."
+                        "What the transaction has written to {topic}-{partition} from offset {start} on will be aborted."
                     ),
                     format!("{place}/transactions/{start}/abort"),
                     format!("the transaction is aborted in {topic}-{partition}"),
@@ -282,12 +284,12 @@ impl Abort {
             }
             (None, None) => return Err(Failure::usage("a transaction is named by its id")),
         };
-        confirmed(&question, self.yes)?;
+        confirm(&prompt, self.yes)?;
         // Restart the timeout, because the prompt may have taken a long time.
-        Admin::new(global)?.order(Method::POST, &path).await?;
+        Admin::new(global)?.execute(Method::POST, &path).await?;
         match global.output {
             Output::Json => json(&serde_json::json!({ "aborted": true })),
-            Output::Table => say(&done),
+            Output::Table => print_line(&done),
         }
     }
 }
@@ -318,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn only_open_ones_are_asked_for_unless_all_are() {
+    fn only_open_transactions_are_listed_by_default() {
         for (all, open_for, state, query) in [
             (false, None, None, "&open_for_ms=0"),
             (false, Some(9), None, "&open_for_ms=9"),

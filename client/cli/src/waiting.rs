@@ -8,21 +8,21 @@ use kuorum_client::Cluster;
 use crate::output::note;
 
 /// How long a command waits before it prints a progress note.
-pub(crate) const SILENCE: Duration = Duration::from_secs(1);
+pub(crate) const NOTE_DELAY: Duration = Duration::from_secs(1);
 /// How often to check whether a broker has responded.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Awaits `work`, printing the addresses being tried if no broker responds within a second.
 pub(crate) async fn for_brokers<T>(cluster: &Cluster, work: impl Future<Output = T>) -> T {
     let explain = async {
-        tokio::time::sleep(SILENCE).await;
+        tokio::time::sleep(NOTE_DELAY).await;
         while cluster.view().version == 0 {
             let silent = cluster.silent();
             if !silent.is_empty() {
                 note(&trying(&silent));
                 return;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     };
     tokio::pin!(work);
@@ -33,15 +33,14 @@ pub(crate) async fn for_brokers<T>(cluster: &Cluster, work: impl Future<Output =
     work.await
 }
 
-/// Formats the note: `trying a:1, b:1 … (refused); --bootstrap-server or KUORUM_BOOTSTRAP says
-/// where brokers are`.
+/// `trying a:1, b:1 … (refused); set the brokers' addresses with --bootstrap-server or KUORUM_BOOTSTRAP`.
 fn trying(silent: &BTreeMap<String, String>) -> String {
     let addresses: Vec<&str> = silent.keys().map(String::as_str).collect();
     let mut reasons: Vec<&str> = silent.values().map(String::as_str).collect();
     reasons.sort_unstable();
     reasons.dedup();
     format!(
-        "trying {} … ({}); --bootstrap-server or KUORUM_BOOTSTRAP says where brokers are",
+        "trying {} … ({}); set the brokers' addresses with --bootstrap-server or KUORUM_BOOTSTRAP",
         addresses.join(", "),
         reasons.join("; ")
     )
@@ -52,13 +51,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_is_asked_in_vain_is_named_and_each_reason_once() {
+    fn unreachable_brokers_are_listed_with_each_reason_once() {
         let silent = [("a:1", "refused"), ("b:1", "refused"), ("c:1", "no answer")];
         let silent = silent.map(|(address, why)| (address.to_owned(), why.to_owned()));
-        let said = trying(&BTreeMap::from(silent));
+        let shown = trying(&BTreeMap::from(silent));
         assert!(
-            said.starts_with("trying a:1, b:1, c:1 … (no answer; refused)"),
-            "{said}"
+            shown.starts_with("trying a:1, b:1, c:1 … (no answer; refused)"),
+            "{shown}"
         );
     }
 }

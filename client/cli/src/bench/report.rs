@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::failure::Failure;
-use crate::output::{Output, json, or_dash, say, table};
+use crate::output::{Output, json, or_dash, print_line, table};
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
@@ -101,20 +101,20 @@ impl Report {
             return json(self);
         }
         if let Some(produced) = &self.produced {
-            say(&format!("produced      {}", produced.throughput))?;
-            say(&format!(
+            print_line(&format!("produced      {}", produced.throughput))?;
+            print_line(&format!(
                 "acknowledged  {}",
                 or_dash(produced.latency_ms.as_ref())
             ))?;
         }
         if let Some(consumed) = &self.consumed {
-            say(&format!("consumed      {consumed}"))?;
+            print_line(&format!("consumed      {consumed}"))?;
         }
         if let Some(latency) = &self.end_to_end_ms {
-            say(&format!("end to end    {latency}"))?;
+            print_line(&format!("end to end    {latency}"))?;
         }
         if let Some(read) = &self.read_back {
-            say(&format!(
+            print_line(&format!(
                 "read back     {} records, {} missing, {} duplicates",
                 read.records, read.missing, read.duplicates
             ))?;
@@ -122,7 +122,7 @@ impl Report {
         if self.pauses.is_empty() {
             return Ok(());
         }
-        say("")?;
+        print_line("")?;
         table(
             &["PARTITION", "LEADER BEFORE", "AFTER", "LONGEST PAUSE", "AT"],
             self.pauses.iter().map(|pause| {

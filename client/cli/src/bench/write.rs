@@ -20,7 +20,7 @@ use crate::waiting;
 /// Values are cut from this many random bytes: more than a batch holds, so they do not compress.
 const NOISE: usize = 2 << 20;
 /// Maximum pending records per partition. Normally `buffer.memory` is the tighter bound.
-const MAX_OPEN: usize = 1 << 20;
+const MAX_IN_FLIGHT: usize = 1 << 20;
 
 /// A record's number, scheduled send time and pending delivery.
 type Sent = (u64, Duration, Result<Delivery, ProduceError>);
@@ -74,7 +74,7 @@ impl Writer {
         let mut collectors = JoinSet::new();
         let mut queues = Vec::new();
         for _ in 0..self.partitions {
-            let (queue, sent) = mpsc::channel(MAX_OPEN);
+            let (queue, sent) = mpsc::channel(MAX_IN_FLIGHT);
             collectors.spawn(collect(run, sent, Arc::clone(&written)));
             queues.push(queue);
         }

@@ -12,31 +12,31 @@ use kuorum_client::{
 };
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::{Consume, POLL, names, partitions_of, told, write_record};
-use crate::failure::{Failure, WHY_NOT};
+use super::{Consume, POLL_TIMEOUT, describe_notice, names, partitions_of, write_record};
+use crate::failure::{Failure, STATUS_HINT};
 use crate::format::Format;
-use crate::output::{note, unread};
+use crate::output::{note, stdout_closed};
 use crate::{Global, waiting};
 
 /// Timeout for the final commit and for leaving the group.
-const LEAVE: Duration = Duration::from_secs(10);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a member may have no partitions before a note explains why.
-const PATIENCE: Duration = Duration::from_secs(5);
+const UNASSIGNED_NOTE_DELAY: Duration = Duration::from_secs(5);
 
 /// Time allowed for the rebalance after a killed member's session expires.
-const AFTER_SESSION: Duration = Duration::from_secs(15);
+const REBALANCE_GRACE: Duration = Duration::from_secs(15);
 
 /// What a member without partitions waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Waits {
+enum WaitReason {
     /// The rebalance has not finished.
     ForGroup,
     /// All partitions are assigned to other members.
     ForPartition,
 }
 
-impl Waits {
+impl WaitReason {
     fn of(consumer: &GroupConsumer) -> Option<Self> {
         match (consumer.assignment().next(), consumer.is_rebalancing()) {
             (Some(_), _) => None,
@@ -48,10 +48,10 @@ impl Waits {
     /// Explains why there is nothing to read. `trouble` is the latest error, if any.
     fn why(self, trouble: Option<&str>) -> String {
         match (self, trouble) {
-            (Self::ForPartition, _) => "the others of the group have them all".to_owned(),
-            (Self::ForGroup, Some(trouble)) => format!("{trouble}; {WHY_NOT}"),
+            (Self::ForPartition, _) => "all partitions are assigned to other members".to_owned(),
+            (Self::ForGroup, Some(trouble)) => format!("{trouble}; {STATUS_HINT}"),
             (Self::ForGroup, None) => {
-                let killed = "one that was killed counts for up to 45 s by default";
+                let killed = "a killed member remains for up to 45 s by default";
                 format!("the group waits for its other members; {killed}")
             }
         }
@@ -60,7 +60,7 @@ impl Waits {
     /// Returns how long to wait in this state, given the `idle` timeout.
     fn limit(self, idle: Duration, session: Duration) -> Duration {
         match self {
-            Self::ForGroup => idle.max(session + AFTER_SESSION),
+            Self::ForGroup => idle.max(session + REBALANCE_GRACE),
             Self::ForPartition => idle,
         }
     }
@@ -73,7 +73,7 @@ enum End {
     /// No record came for too long.
     Idle(Duration),
     /// The reader of stdout closed the pipe.
-    Unread,
+    StdoutClosed,
 }
 
 /// What one command has read.
@@ -85,7 +85,7 @@ struct Progress {
     /// The first end offset reported for each partition.
     ends: BTreeMap<TopicPartition, i64>,
     /// The wait reason that was already printed, if any.
-    told: Option<Waits>,
+    reported: Option<WaitReason>,
 }
 
 impl Consume {
@@ -113,7 +113,7 @@ impl Consume {
             left: self.count.unwrap_or(u64::MAX),
             cut: None,
             ends: BTreeMap::new(),
-            told: None,
+            reported: None,
         };
         let (mut interrupt, mut terminate) = (
             signal(SignalKind::interrupt())?,
@@ -121,39 +121,39 @@ impl Consume {
         );
         let end = tokio::select! {
             end = self.follow(&mut consumer, &mut progress, session, format, global) => end,
-            () = asked_to_end(&mut interrupt, &mut terminate) => Ok(End::Done),
-            () = unread() => Ok(End::Unread),
+            () = termination_signal(&mut interrupt, &mut terminate) => Ok(End::Done),
+            () = stdout_closed() => Ok(End::StdoutClosed),
         };
         let silent = names(consumer.unreadable());
-        let waits = Waits::of(&consumer);
+        let waits = WaitReason::of(&consumer);
         let (is_out, trouble) = (consumer.generation().is_none(), consumer.trouble());
         let is_written = matches!(end, Ok(End::Done | End::Idle(_)));
         let leaving = async {
             let committed = match progress.cut {
                 _ if !commits || !is_written => Ok(()),
-                Some(next) => consumer.commit_offsets(next, LEAVE).await,
-                None => consumer.commit(LEAVE).await,
+                Some(next) => consumer.commit_offsets(next, LEAVE_TIMEOUT).await,
+                None => consumer.commit(LEAVE_TIMEOUT).await,
             };
-            committed.and(consumer.close(LEAVE).await)
+            committed.and(consumer.close(LEAVE_TIMEOUT).await)
         };
         let left = tokio::select! {
             left = leaving => left,
             // A second signal exits without waiting for the coordinator.
-            () = asked_to_end(&mut interrupt, &mut terminate) => Ok(()),
+            () = termination_signal(&mut interrupt, &mut terminate) => Ok(()),
         };
         match end? {
             End::Idle(limit) if is_out => {
-                let why = Waits::ForGroup.why(trouble.as_deref());
-                let message = format!("not let into the group for {limit:?}: {why}");
+                let why = WaitReason::ForGroup.why(trouble.as_deref());
+                let message = format!("could not join the group within {limit:?}: {why}");
                 return Err(Failure::unreachable(message));
             }
             End::Idle(limit) => {
-                if let Some(waits) = waits.filter(|_| progress.told != waits) {
+                if let Some(waits) = waits.filter(|_| progress.reported != waits) {
                     note(&without_partition(waits, trouble.as_deref()));
                 }
                 self.idle(&silent, limit, progress.left)?;
             }
-            End::Done | End::Unread => {}
+            End::Done | End::StdoutClosed => {}
         }
         left.map_err(|error| {
             let Failure { exit, message } = error.into();
@@ -177,9 +177,9 @@ impl Consume {
             if self.exit && is_at_end(consumer, &mut progress.ends)? {
                 break;
             }
-            let records = consumer.poll(POLL).await?;
+            let records = consumer.poll(POLL_TIMEOUT).await?;
             for (partition, reset) in consumer.take_resets() {
-                note(&told(&partition, reset));
+                note(&describe_notice(&partition, reset));
                 if reset.recreated {
                     progress.ends.remove(&partition);
                 }
@@ -189,14 +189,14 @@ impl Consume {
                 progress
                     .ends
                     .retain(|partition, _| !changes.contains_key(partition));
-                note(&told_changes(&changes));
+                note(&describe_changes(&changes));
             }
-            let waits = Waits::of(consumer);
+            let waits = WaitReason::of(consumer);
             if waits != waits_for {
-                (waits_for, since, progress.told) = (waits, Instant::now(), None);
+                (waits_for, since, progress.reported) = (waits, Instant::now(), None);
                 last_progress = since;
             }
-            let limit = match (waits, global.said_timeout()) {
+            let limit = match (waits, global.explicit_timeout()) {
                 (Some(waits), None) => {
                     let idle = self.idle_limit(global);
                     idle.map(|idle| waits.limit(idle, session))
@@ -211,15 +211,15 @@ impl Consume {
                 return Ok(End::Idle(limit));
             }
             if let Some(waits) = waits
-                && progress.told.is_none()
-                && since.elapsed() > PATIENCE
+                && progress.reported.is_none()
+                && since.elapsed() > UNASSIGNED_NOTE_DELAY
             {
-                progress.told = Some(waits);
+                progress.reported = Some(waits);
                 note(&without_partition(waits, consumer.trouble().as_deref()));
             }
             if let Err(error) = self.write(&records, progress, format, global) {
                 return match error.kind() {
-                    ErrorKind::BrokenPipe => Ok(End::Unread),
+                    ErrorKind::BrokenPipe => Ok(End::StdoutClosed),
                     _ => Err(error.into()),
                 };
             }
@@ -261,7 +261,7 @@ impl Consume {
     }
 }
 
-fn without_partition(waits: Waits, trouble: Option<&str>) -> String {
+fn without_partition(waits: WaitReason, trouble: Option<&str>) -> String {
     let why = waits.why(trouble);
     format!("this member has no partition: {why}")
 }
@@ -270,7 +270,7 @@ fn place(record: &ConsumerRecord) -> TopicPartition {
     TopicPartition::new(record.topic.clone(), record.partition)
 }
 
-async fn asked_to_end(interrupt: &mut Signal, terminate: &mut Signal) {
+async fn termination_signal(interrupt: &mut Signal, terminate: &mut Signal) {
     tokio::select! {
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
@@ -296,7 +296,7 @@ fn is_at_end(
 }
 
 /// Formats assignment changes: `assigned: payments-0, payments-1; given back: payments-2`.
-fn told_changes(changes: &BTreeMap<TopicPartition, PartitionChange>) -> String {
+fn describe_changes(changes: &BTreeMap<TopicPartition, PartitionChange>) -> String {
     let words = [
         (PartitionChange::Assigned, "assigned"),
         (PartitionChange::Revoked, "given back"),
@@ -315,12 +315,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_was_killed_is_waited_for_until_its_session_ends() {
+    fn a_killed_member_is_waited_for_until_its_session_expires() {
         let seconds = Duration::from_secs;
         for (waits, idle, session, limit) in [
-            (Waits::ForGroup, 30, 45, 60),
-            (Waits::ForGroup, 30, 10, 30),
-            (Waits::ForPartition, 30, 45, 30),
+            (WaitReason::ForGroup, 30, 45, 60),
+            (WaitReason::ForGroup, 30, 10, 30),
+            (WaitReason::ForPartition, 30, 45, 30),
         ] {
             let found = waits.limit(seconds(idle), seconds(session));
             assert_eq!(found, seconds(limit), "{waits:?} {session}");
@@ -328,14 +328,14 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_told_by_kind() {
+    fn assignment_changes_are_grouped_by_kind() {
         let at = |partition| TopicPartition::new("t", partition);
         let changes = [
             (at(0), PartitionChange::Assigned),
             (at(1), PartitionChange::Revoked),
             (at(2), PartitionChange::Assigned),
         ];
-        let said = told_changes(&BTreeMap::from(changes));
-        assert_eq!(said, "assigned: t-0, t-2; given back: t-1");
+        let shown = describe_changes(&BTreeMap::from(changes));
+        assert_eq!(shown, "assigned: t-0, t-2; given back: t-1");
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kuorum_client::{Consumer, ConsumerConfig, OffsetReset, StartAt, TopicPartition};
 
 use super::{POLL, names};
-use crate::failure::{Failure, WHY_NOT};
+use crate::failure::{Failure, STATUS_HINT};
 
 /// The smallest window: one more round trip costs more than reading this many records.
 const FIRST_WINDOW: i64 = 64;
@@ -112,7 +112,7 @@ pub(super) async fn starts(
         }
         if last_progress.elapsed() > timeout {
             let silent = names(searches.keys());
-            let message = format!("the last records of {silent} cannot be read: {WHY_NOT}");
+            let message = format!("the last records of {silent} cannot be read: {STATUS_HINT}");
             return Err(Failure::unreachable(message));
         }
         for record in consumer.poll(POLL).await? {

@@ -23,23 +23,23 @@ use crate::output::or_dash;
 const BROKER_RESOURCE: i8 = 4;
 
 /// Returns the cluster as the first bootstrap address that answers describes it.
-pub(super) async fn examine(
+pub(super) async fn probe(
     servers: &str,
-    patience: Duration,
+    timeout: Duration,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Arc<View>>, Failure> {
     let config = ConsumerConfig::new(servers)?.with("client.id", "kuorum-cli")?;
     // A client for each address, so that a good address cannot hide a bad one.
-    let asked = config.client.bootstrap_servers.iter().map(async |address| {
+    let requests = config.client.bootstrap_servers.iter().map(async |address| {
         let mut config = config.clone();
         config.client.bootstrap_servers = vec![address.clone()];
         let cluster = Consumer::new(config).cluster().clone();
-        let view = cluster.refresh(0, cluster.deadline(patience)).await;
+        let view = cluster.refresh(0, cluster.deadline(timeout)).await;
         (address, cluster, view)
     });
     let mut first = None;
     let mut advertised = BTreeMap::new();
-    for (address, cluster, view) in join_all(asked).await {
+    for (address, cluster, view) in join_all(requests).await {
         let found = |level, detail| Check::Listeners.found("bootstrap", level, detail);
         let view = match view {
             Ok(view) => view,
@@ -72,10 +72,10 @@ pub(super) async fn examine(
         .iter()
         .map(async |((id, address), (bootstrap, cluster))| {
             let subject = format!("broker {id}");
-            let error = mismatch(cluster, *id, patience).await;
+            let error = mismatch(cluster, *id, timeout).await;
             let error = error.unwrap_or_else(|error| Some(error.to_string()));
             let disks = match error {
-                None => disks(cluster, *id, &subject, patience).await,
+                None => disks(cluster, *id, &subject, timeout).await,
                 Some(_) => Err("the broker was not reached".to_owned()),
             };
             let mut found =
@@ -114,16 +114,16 @@ async fn accepts_and_ignores(address: &str) -> bool {
 async fn mismatch(
     cluster: &Cluster,
     id: i32,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Option<String>, ClientError> {
-    let deadline = cluster.deadline(patience);
+    let deadline = cluster.deadline(timeout);
     let link = cluster.link(id, deadline).await?;
     let request = MetadataRequest {
         topics: Some(Vec::new()),
         ..Default::default()
     };
     if link.call(&request, deadline).await?.cluster_id != cluster.view().cluster_id {
-        return Ok(Some("another cluster answers there".to_owned()));
+        return Ok(Some("the address leads to another cluster".to_owned()));
     }
     // Responses do not identify their sender, but a broker describes only its own configs.
     let request = DescribeConfigsRequest {
@@ -138,16 +138,16 @@ async fn mismatch(
     let refused = results
         .iter()
         .any(|one| one.error_code == ErrorCode::InvalidRequest.code());
-    Ok(refused.then(|| "another broker answers there".to_owned()))
+    Ok(refused.then(|| "the address leads to another broker".to_owned()))
 }
 
 async fn disks(
     cluster: &Cluster,
     id: i32,
     subject: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Vec<Finding>, String> {
-    let deadline = cluster.deadline(patience);
+    let deadline = cluster.deadline(timeout);
     let request = DescribeLogDirsRequest {
         topics: Some(Vec::new()),
     };
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_listener_that_never_accepts_is_told_from_one_that_closes() {
+    async fn a_listener_that_never_accepts_differs_from_one_that_closes() {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap().to_string();
         assert!(accepts_and_ignores(&address).await);

@@ -14,21 +14,22 @@ use crate::failure::Failure;
 
 /// Probes the controllers and brokers over HTTP. `view` is the client metadata, if a broker
 /// responded.
-pub(super) async fn examine(
+pub(super) async fn probe(
     global: &Global,
     view: Option<&View>,
-    patience: Duration,
+    timeout: Duration,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
-    let http = admin::http_client().timeout(patience).build();
-    let http = http.map_err(|error| Failure::usage(format!("cannot speak HTTP: {error}")))?;
+    let http = admin::http_client().timeout(timeout).build();
+    let http =
+        http.map_err(|error| Failure::usage(format!("cannot create an HTTP client: {error}")))?;
     let controllers = controllers(&http, admin::addresses(global.admin()?)?, view, findings).await;
     if controllers.is_empty() {
         return Ok(());
     }
     let admin = Admin::new(&Global {
         admin: Some(controllers.join(",")),
-        timeout: Some(patience.as_secs()),
+        timeout: Some(timeout.as_secs()),
         ..global.clone()
     })?;
     let brokers: Vec<Broker> = admin.list("/brokers").await.unwrap_or_else(|why| {
@@ -51,11 +52,11 @@ pub(super) async fn examine(
                  uses. `kuorum brokers describe ID` shows its state and listeners.",
             ));
         }
-        if let Some(most) = broker.replica_limit {
+        if let Some(max) = broker.replica_limit {
             findings.push(rules::limit(
                 &subject,
                 broker.replicas as f64,
-                most.into(),
+                max.into(),
                 "replicas",
             ));
         }
@@ -64,7 +65,9 @@ pub(super) async fn examine(
     let probes = nodes.iter().map(async |(subject, url)| {
         // Clients do not need this port, so a firewall may rightly block it.
         let found = process(&http, subject, url).await;
-        found.unwrap_or_else(|error| skipped(subject, &format!("{url}: {}", admin::root(&error))))
+        found.unwrap_or_else(|error| {
+            skipped(subject, &format!("{url}: {}", admin::root_cause(&error)))
+        })
     });
     findings.extend(join_all(probes).await.into_iter().flatten());
     Ok(())
@@ -77,27 +80,27 @@ async fn controllers(
     view: Option<&View>,
     findings: &mut Vec<Finding>,
 ) -> Vec<String> {
-    let asked = addresses.iter().map(async |address| {
+    let requests = addresses.iter().map(async |address| {
         let response = http
             .get(format!("{address}{BASE_PATH}/quorum"))
             .send()
             .await?;
         response.error_for_status()?.json::<Quorum>().await
     });
-    let answers = join_all(asked).await;
+    let responses = join_all(requests).await;
     let mut expected = view.and_then(|view| view.cluster_id.clone());
     let mut good = Vec::new();
-    for (address, answer) in addresses.iter().zip(answers) {
+    for (address, response) in addresses.iter().zip(responses) {
         let found = |level, what: String| {
             Check::Listeners.found("admin API", level, format!("{address}: {what}"))
         };
-        findings.push(match answer.map(|quorum| quorum.cluster_id) {
+        findings.push(match response.map(|quorum| quorum.cluster_id) {
             Ok(id) if *expected.get_or_insert_with(|| id.clone()) == id => {
                 good.push(address.clone());
                 found(Level::Ok, format!("cluster {id}"))
             }
             Ok(id) => found(Level::Failed, format!("cluster {id}")).advise(rules::ONE_CLUSTER),
-            Err(error) => found(Level::Failed, admin::root(&error))
+            Err(error) => found(Level::Failed, admin::root_cause(&error))
                 .advise("Check that a controller serves the admin API at each --admin address."),
         });
     }
@@ -116,7 +119,7 @@ async fn process(http: &Client, subject: &str, url: &str) -> reqwest::Result<Vec
     let date = response.headers().get(header::DATE);
     let clock = match date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok()) {
         Some(date) => rules::clock(subject, sent, seconds(date), received),
-        None => Check::Clocks.found(subject, Level::Skipped, "its answer has no date"),
+        None => Check::Clocks.found(subject, Level::Skipped, "its response has no Date header"),
     };
     let metrics = response.error_for_status()?.text().await?;
     let mut findings = vec![clock, rules::open_files(subject, &metrics)];

@@ -113,9 +113,9 @@ pub(super) fn clock(subject: &str, sent: f64, date: f64, received: f64) -> Findi
         2.0..3600.0 => Level::Warning,
         _ => Level::Failed,
     };
-    let most = (date + 1.0 - sent).max(received - date).ceil();
+    let max = (date + 1.0 - sent).max(received - date).ceil();
     let detail = match level {
-        Level::Ok => format!("within {most} s of this machine"),
+        Level::Ok => format!("within {max} s of this machine"),
         _ if ahead > behind => format!("{skew:.0} s ahead of this machine"),
         _ => format!("{skew:.0} s behind this machine"),
     };
@@ -125,18 +125,18 @@ pub(super) fn clock(subject: &str, sent: f64, date: f64, received: f64) -> Findi
     )
 }
 
-fn fullness(used: f64, most: f64) -> Level {
-    match used / most {
+fn fullness(used: f64, max: f64) -> Level {
+    match used / max {
         ..0.8 => Level::Ok,
         0.8..0.95 => Level::Warning,
         _ => Level::Failed,
     }
 }
 
-pub(super) fn limit(subject: &str, used: f64, most: f64, what: &str) -> Finding {
-    let detail = format!("{used} of {most} {what}");
+pub(super) fn limit(subject: &str, used: f64, max: f64, what: &str) -> Finding {
+    let detail = format!("{used} of {max} {what}");
     Check::Limits
-        .found(subject, fullness(used, most), detail)
+        .found(subject, fullness(used, max), detail)
         .advise(
             "Raise the hard limit of open files (LimitNOFILE, ulimit -Hn) and restart the process. \
          A broker carries half as many replicas as it may open files.",
@@ -152,7 +152,7 @@ fn gauge(metrics: &str, series: &str) -> Option<f64> {
 pub(super) fn open_files(subject: &str, metrics: &str) -> Finding {
     let gauge = |series| gauge(metrics, series);
     match (gauge("process_open_fds"), gauge("process_max_fds")) {
-        (Some(open), Some(most)) => limit(subject, open, most, "open files"),
+        (Some(open), Some(max)) => limit(subject, open, max, "open files"),
         _ => Check::Limits.found(
             subject,
             Level::Skipped,
@@ -166,14 +166,14 @@ pub(super) fn connections(subject: &str, metrics: &str) -> Vec<Finding> {
     let judge = |line: &str| {
         let rest = line.strip_prefix("kuorum_broker_connections_limit{listener=\"")?;
         let (listener, rest) = rest.split_once("\",set_by=\"")?;
-        let (set_by, most) = rest.split_once("\"} ")?;
-        let most: f64 = most.parse().ok()?;
+        let (set_by, max) = rest.split_once("\"} ")?;
+        let max: f64 = max.parse().ok()?;
         let series = format!("kuorum_broker_connections{{listener=\"{listener}\"}}");
         let open = gauge(metrics, &series)?;
-        let detail = format!("{open} of {most} {listener} connections (set by {set_by})");
+        let detail = format!("{open} of {max} {listener} connections (set by {set_by})");
         Some(
             Check::Limits
-                .found(subject, fullness(open, most), detail)
+                .found(subject, fullness(open, max), detail)
                 .advise(CONNECTIONS),
         )
     };
@@ -193,8 +193,8 @@ pub(super) fn disk(subject: &str, directory: &DescribeLogDirsResult) -> Finding 
         return found(Level::Skipped, "the broker does not report its size");
     }
     let (total, free) = (directory.total_bytes as f64, directory.usable_bytes as f64);
-    let room = format!("{:.1} of {:.1} GB free", free / 1e9, total / 1e9);
-    found(fullness(total - free, total), &room).advise(
+    let space = format!("{:.1} of {:.1} GB free", free / 1e9, total / 1e9);
+    found(fullness(total - free, total), &space).advise(
         "A full disk takes its log directory offline. Add space, lower retention.ms or \
          retention.bytes, or move replicas away.",
     )
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_rounding_nor_a_slow_answer_is_taken_for_skew() {
+    fn neither_rounding_nor_a_slow_response_counts_as_skew() {
         for (sent, date, received, level, detail) in [
             (100.9, 100.0, 100.95, Level::Ok, "within 1 s"),
             (100.0, 109.0, 110.0, Level::Ok, "within 10 s"),
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn open_files_are_held_against_their_limit() {
+    fn open_files_are_compared_with_their_limit() {
         for (open, level) in [
             ("79", Level::Ok),
             ("80", Level::Warning),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_are_held_against_their_listeners_limit() {
+    fn connections_are_compared_with_their_listeners_limit() {
         for (open, level) in [
             (399, Level::Ok),
             (400, Level::Warning),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_are_judged_by_state_and_room() {
+    fn disks_are_judged_by_state_and_free_space() {
         for (error_code, total_bytes, usable_bytes, level) in [
             (0, 100, 21, Level::Ok),
             (0, 100, 20, Level::Warning),

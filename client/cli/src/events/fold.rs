@@ -7,7 +7,7 @@ use kuorum_admin_api::Event;
 use serde_json::Value;
 
 /// How long after a line's first event further events may be merged into it.
-const TOGETHER_MS: i64 = 10_000;
+const MERGE_WINDOW_MS: i64 = 10_000;
 
 /// One event, or several similar events merged.
 #[derive(Clone, Debug, PartialEq)]
@@ -15,16 +15,16 @@ pub(super) struct Line {
     /// The newest event, so that resuming after its id repeats none of the merged events.
     pub(super) event: Event,
     /// The message without the partition, if the event can be merged.
-    same: Option<String>,
+    merge_key: Option<String>,
     partitions: BTreeSet<i32>,
     begun_ms: i64,
 }
 
 impl Line {
     /// Creates a line from one event.
-    fn new(event: Event, same: Option<String>) -> Self {
+    fn new(event: Event, merge_key: Option<String>) -> Self {
         Self {
-            same,
+            merge_key,
             partitions: event.partition.into_iter().collect(),
             begun_ms: event.at_ms,
             event,
@@ -33,17 +33,17 @@ impl Line {
 
     /// Returns the line's message.
     pub(super) fn message(&self) -> String {
-        match (&self.same, self.partitions.len(), &self.event.topic) {
-            (Some(same), 2.., Some(topic)) => {
-                format!("{topic}, {} partitions: {same}", self.partitions.len())
+        match (&self.merge_key, self.partitions.len(), &self.event.topic) {
+            (Some(merge_key), 2.., Some(topic)) => {
+                format!("{topic}, {} partitions: {merge_key}", self.partitions.len())
             }
             _ => self.event.message.clone(),
         }
     }
 
-    fn takes(&self, event: &Event, same: &str) -> bool {
+    fn can_merge(&self, event: &Event, merge_key: &str) -> bool {
         let partition = event.partition.unwrap_or(-1);
-        self.same.as_deref() == Some(same)
+        self.merge_key.as_deref() == Some(merge_key)
             && self.event.topic == event.topic
             && self.event.cause == event.cause
             && !self.partitions.contains(&partition)
@@ -57,17 +57,17 @@ pub(super) struct Lines(Vec<Line>);
 impl Lines {
     /// Merges or buffers an event. If it cannot be merged, returns it as a line of its own.
     pub(super) fn take(&mut self, event: Event) -> Option<Line> {
-        let Some(same) = same(&event) else {
+        let Some(merge_key) = merge_key(&event) else {
             return Some(Line::new(event, None));
         };
-        let recent = |line: &&mut Line| event.at_ms - line.begun_ms <= TOGETHER_MS;
+        let recent = |line: &&mut Line| event.at_ms - line.begun_ms <= MERGE_WINDOW_MS;
         let mut lines = self.0.iter_mut().rev().take_while(recent);
-        match lines.find(|line| line.takes(&event, &same)) {
+        match lines.find(|line| line.can_merge(&event, &merge_key)) {
             Some(line) => {
                 line.partitions.extend(event.partition);
                 line.event = event;
             }
-            None => self.0.push(Line::new(event, Some(same))),
+            None => self.0.push(Line::new(event, Some(merge_key))),
         }
         None
     }
@@ -99,14 +99,15 @@ pub(super) fn each(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
 }
 
 /// Whether no event older than `oldest_ms` could be merged into these lines.
-pub(super) fn are_whole(lines: &[Line], oldest_ms: i64) -> bool {
-    let may_grow = |line: &Line| line.same.is_some() && line.begun_ms - oldest_ms <= TOGETHER_MS;
+pub(super) fn are_complete(lines: &[Line], oldest_ms: i64) -> bool {
+    let may_grow =
+        |line: &Line| line.merge_key.is_some() && line.begun_ms - oldest_ms <= MERGE_WINDOW_MS;
     !lines.iter().any(may_grow)
 }
 
 /// Returns the partition-independent message by which events are merged, if this event can be. It
 /// omits epochs and replica order, which differ between partitions.
-fn same(event: &Event) -> Option<String> {
+fn merge_key(event: &Event) -> Option<String> {
     // Kafka's internal topics have this prefix.
     let is_internal = event.topic.as_ref()?.starts_with("__");
     if !is_internal || event.partition.is_none() {
@@ -133,8 +134,8 @@ fn same(event: &Event) -> Option<String> {
             let broker = |name| field(name).as_i64();
             let before = broker("previous_leader").map_or("nobody".to_owned(), |id| id.to_string());
             Some(match broker("leader") {
-                Some(leader) => format!("broker {leader} leads, before it {before}"),
-                None => format!("nobody leads, before it {before}"),
+                Some(leader) => format!("broker {leader} leads, previously {before}"),
+                None => format!("nobody leads, previously {before}"),
             })
         }
         _ => None,
@@ -148,8 +149,8 @@ mod tests {
     use super::*;
 
     /// An event in a partition of a topic.
-    fn event(id: i64, at_ms: i64, place: (&str, i32), kind: &str, details: &Value) -> Event {
-        let (topic, partition) = place;
+    fn event(id: i64, at_ms: i64, location: (&str, i32), kind: &str, details: &Value) -> Event {
+        let (topic, partition) = location;
         let event = json!({
             "id": id, "at_ms": at_ms, "type": kind, "topic": topic, "topic_id": null, "partition": partition, "broker": null,
             "cause": "why", "message": format!("event {id}"), "metadata_offset": 1, "details": details,
@@ -158,34 +159,37 @@ mod tests {
     }
 
     #[test]
-    fn what_many_partitions_of_an_internal_topic_go_through_is_one_line() {
-        const OURS: &str = "__consumer_offsets";
+    fn similar_events_of_an_internal_topic_are_merged() {
+        const INTERNAL: &str = "__consumer_offsets";
         let shrunk = |previous: [i32; 3]| json!({ "isr": [3, 1], "previous_isr": previous });
         let grown = json!({ "isr": [1, 2, 3], "previous_isr": [3, 1] });
         let led = |by: i32, unclean: bool| json!({ "leader": by, "previous_leader": 2, "unclean": unclean });
         let events = [
-            event(1, 0, (OURS, 0), "isr_shrunk", &shrunk([2, 3, 1])),
-            event(2, 0, (OURS, 0), "leader_changed", &led(3, false)),
-            event(3, 0, (OURS, 1), "isr_shrunk", &shrunk([3, 1, 2])),
-            event(4, 1, (OURS, 1), "leader_changed", &led(3, false)),
-            event(5, 1, (OURS, 2), "leader_changed", &led(1, false)),
-            event(6, 1, (OURS, 3), "leader_changed", &led(3, true)),
+            event(1, 0, (INTERNAL, 0), "isr_shrunk", &shrunk([2, 3, 1])),
+            event(2, 0, (INTERNAL, 0), "leader_changed", &led(3, false)),
+            event(3, 0, (INTERNAL, 1), "isr_shrunk", &shrunk([3, 1, 2])),
+            event(4, 1, (INTERNAL, 1), "leader_changed", &led(3, false)),
+            event(5, 1, (INTERNAL, 2), "leader_changed", &led(1, false)),
+            event(6, 1, (INTERNAL, 3), "leader_changed", &led(3, true)),
             event(7, 1, ("payments", 0), "isr_shrunk", &shrunk([2, 3, 1])),
             event(8, 1, ("payments", 1), "isr_shrunk", &shrunk([2, 3, 1])),
-            event(9, 900, (OURS, 0), "isr_expanded", &grown),
-            event(10, 9_000, (OURS, 1), "isr_expanded", &grown),
-            // The same kind of event recurs for the same partition, and much later for another.
-            event(11, 9_100, (OURS, 1), "isr_expanded", &grown),
-            event(12, 30_000, (OURS, 2), "isr_expanded", &grown),
+            event(9, 900, (INTERNAL, 0), "isr_expanded", &grown),
+            event(10, 9_000, (INTERNAL, 1), "isr_expanded", &grown),
+            // Again, and much later.
+            event(11, 9_100, (INTERNAL, 1), "isr_expanded", &grown),
+            event(12, 30_000, (INTERNAL, 2), "isr_expanded", &grown),
         ];
         let lines = folded(events.clone());
-        let said: Vec<(i64, String)> = lines
+        let shown: Vec<(i64, String)> = lines
             .iter()
             .map(|line| (line.event.id, line.message()))
             .collect();
-        let said: Vec<(i64, &str)> = said.iter().map(|(id, text)| (*id, text.as_str())).collect();
+        let shown: Vec<(i64, &str)> = shown
+            .iter()
+            .map(|(id, text)| (*id, text.as_str()))
+            .collect();
         assert_eq!(
-            said,
+            shown,
             [
                 (
                     3,
@@ -193,7 +197,7 @@ mod tests {
                 ),
                 (
                     4,
-                    "__consumer_offsets, 2 partitions: broker 3 leads, before it 2"
+                    "__consumer_offsets, 2 partitions: broker 3 leads, previously 2"
                 ),
                 (5, "event 5"),
                 (6, "event 6"),
@@ -208,11 +212,11 @@ mod tests {
             ]
         );
         assert!(
-            !are_whole(&lines, 0),
+            !are_complete(&lines, 0),
             "there may be more of the first lines"
         );
-        assert!(are_whole(&lines[8..], 0));
-        assert!(are_whole(&lines[3..6], 0), "they stand for themselves");
+        assert!(are_complete(&lines[8..], 0));
+        assert!(are_complete(&lines[3..6], 0), "they stand for themselves");
         assert_eq!(each(events).len(), 12);
     }
 }

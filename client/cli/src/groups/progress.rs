@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use kuorum_admin_api::{Group, GroupDetail, GroupPage, Quorum};
 
 use crate::Global;
-use crate::admin::{Admin, escaped};
+use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
 
 /// Timeout for the admin API, in seconds.
-const PATIENCE: u64 = 3;
+const TIMEOUT_SECONDS: u64 = 3;
 
 /// A result and the id of the cluster that returned it.
 pub(super) struct Found<T> {
@@ -33,9 +33,9 @@ impl<T> Found<T> {
     }
 }
 
-async fn ask(global: &Global) -> Result<(Admin, String), Failure> {
+async fn fetch(global: &Global) -> Result<(Admin, String), Failure> {
     let admin = Admin::new(&Global {
-        timeout: Some(PATIENCE.min(global.timeout().as_secs())),
+        timeout: Some(TIMEOUT_SECONDS.min(global.timeout().as_secs())),
         ..global.clone()
     })?;
     let quorum: Quorum = admin.get_now("/quorum").await?;
@@ -44,7 +44,7 @@ async fn ask(global: &Global) -> Result<(Admin, String), Failure> {
 
 /// All groups by name.
 pub(super) async fn all(global: &Global) -> Result<Found<BTreeMap<String, Group>>, Failure> {
-    let (admin, cluster_id) = ask(global).await?;
+    let (admin, cluster_id) = fetch(global).await?;
     let mut found = BTreeMap::new();
     let mut path = "/groups".to_owned();
     loop {
@@ -55,7 +55,7 @@ pub(super) async fn all(global: &Global) -> Result<Found<BTreeMap<String, Group>
                 .map(|group| (group.name.clone(), group)),
         );
         match page.next_page_token {
-            Some(token) => path = format!("/groups?page_token={}", escaped(&token)),
+            Some(token) => path = format!("/groups?page_token={}", percent_encoded(&token)),
             None => return Ok(Found { cluster_id, found }),
         }
     }
@@ -63,8 +63,8 @@ pub(super) async fn all(global: &Global) -> Result<Found<BTreeMap<String, Group>
 
 /// One group.
 pub(super) async fn one(global: &Global, group: &str) -> Result<Found<GroupDetail>, Failure> {
-    let (admin, cluster_id) = ask(global).await?;
-    let path = format!("/groups/{}", escaped(group));
+    let (admin, cluster_id) = fetch(global).await?;
+    let path = format!("/groups/{}", percent_encoded(group));
     let detail: GroupDetail = admin.get_now(&path).await?;
     Ok(Found {
         cluster_id,
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_clusters_groups_are_not_believed() {
+    fn the_groups_of_another_cluster_are_ignored() {
         for (asked, is_believed) in [(Some("a"), true), (None, true), (Some("b"), false)] {
             let found = Found {
                 cluster_id: "a".to_owned(),

@@ -23,15 +23,15 @@ use crate::failure::Failure;
 use crate::{Bootstrap, Global, waiting};
 
 /// How long to wait for unresponsive brokers before showing partial results.
-const FOR_ALL: Duration = Duration::from_secs(5);
+const PARTIAL_RESULT_WAIT: Duration = Duration::from_secs(5);
 /// Timeout for listing one broker's groups.
-const ANSWER: Duration = Duration::from_secs(2);
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two tries.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// How long to retry an unknown topic, since a new topic takes time to reach all brokers.
-const TO_BE_KNOWN: Duration = Duration::from_secs(1);
+const UNKNOWN_TOPIC_GRACE: Duration = Duration::from_secs(1);
 /// Maximum number of groups per DescribeGroups request.
-const AT_ONCE: usize = 500;
+const MAX_GROUPS_PER_REQUEST: usize = 500;
 
 /// A group in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -86,7 +86,7 @@ impl Brokers {
     }
 
     /// Awaits `work`, printing a progress note if no broker responds.
-    pub(super) async fn patiently<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn with_progress_note<T>(&self, work: impl Future<Output = T>) -> T {
         waiting::for_brokers(self.consumer.cluster(), work).await
     }
 
@@ -99,14 +99,15 @@ impl Brokers {
         loop {
             let view = cluster.refresh(seen, self.deadline).await?;
             seen = view.version;
-            let until = *until.get_or_insert(self.deadline.min(Instant::now() + FOR_ALL));
-            let answers = view.brokers.keys().map(|broker| async {
-                let deadline = self.deadline.min(Instant::now() + ANSWER);
+            let until =
+                *until.get_or_insert(self.deadline.min(Instant::now() + PARTIAL_RESULT_WAIT));
+            let responses = view.brokers.keys().map(|broker| async {
+                let deadline = self.deadline.min(Instant::now() + LIST_TIMEOUT);
                 (*broker, self.list_of(*broker, deadline).await)
             });
             let (mut groups, mut silent) = (BTreeMap::new(), BTreeMap::new());
-            for (broker, answer) in join_all(answers).await {
-                match answer {
+            for (broker, response) in join_all(responses).await {
+                match response {
                     Ok(listed) => {
                         let named = listed.into_iter().map(|group| (group.group.clone(), group));
                         groups.extend(named);
@@ -118,21 +119,21 @@ impl Brokers {
                 }
             }
             // A failed broker's groups move to other coordinators, so a retry queries all brokers.
-            if silent.is_empty() || Instant::now() + PAUSE >= until {
+            if silent.is_empty() || Instant::now() + RETRY_BACKOFF >= until {
                 return Ok((groups.into_values().collect(), silent));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
     }
 
     /// The groups that one broker coordinates.
     async fn list_of(&self, broker: i32, deadline: Instant) -> Result<Vec<Listed>, ClientError> {
         let link = self.consumer.cluster().link(broker, deadline).await?;
-        let answer = link.call(&ListGroupsRequest::default(), deadline).await?;
-        refused(answer.error_code, || {
+        let response = link.call(&ListGroupsRequest::default(), deadline).await?;
+        refused(response.error_code, || {
             format!("the groups of broker {broker}")
         })?;
-        let mut listed: Vec<Listed> = answer
+        let mut listed: Vec<Listed> = response
             .groups
             .into_iter()
             .map(|group| Listed {
@@ -146,13 +147,13 @@ impl Brokers {
                 stuck: None,
             })
             .collect();
-        for groups in listed.chunks_mut(AT_ONCE) {
+        for groups in listed.chunks_mut(MAX_GROUPS_PER_REQUEST) {
             let request = DescribeGroupsRequest {
                 groups: groups.iter().map(|group| group.group.clone()).collect(),
                 ..DescribeGroupsRequest::default()
             };
-            let answer = link.call(&request, deadline).await?;
-            let described = answer.groups.into_iter();
+            let response = link.call(&request, deadline).await?;
+            let described = response.groups.into_iter();
             let mut described: BTreeMap<String, DescribedGroup> = described
                 .map(|group| (group.group_id.clone(), group))
                 .collect();
@@ -178,12 +179,12 @@ impl Brokers {
             ..DescribeGroupsRequest::default()
         };
         let cluster = self.consumer.cluster();
-        let (coordinator, answer) = cluster
-            .ask_coordinator(group, &request, self.deadline, |answer| {
-                ErrorCode::from(answer.groups.first().map_or(0, |group| group.error_code))
+        let (coordinator, response) = cluster
+            .ask_coordinator(group, &request, self.deadline, |response| {
+                ErrorCode::from(response.groups.first().map_or(0, |group| group.error_code))
             })
             .await?;
-        let found = answer.groups.into_iter().next().ok_or_else(empty)?;
+        let found = response.groups.into_iter().next().ok_or_else(empty)?;
         let code = ErrorCode::from(found.error_code);
         if code == ErrorCode::GroupIdNotFound || (code.is_none() && found.group_state == "Dead") {
             return Ok(None);
@@ -207,10 +208,10 @@ impl Brokers {
             ..OffsetFetchRequest::default()
         };
         let cluster = self.consumer.cluster();
-        let (_, answer) = cluster
-            .ask_coordinator(group, &request, self.deadline, |answer| {
-                let of_group = answer.groups.first().map(|group| group.error_code);
-                ErrorCode::from(of_group.unwrap_or(answer.error_code))
+        let (_, response) = cluster
+            .ask_coordinator(group, &request, self.deadline, |response| {
+                let of_group = response.groups.first().map(|group| group.error_code);
+                ErrorCode::from(of_group.unwrap_or(response.error_code))
             })
             .await?;
         let mut committed = BTreeMap::new();
@@ -219,7 +220,7 @@ impl Brokers {
                 committed.insert(TopicPartition::new(topic, partition), offset);
             }
         };
-        match answer.groups.into_iter().next() {
+        match response.groups.into_iter().next() {
             Some(found) => {
                 refused(found.error_code, || format!("offsets of group {group}"))?;
                 for topic in found.topics {
@@ -234,8 +235,8 @@ impl Brokers {
                 }
             }
             None => {
-                refused(answer.error_code, || format!("offsets of group {group}"))?;
-                for topic in answer.topics {
+                refused(response.error_code, || format!("offsets of group {group}"))?;
+                for topic in response.topics {
                     for at in topic.partitions {
                         take(
                             &topic.name,
@@ -276,8 +277,8 @@ impl Brokers {
     ) -> Result<(BTreeMap<TopicPartition, Range<i64>>, Option<ClientError>), Failure> {
         let there = self.existing(partitions).await?;
         let left = self.deadline.saturating_duration_since(Instant::now());
-        let patience = FOR_ALL.min(left);
-        let find = |place| self.consumer.offsets_found(&there, place, patience);
+        let timeout = PARTIAL_RESULT_WAIT.min(left);
+        let find = |position| self.consumer.offsets_found(&there, position, timeout);
         let ((starts, no_start), (ends, no_end)) =
             tokio::join!(find(StartAt::Beginning), find(StartAt::End));
         let logs = ends.into_iter().filter_map(|(at, end)| {
@@ -289,19 +290,19 @@ impl Brokers {
 
     /// Looks up the offset of `place` in each partition; −1 if no record is at or after the
     /// timestamp.
-    pub(super) async fn places(
+    pub(super) async fn list_offsets(
         &self,
         partitions: &[TopicPartition],
-        place: StartAt,
+        position: StartAt,
     ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
         let left = self.deadline.saturating_duration_since(Instant::now());
-        Ok(self.consumer.offsets(partitions, place, left).await?)
+        Ok(self.consumer.offsets(partitions, position, left).await?)
     }
 
     /// How many partitions a topic has.
     pub(super) async fn partitions(&self, topic: &str) -> Result<i32, Failure> {
         let cluster = self.consumer.cluster();
-        let soon = self.deadline.min(Instant::now() + TO_BE_KNOWN);
+        let soon = self.deadline.min(Instant::now() + UNKNOWN_TOPIC_GRACE);
         let known = match cluster.topic(topic, soon).await {
             Err(ClientError::UnknownTopic(topic)) => {
                 return Err(Failure::refused(format!("there is no topic {topic}")));
@@ -341,17 +342,17 @@ impl Brokers {
             ..OffsetCommitRequest::default()
         };
         let cluster = self.consumer.cluster();
-        let (_, answer) = cluster
-            .ask_coordinator(group, &request, self.deadline, |answer| {
+        let (_, response) = cluster
+            .ask_coordinator(group, &request, self.deadline, |response| {
                 // Retrying the whole request is safe: committing an offset again has no further
                 // effect.
-                let all = answer.topics.iter().flat_map(|topic| &topic.partitions);
+                let all = response.topics.iter().flat_map(|topic| &topic.partitions);
                 let mut codes = all.map(|at| ErrorCode::from(at.error_code));
                 codes.find(|code| code.is_retriable()).unwrap_or_default()
             })
             .await?;
         let mut refused = BTreeMap::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             for at in topic.partitions {
                 match ErrorCode::from(at.error_code) {
                     ErrorCode::None => {}
@@ -374,12 +375,12 @@ impl Brokers {
             groups_names: vec![group.to_owned()],
         };
         let cluster = self.consumer.cluster();
-        let (_, answer) = cluster
-            .ask_coordinator(group, &request, self.deadline, |answer| {
-                ErrorCode::from(answer.results.first().map_or(0, |group| group.error_code))
+        let (_, response) = cluster
+            .ask_coordinator(group, &request, self.deadline, |response| {
+                ErrorCode::from(response.results.first().map_or(0, |group| group.error_code))
             })
             .await?;
-        let result = answer.results.first().ok_or_else(empty)?;
+        let result = response.results.first().ok_or_else(empty)?;
         match ErrorCode::from(result.error_code) {
             ErrorCode::NonEmptyGroup => Err(has_members_now(group)),
             // The group existed a moment ago, so an earlier attempt or another client deleted it.
@@ -392,12 +393,12 @@ impl Brokers {
 /// The error for a member that joined after the group was checked to be empty.
 fn has_members_now(group: &str) -> Failure {
     Failure::refused(format!(
-        "nothing was changed: somebody has just joined group {group}; `kuorum groups describe` says who"
+        "nothing was changed: a member has just joined group {group}; `kuorum groups describe` shows it"
     ))
 }
 
 fn empty() -> Failure {
-    Failure::refused("the broker's answer is empty")
+    Failure::refused("the broker's response is empty")
 }
 
 /// Converts a response's error code, which has no message, to a `Result`.

@@ -29,7 +29,7 @@ pub(crate) struct Reset {
     pub(super) bootstrap: Bootstrap,
     /// A topic, or some of its partitions: payments, payments:0,1; may be repeated
     #[arg(short, long, value_name = "TOPIC[:PARTITIONS]", value_parser = chosen)]
-    topic: Vec<Chosen>,
+    topic: Vec<TopicSelection>,
     /// All partitions for which the group has committed offsets
     #[arg(long)]
     all_topics: bool,
@@ -64,13 +64,13 @@ pub(crate) struct Reset {
 
 /// A topic, and which of its partitions; all if none is named.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Chosen {
+struct TopicSelection {
     topic: String,
     partitions: Vec<i32>,
 }
 
 /// Reads `payments` or `payments:0,1`.
-fn chosen(text: &str) -> Result<Chosen, String> {
+fn chosen(text: &str) -> Result<TopicSelection, String> {
     let (topic, partitions) = match text.split_once(':') {
         None => (text, Vec::new()),
         Some((topic, partitions)) => {
@@ -83,7 +83,7 @@ fn chosen(text: &str) -> Result<Chosen, String> {
     };
     match topic.trim() {
         "" => Err("the topic's name is missing".to_owned()),
-        topic => Ok(Chosen {
+        topic => Ok(TopicSelection {
             topic: topic.to_owned(),
             partitions,
         }),
@@ -100,7 +100,7 @@ fn offset(text: &str) -> Result<i64, String> {
 
 /// The target of a reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum To {
+enum ResetTarget {
     Earliest,
     Latest,
     Offset(i64),
@@ -111,31 +111,34 @@ enum To {
 
 /// A partition's log range and committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Known {
+struct PartitionState {
     start: i64,
     end: i64,
     committed: Option<i64>,
 }
 
 /// Returns the new offset, if any, and an optional remark for the user.
-fn planned(to: To, known: Known) -> (Option<i64>, Option<String>) {
-    let Known {
+fn planned(to: ResetTarget, known: PartitionState) -> (Option<i64>, Option<String>) {
+    let PartitionState {
         start,
         end,
         committed,
     } = known;
     let wanted = match (to, committed) {
-        (To::Earliest, _) => start,
-        (To::Latest, _) => end,
-        (To::Offset(offset), _) | (To::Time(Some(offset)), _) => offset,
-        (To::Time(None), _) => {
-            return (Some(end), Some("no record is so late: the end".to_owned()));
+        (ResetTarget::Earliest, _) => start,
+        (ResetTarget::Latest, _) => end,
+        (ResetTarget::Offset(offset), _) | (ResetTarget::Time(Some(offset)), _) => offset,
+        (ResetTarget::Time(None), _) => {
+            return (
+                Some(end),
+                Some("no record at or after that time: the end".to_owned()),
+            );
         }
-        (To::Shift(records), Some(committed)) => committed.saturating_add(records),
-        (To::Shift(_), None) => {
+        (ResetTarget::Shift(records), Some(committed)) => committed.saturating_add(records),
+        (ResetTarget::Shift(_), None) => {
             return (
                 None,
-                Some("left as it is: nothing is committed that could be shifted".to_owned()),
+                Some("unchanged: no committed offset to shift".to_owned()),
             );
         }
     };
@@ -187,16 +190,22 @@ impl Reset {
             false => BTreeMap::new(),
         };
         let partitions = self.partitions(brokers, &committed).await?;
-        let starts = brokers.places(&partitions, StartAt::Beginning).await?;
-        let ends = brokers.places(&partitions, StartAt::End).await?;
+        let starts = brokers
+            .list_offsets(&partitions, StartAt::Beginning)
+            .await?;
+        let ends = brokers.list_offsets(&partitions, StartAt::End).await?;
         let at_time = match at {
-            Some(at) => brokers.places(&partitions, StartAt::Timestamp(at)).await?,
+            Some(at) => {
+                brokers
+                    .list_offsets(&partitions, StartAt::Timestamp(at))
+                    .await?
+            }
             None => BTreeMap::new(),
         };
         let mut steps = Vec::with_capacity(partitions.len());
         let mut new = BTreeMap::new();
         for at in &partitions {
-            let known = Known {
+            let known = PartitionState {
                 start: starts[at],
                 end: ends[at],
                 committed: committed.get(at).copied(),
@@ -216,7 +225,7 @@ impl Reset {
         }
         if new.is_empty() {
             return Err(Failure::refused(format!(
-                "group {} has committed nothing there that could be shifted",
+                "group {} has no committed offsets to shift",
                 self.group
             )));
         }
@@ -237,8 +246,8 @@ impl Reset {
         };
         show(&report, output)?;
         match refused.len() {
-            0 if self.execute => note(&format!("group {} goes on there", self.group)),
-            0 => note("nothing is changed yet: the same with --execute does it"),
+            0 if self.execute => note(&format!("group {} resumes at these offsets", self.group)),
+            0 => note("dry run: add --execute to apply the reset"),
             count if count == new.len() => return Err(Failure::refused("nothing was changed")),
             _ => return Err(Failure::partial("not all offsets were changed")),
         }
@@ -246,13 +255,13 @@ impl Reset {
     }
 
     /// Returns the reset target for a partition. `at_time` is the result of its timestamp lookup.
-    fn to(&self, at_time: Option<i64>) -> To {
+    fn to(&self, at_time: Option<i64>) -> ResetTarget {
         match (self.to_offset, self.shift_by) {
-            (Some(offset), _) => To::Offset(offset),
-            (None, Some(records)) => To::Shift(records),
-            (None, None) if self.to_earliest => To::Earliest,
-            (None, None) if self.to_latest => To::Latest,
-            (None, None) => To::Time(at_time.filter(|offset| *offset >= 0)),
+            (Some(offset), _) => ResetTarget::Offset(offset),
+            (None, Some(records)) => ResetTarget::Shift(records),
+            (None, None) if self.to_earliest => ResetTarget::Earliest,
+            (None, None) if self.to_latest => ResetTarget::Latest,
+            (None, None) => ResetTarget::Time(at_time.filter(|offset| *offset >= 0)),
         }
     }
 
@@ -268,14 +277,14 @@ impl Reset {
                 .await?;
             return match there.is_empty() {
                 true => Err(Failure::refused(format!(
-                    "group {} has committed nothing yet: name what it is to read with --topic",
+                    "group {} has no committed offsets: name the topics with --topic",
                     self.group
                 ))),
                 false => Ok(there),
             };
         }
         let mut partitions = BTreeSet::new();
-        for Chosen {
+        for TopicSelection {
             topic,
             partitions: chosen,
         } in &self.topic
@@ -322,44 +331,59 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_goes_on_at_a_record_that_is_there() {
+    fn offsets_are_clamped_to_the_log() {
         let rows = [
-            // (target, committed offset, new offset, expected remark); the log has records 10 to 99
-            (To::Earliest, Some(50), Some(10), None),
-            (To::Latest, None, Some(100), None),
-            (To::Offset(70), Some(50), Some(70), None),
-            (To::Offset(100), None, Some(100), None),
-            (To::Offset(3), None, Some(10), Some("before")),
-            (To::Offset(101), None, Some(100), Some("past")),
-            (To::Time(Some(42)), None, Some(42), None),
-            (To::Time(None), Some(50), Some(100), Some("so late")),
-            (To::Shift(5), Some(50), Some(55), None),
-            (To::Shift(-5), Some(50), Some(45), None),
-            (To::Shift(-45), Some(50), Some(10), Some("before")),
-            (To::Shift(i64::MAX), Some(50), Some(100), Some("past")),
-            (To::Shift(-5), None, None, Some("nothing is committed")),
-            // Retention advanced the log start, or an unclean election truncated the end.
-            (To::Shift(0), Some(4), Some(10), Some("before")),
-            (To::Shift(0), Some(200), Some(100), Some("past")),
+            // (to, committed, new, whether something is said of it); the log has records 10 to 99
+            (ResetTarget::Earliest, Some(50), Some(10), None),
+            (ResetTarget::Latest, None, Some(100), None),
+            (ResetTarget::Offset(70), Some(50), Some(70), None),
+            (ResetTarget::Offset(100), None, Some(100), None),
+            (ResetTarget::Offset(3), None, Some(10), Some("before")),
+            (ResetTarget::Offset(101), None, Some(100), Some("past")),
+            (ResetTarget::Time(Some(42)), None, Some(42), None),
+            (
+                ResetTarget::Time(None),
+                Some(50),
+                Some(100),
+                Some("at or after that time"),
+            ),
+            (ResetTarget::Shift(5), Some(50), Some(55), None),
+            (ResetTarget::Shift(-5), Some(50), Some(45), None),
+            (ResetTarget::Shift(-45), Some(50), Some(10), Some("before")),
+            (
+                ResetTarget::Shift(i64::MAX),
+                Some(50),
+                Some(100),
+                Some("past"),
+            ),
+            (
+                ResetTarget::Shift(-5),
+                None,
+                None,
+                Some("no committed offset"),
+            ),
+            // Retention went on, or an unclean election took the end away.
+            (ResetTarget::Shift(0), Some(4), Some(10), Some("before")),
+            (ResetTarget::Shift(0), Some(200), Some(100), Some("past")),
         ];
-        for (to, committed, new, said) in rows {
-            let known = Known {
+        for (to, committed, new, shown) in rows {
+            let known = PartitionState {
                 start: 10,
                 end: 100,
                 committed,
             };
             let (offset, remark) = planned(to, known);
             assert_eq!(offset, new, "{to:?} from {committed:?}");
-            match (remark, said) {
+            match (remark, shown) {
                 (None, None) => {}
-                (Some(remark), Some(said)) if remark.contains(said) => {}
+                (Some(remark), Some(shown)) if remark.contains(shown) => {}
                 (remark, _) => panic!("{to:?} from {committed:?}: {remark:?}"),
             }
         }
     }
 
     #[test]
-    fn partitions_stand_behind_the_topic() {
+    fn partitions_follow_the_topic_name() {
         let rows = [
             ("payments", Some(vec![])),
             ("payments:0", Some(vec![0])),
@@ -370,7 +394,7 @@ mod tests {
             (":1", None),
         ];
         for (text, expected) in rows {
-            let expected = expected.map(|partitions| Chosen {
+            let expected = expected.map(|partitions| TopicSelection {
                 topic: "payments".to_owned(),
                 partitions,
             });
