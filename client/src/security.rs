@@ -26,6 +26,39 @@ use self::tokens::{Source, Tokens};
 use crate::config::security::SecuritySettings;
 use crate::error::ClientError;
 
+impl SecuritySettings {
+    /// Gets a new OAUTHBEARER token, for use with the admin API. Returns `None` if the settings
+    /// name another mechanism or none.
+    ///
+    /// # Errors
+    /// If the settings are invalid, or no token can be obtained.
+    pub async fn fetch_token(&self) -> Result<Option<String>, ClientError> {
+        let security = self.resolve();
+        let security = security.map_err(|error| ClientError::Authentication(error.to_string()))?;
+        match self.tokens(security.sasl.as_ref(), &Clock::system())? {
+            Some(tokens) => Ok(Some(tokens.get().await?.expose().clone())),
+            None => Ok(None),
+        }
+    }
+
+    fn tokens(
+        &self,
+        sasl: Option<&ClientSasl>,
+        clock: &Clock,
+    ) -> Result<Option<Arc<Tokens>>, ClientError> {
+        let source = match (sasl, &self.token_provider) {
+            (Some(ClientSasl::OAuthBearer { .. }), Some(provider)) => {
+                Some(Source::Provider(provider.clone()))
+            }
+            (Some(ClientSasl::OAuthBearer { endpoint, .. }), None) => {
+                endpoint.as_ref().map(Source::of_endpoint).transpose()?
+            }
+            _ => None,
+        };
+        Ok(source.map(|source| Arc::new(Tokens::new(source, clock.clone()))))
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Dialer {
     network: Arc<dyn Dialing>,
@@ -127,17 +160,7 @@ impl Dialer {
             }
             network = Arc::new(connector(security.tls).await?);
         }
-        let source = match (&security.sasl, &self.settings.token_provider) {
-            (Some(ClientSasl::OAuthBearer { .. }), Some(provider)) => {
-                Some(Source::Provider(provider.clone()))
-            }
-            (Some(ClientSasl::OAuthBearer { endpoint, .. }), None) => {
-                let endpoint = endpoint.as_ref();
-                endpoint.map(Source::of_endpoint).transpose()?
-            }
-            _ => None,
-        };
-        let tokens = source.map(|source| Arc::new(Tokens::new(source, self.clock.clone())));
+        let tokens = self.settings.tokens(security.sasl.as_ref(), &self.clock)?;
         if let Some(options) = security.sasl {
             let tokens = tokens.clone();
             network = Arc::new(SaslDialer::new(

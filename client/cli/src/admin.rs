@@ -3,14 +3,18 @@
 //! Invariant: all retries share one deadline. A request that may have been executed is retried only
 //! if repeating it is harmless.
 
+mod http;
+
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use kuorum_admin_api::{BASE_PATH, FieldError, Page, Problem};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{Method, Response, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub(crate) use self::http::Http;
 use crate::Global;
 use crate::failure::Failure;
 use crate::output::note;
@@ -23,40 +27,36 @@ const FIRST_GET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of the liveness check.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Starts building an HTTP client that uses no proxy and loads no system certificates.
-pub(crate) fn http_client() -> reqwest::ClientBuilder {
-    // reqwest panics without a provider. An error here means that one is installed already.
-    #[allow(
-        deprecated,
-        reason = "ring is the only provider that this project builds"
-    )]
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    reqwest::Client::builder().no_proxy().tls_certs_only([])
-}
-
 /// A client for the controllers' admin API.
 #[derive(Debug)]
 pub(crate) struct Admin {
     addresses: Vec<String>,
-    client: reqwest::Client,
+    http: Http,
     deadline: Instant,
     timeout: Duration,
 }
 
 impl Admin {
     pub(crate) fn new(global: &Global) -> Result<Self, Failure> {
-        let addresses = addresses(global.admin()?)?;
-        let client = http_client()
-            .connect_timeout(Duration::from_secs(2).min(global.timeout()))
-            .build()
-            .map_err(|error| Failure::usage(format!("cannot create an HTTP client: {error}")))?;
+        let addresses = addresses(global.admin()?, global.config.scheme())?;
         let timeout = global.timeout();
         Ok(Self {
             addresses,
-            client,
+            http: Http::new(global),
             deadline: Instant::now() + timeout,
             timeout,
         })
+    }
+
+    /// Fails unless a password may be sent to every address.
+    pub(crate) fn check_confidential(&self) -> Result<(), Failure> {
+        match self.addresses.iter().find(|it| !http::is_confidential(it)) {
+            Some(address) => Err(Failure::usage(format!(
+                "the password would reach {address} unencrypted: use https://, or run this on \
+                 the controller's machine with --admin localhost:PORT"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Reads one resource.
@@ -80,7 +80,7 @@ impl Admin {
         loop {
             let path = match &token {
                 None => path.to_owned(),
-                Some(token) => format!("{path}?page_token={}", percent_encoded(token)),
+                Some(token) => with_query(path, &[("page_token", token)])?,
             };
             let page: Page<T> = self.get(&path).await?;
             items.extend(page.items);
@@ -149,9 +149,11 @@ impl Admin {
             }
             let at = turn % self.addresses.len();
             let address = &self.addresses[at];
+            let url = format!("{address}{BASE_PATH}{path}");
             let request = self
-                .client
-                .get(format!("{address}{BASE_PATH}{path}"))
+                .http
+                .request(Method::GET, &url)
+                .await?
                 .header("accept", "text/event-stream")
                 .header("last-event-id", last_id);
             let outcome = match tokio::time::timeout(left, request.send()).await {
@@ -159,12 +161,12 @@ impl Admin {
                 Ok(Ok(response)) => {
                     let problem = problem(response).await;
                     if !problem.retriable {
-                        return Err(refusal(&problem));
+                        return Err(self.http.rejection(&url, &problem));
                     }
                     Outcome::Retriable(problem.detail)
                 }
-                Ok(Err(error)) => Outcome::of(&error),
-                Err(_) => Outcome::TimedOut("no answer".to_owned()),
+                Ok(Err(error)) => self.outcome(&error),
+                Err(_) => Outcome::TimedOut("no response".to_owned()),
             };
             attempts.note(at, outcome);
             self.explain(&attempts, &mut reported);
@@ -210,9 +212,11 @@ impl Admin {
                 // A paused controller accepts connections but never responds, so check liveness
                 // first. Each controller gets a share of the remaining time.
                 let share = left / u32::try_from(self.addresses.len() - at).unwrap_or(1);
-                if let Err(error) = self.check_liveness(address, share).await {
-                    attempts.note(at, Outcome::of(&error));
-                    if rounds > 1 {
+                let url = format!("{address}/livez");
+                let check = self.http.anonymous(Method::GET, &url).await?;
+                if let Err(error) = check.timeout(LIVENESS_TIMEOUT.min(share)).send().await {
+                    attempts.note(at, self.outcome(&error));
+                    if rounds > 1 && !attempts.is_tls_failure() {
                         self.explain(&attempts, &mut reported);
                     }
                     continue;
@@ -224,7 +228,7 @@ impl Admin {
                     false => left,
                 };
                 let url = format!("{address}{BASE_PATH}{path}");
-                let mut request = self.client.request(method.clone(), &url).timeout(left);
+                let mut request = self.http.request(method.clone(), &url).await?.timeout(left);
                 if let Some(body) = body {
                     request = request.json(body);
                 }
@@ -236,7 +240,7 @@ impl Admin {
                 let response = match response {
                     Ok(response) => response,
                     Err(error) if error.is_connect() || method == Method::GET => {
-                        attempts.note(at, Outcome::of(&error));
+                        attempts.note(at, self.outcome(&error));
                         continue;
                     }
                     Err(error) => {
@@ -257,7 +261,7 @@ impl Admin {
                     StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS
                 );
                 if !(not_executed && problem.retriable) {
-                    return Err(refusal(&problem));
+                    return Err(self.http.rejection(&url, &problem));
                 }
                 attempts.note(at, Outcome::Retriable(problem.detail));
                 pause = problem
@@ -265,6 +269,9 @@ impl Admin {
                     .map_or(RETRY_BACKOFF, Duration::from_millis);
             }
             let left = self.deadline.saturating_duration_since(Instant::now());
+            if attempts.is_tls_failure() {
+                return Err(Failure::refused(attempts.to_string()));
+            }
             if round >= rounds {
                 return Err(Failure::unreachable(format!(
                     "{attempts}{}",
@@ -293,18 +300,9 @@ impl Admin {
         ));
     }
 
-    /// Checks that an HTTP server responds at `address`.
-    async fn check_liveness(
-        &self,
-        address: &str,
-        attempt_timeout: Duration,
-    ) -> Result<(), reqwest::Error> {
-        let request = self.client.get(format!("{address}/livez"));
-        request
-            .timeout(LIVENESS_TIMEOUT.min(attempt_timeout))
-            .send()
-            .await
-            .map(drop)
+    fn outcome(&self, error: &reqwest::Error) -> Outcome {
+        let tls = self.http.explain_tls(error);
+        tls.map_or_else(|| Outcome::of(error), Outcome::TlsFailure)
     }
 }
 
@@ -319,6 +317,8 @@ enum Outcome {
     Closed(String),
     /// The connection was accepted, but the request timed out.
     TimedOut(String),
+    /// The TLS handshake failed.
+    TlsFailure(String),
     /// The controller returned a retriable error.
     Retriable(String),
 }
@@ -327,7 +327,7 @@ impl Outcome {
     fn of(error: &reqwest::Error) -> Self {
         match (error.is_connect(), error.is_timeout()) {
             (true, _) => Self::NoConnection(format!("cannot connect: {}", root_cause(error))),
-            (false, true) => Self::TimedOut("no answer in time".to_owned()),
+            (false, true) => Self::TimedOut("no response in time".to_owned()),
             (false, false) => Self::Closed(causes(error)),
         }
     }
@@ -338,6 +338,7 @@ impl Outcome {
             Self::NoConnection(text)
             | Self::Closed(text)
             | Self::TimedOut(text)
+            | Self::TlsFailure(text)
             | Self::Retriable(text) => text,
         }
     }
@@ -368,6 +369,16 @@ impl<'a> Attempts<'a> {
     fn none_connected(&self) -> bool {
         let mut outcomes = self.outcomes.iter();
         outcomes.all(|(_, outcome)| matches!(outcome, Outcome::NoConnection(_)))
+    }
+
+    /// Whether TLS failed at every address that accepted a connection. Retrying would not help.
+    fn is_tls_failure(&self) -> bool {
+        let is_tls = |outcome: &Outcome| matches!(outcome, Outcome::TlsFailure(_));
+        let mut outcomes = self.outcomes.iter().map(|(_, outcome)| outcome);
+        outcomes.clone().any(is_tls)
+            && outcomes.all(|outcome| {
+                is_tls(outcome) || matches!(outcome, Outcome::NoConnection(_) | Outcome::NotTried)
+            })
     }
 
     /// Returns a wrong-port hint if every reachable address closed the connection without a
@@ -417,19 +428,23 @@ impl fmt::Display for Attempts<'_> {
     }
 }
 
-/// Parses the addresses in `--admin`.
-pub(crate) fn addresses(text: &str) -> Result<Vec<String>, Failure> {
+/// Parses the addresses in `--admin`. Those without a scheme get `scheme`.
+pub(crate) fn addresses(text: &str, scheme: &str) -> Result<Vec<String>, Failure> {
     let mut addresses = Vec::new();
     for given in text.split(',').map(str::trim) {
         if given.is_empty() {
             continue;
         }
-        let address = match given.contains("://") {
-            true => given.to_owned(),
-            false => format!("http://{given}"),
-        };
+        let (scheme, rest) = given.split_once("://").unwrap_or((scheme, given));
+        if rest.contains('@') {
+            return Err(Failure::usage(
+                "--admin: an address cannot hold a login; give --command-config FILE",
+            ));
+        }
+        let address = format!("{}://{rest}", scheme.to_ascii_lowercase());
         let is_valid = reqwest::Url::parse(&address).is_ok_and(|url| {
-            url.scheme() == "http" && url.host_str().is_some_and(|host| !host.is_empty())
+            matches!(url.scheme(), "http" | "https")
+                && url.host_str().is_some_and(|host| !host.is_empty())
         });
         if !is_valid {
             return Err(Failure::usage(format!(
@@ -493,7 +508,7 @@ async fn problem(response: Response) -> Problem {
     })
 }
 
-async fn read<T: DeserializeOwned>(response: Response) -> Result<T, Failure> {
+pub(crate) async fn read<T: DeserializeOwned>(response: Response) -> Result<T, Failure> {
     response
         .json()
         .await
@@ -522,14 +537,23 @@ pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
 
 /// Percent-encodes a name for use as a path segment or query value.
 pub(crate) fn percent_encoded(name: &str) -> String {
-    name.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                char::from(byte).to_string()
-            }
-            byte => format!("%{byte:02X}"),
-        })
-        .collect()
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'~');
+    utf8_percent_encode(name, RESERVED).to_string()
+}
+
+/// Appends the fields of `query` to `path`.
+pub(crate) fn with_query(path: &str, query: &impl Serialize) -> Result<String, Failure> {
+    let query = serde_urlencoded::to_string(query)
+        .map_err(|error| Failure::usage(format!("cannot write the query: {error}")))?;
+    Ok(match (query.is_empty(), path.contains('?')) {
+        (true, _) => path.to_owned(),
+        (false, true) => format!("{path}&{query}"),
+        (false, false) => format!("{path}?{query}"),
+    })
 }
 
 #[cfg(test)]
@@ -542,13 +566,14 @@ mod tests {
             ("localhost:9132", Some(&["http://localhost:9132"])),
             ("http://a:1/, b:2,", Some(&["http://a:1", "http://b:2"])),
             ("foo://x", None),
-            ("https://x", None),
+            ("HTTPS://x", Some(&["https://x"])),
+            ("https://a:b@x", None),
             ("http://", None),
             ("http://a:99999", None),
             (" , ", None),
         ];
         for (text, expected) in rows {
-            match (addresses(text), expected) {
+            match (addresses(text, "http"), expected) {
                 (Ok(found), Some(expected)) => assert_eq!(found, *expected, "{text}"),
                 (Err(failure), None) => {
                     assert_eq!(failure.exit, crate::failure::Exit::Usage, "{text}");
@@ -564,8 +589,7 @@ mod tests {
         let quorum = || Outcome::Retriable("no majority of the controllers is up".to_owned());
         let reset = || Outcome::Closed("connection reset".to_owned());
         let silent = || Outcome::TimedOut("no answer within 3s".to_owned());
-        // (what came of it at a, b and c, whether nobody is there, whether it is no admin API, what
-        // is said)
+        // (the outcomes at a, b and c, none connected, wrong port, message)
         let rows = [
             (
                 [refused(), refused(), refused()],
@@ -616,7 +640,7 @@ mod tests {
         }
     }
 
-    /// The mock server closes the first six connections, and responds from the seventh on.
+    /// The server closes the first six connections, and responds from the seventh on.
     #[tokio::test]
     async fn connections_that_are_reset_are_tried_again_until_the_time_is_up() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -642,6 +666,8 @@ mod tests {
         let admin = Admin::new(&Global {
             admin: Some(address.to_string()),
             profile: None,
+            command_config: None,
+            config: std::sync::Arc::default(),
             target: crate::profiles::Target::default(),
             timeout: Some(30),
             output: crate::output::Output::Json,

@@ -124,8 +124,8 @@ impl Bench {
             Self::Produce(load) | Self::Latency(load) | Self::Failover(load) => &load.to,
         };
         let servers = topic.bootstrap.servers(global)?;
-        let mut producer = ProducerConfig::new(servers)?.with("client.id", "kuorum-bench")?;
-        let mut consumer = ConsumerConfig::new(servers)?.with("client.id", "kuorum-bench")?;
+        let mut producer = global.producer_config(servers, "kuorum-bench")?;
+        let mut consumer = global.consumer_config(servers, "kuorum-bench")?;
         consumer.set("auto.offset.reset", "earliest")?;
         producer.own.delivery_timeout = global.timeout();
         producer.own.max_block = global.timeout();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use kuorum_admin_api::{ConfigEntry, ConfigPatch, ConfigSource, Page, Topic};
-use kuorum_client::{ClientError, Cluster, ConsumerConfig};
+use kuorum_client::{ClientError, Cluster};
 use kuorum_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResponse,
@@ -135,9 +135,9 @@ impl Configs {
         let backend = match (&self.bootstrap_server, &entity) {
             (Some(servers), _) => Backend::Brokers(Box::new(KafkaBackend::new(servers, global)?)),
             // Only a broker knows its own config file, which also holds the limits for groups.
-            (None, Entity::Broker(_) | Entity::Group(_) | Entity::AllGroups) => Backend::Brokers(
-                Box::new(KafkaBackend::new(global.target.bootstrap()?, global)?),
-            ),
+            (None, Entity::Broker(_) | Entity::Group(_) | Entity::AllGroups) => {
+                Backend::Brokers(Box::new(KafkaBackend::new(global.bootstrap()?, global)?))
+            }
             (None, _) => Backend::Controllers(Admin::new(global)?),
         };
         if let Some(patch) = patch {
@@ -307,7 +307,7 @@ struct KafkaBackend {
 
 impl KafkaBackend {
     fn new(servers: &str, global: &Global) -> Result<Self, Failure> {
-        let config = ConsumerConfig::new(servers)?.with("client.id", "kuorum-cli")?;
+        let config = global.consumer_config(servers, "kuorum-cli")?;
         let cluster = kuorum_client::Consumer::new(config).cluster().clone();
         Ok(Self {
             cluster,

@@ -93,8 +93,7 @@ type Start<'a> = (StartAt, &'a ConsumerConfig);
 impl Consume {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let format = Format::parse(&self.format)?;
-        let mut config = ConsumerConfig::new(self.bootstrap.servers(global)?)?;
-        config.set("client.id", "kuorum-cli")?;
+        let mut config = global.consumer_config(self.bootstrap.servers(global)?, "kuorum-cli")?;
         // An explicit offset must not be silently reset to another one.
         let reset = if self.offset.is_some_and(|offset| offset >= 0) {
             "none"

@@ -1,4 +1,4 @@
-//! `kuorum doctor`: checks listeners, clocks, limits and disks from this machine.
+//! `kuorum doctor`: checks listeners, clocks, limits, disks and logins from this machine.
 //!
 //! Invariant: the checks are read-only. A check that could not run is listed as skipped, never as
 //! passed.
@@ -6,6 +6,7 @@
 mod brokers;
 mod nodes;
 mod rules;
+mod security;
 
 use std::time::Duration;
 
@@ -26,8 +27,9 @@ listeners  Fails if a bootstrap or advertised address is silent, or leads to the
 clocks     Warns 2 seconds from this machine's clock, and fails at an hour.
 limits     Warns at 80 % of open files, or a broker's replicas or connections; fails at 95 %.
 disks      Warns at 80 % full, and fails at 95 % or if a log directory is offline.
+security   Warns of each address from which a client has connected without authenticating.
 
-Clocks and limits need the admin API. Each probe waits for 3 seconds, or for --timeout.
+Clocks, limits and security need the admin API. Each probe waits for 3 seconds, or for --timeout.
 The exit code is 4 if a check fails, and 3 if nothing answers. Warnings leave it 0.")]
 pub(crate) struct Doctor {
     #[command(flatten)]
@@ -38,15 +40,22 @@ impl Doctor {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let timeout = global.explicit_timeout().unwrap_or(PROBE_TIMEOUT);
         let set = &global.target.settings;
-        let has_brokers =
-            self.bootstrap.bootstrap_server.is_some() || set.bootstrap_server.is_some();
+        let has_brokers = self.bootstrap.bootstrap_server.is_some()
+            || set.bootstrap_server.is_some()
+            || global.config.bootstrap_servers.is_some();
         let has_admin = global.admin.is_some() || set.admin.is_some();
         // If only brokers or only controllers are configured, do not default the others to the
         // local cluster.
         let mut findings = Vec::new();
         let mut view = None;
         if has_brokers || !has_admin {
-            view = brokers::probe(self.bootstrap.servers(global)?, timeout, &mut findings).await?;
+            view = brokers::probe(
+                global,
+                self.bootstrap.servers(global)?,
+                timeout,
+                &mut findings,
+            )
+            .await?;
         }
         if has_admin || !has_brokers {
             nodes::probe(global, view.as_deref(), timeout, &mut findings).await?;

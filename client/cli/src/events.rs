@@ -12,7 +12,7 @@ use kuorum_admin_api::{Event, EventOrder, EventPage, EventQuery, Topic};
 
 use self::fold::{Line, Lines};
 use crate::Global;
-use crate::admin::{Admin, percent_encoded};
+use crate::admin::{Admin, percent_encoded, with_query};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, json, note, print_line, print_raw, stdout_closed, table};
 use crate::time;
@@ -39,7 +39,7 @@ pub(crate) struct Events {
     #[arg(short, long)]
     follow: bool,
     /// Only events of these kinds, separated by commas: leader_changed, isr_shrunk, broker_fenced,
-    /// …
+    /// acl_created, acl_deleted, scram_credential_set, scram_credential_deleted, quota_changed, …
     #[arg(long = "type", value_name = "KINDS")]
     kind: Option<String>,
     /// Only events about this topic. Similar events on many partitions of an internal topic are
@@ -108,12 +108,13 @@ impl Events {
                     lines.into_iter().map(|line| {
                         let message = line.message();
                         let event = line.event;
+                        let cause = cause(&event);
                         vec![
                             event.id.to_string(),
                             time::text(event.at_ms),
                             event.kind,
                             message,
-                            event.cause,
+                            cause,
                         ]
                     }),
                 ),
@@ -153,19 +154,18 @@ impl Events {
 
 /// Builds the `/events?…` path for a query.
 fn path(query: &EventQuery) -> Result<String, Failure> {
-    let fields = serde_json::to_value(query)
-        .map_err(|error| Failure::usage(format!("cannot write the query: {error}")))?;
-    let fields = fields.as_object().into_iter().flatten();
-    let parts: Vec<String> = fields
-        .map(|(name, value)| match value.as_str() {
-            Some(text) => format!("{name}={}", percent_encoded(text)),
-            None => format!("{name}={value}"),
-        })
-        .collect();
-    Ok(match parts.is_empty() {
-        true => "/events".to_owned(),
-        false => format!("/events?{}", parts.join("&")),
-    })
+    with_query("/events", query)
+}
+
+/// The event's cause, and who asked for the change.
+fn cause(event: &Event) -> String {
+    match &event.actor {
+        Some(actor) => format!(
+            "{}, by {} from {}",
+            event.cause, actor.principal, actor.address
+        ),
+        None => event.cause.clone(),
+    }
 }
 
 /// Fails if the topic does not exist. A deleted topic may still have events.
@@ -228,7 +228,7 @@ fn show(line: &Line, output: Output) -> Result<(), Failure> {
             time::text(event.at_ms),
             event.kind,
             line.message(),
-            event.cause
+            cause(event)
         )),
     }
 }

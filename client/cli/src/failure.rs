@@ -75,6 +75,22 @@ const BROKERS_HINT: &str =
 /// Hint shown when a partition cannot be written or read.
 pub(crate) const STATUS_HINT: &str = "`kuorum status` shows the affected partitions and what to do";
 
+/// Hint shown when a login or a TLS handshake with a broker fails.
+const LOGIN_HINT: &str = "TLS and SASL are set by --command-config FILE or KUORUM_COMMAND_CONFIG";
+/// Hint shown when the ACLs deny a request.
+pub(crate) const ACL_HINT: &str = "`kuorum whoami` shows your principal, and `kuorum acls suggest` \
+    shows an administrator the missing rule";
+
+fn is_denied(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed
+            | ErrorCode::TransactionalIdAuthorizationFailed
+    )
+}
+
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let exit = match &error {
@@ -101,6 +117,8 @@ impl From<ClientError> for Failure {
                 format!("{error}; {BROKERS_HINT}")
             }
             ClientError::NoLeader { .. } => format!("{error}; {STATUS_HINT}"),
+            ClientError::Authentication(_) => format!("{error}; {LOGIN_HINT}"),
+            ClientError::Refused { code, .. } if is_denied(*code) => format!("{error}; {ACL_HINT}"),
             _ => error.to_string(),
         };
         Self { exit, message }
@@ -121,6 +139,8 @@ pub(crate) fn produce_hint(error: &ProduceError) -> Option<&'static str> {
     match error {
         ProduceError::NoMetadata { .. } => Some(BROKERS_HINT),
         ProduceError::Timeout { .. } => Some(STATUS_HINT),
+        ProduceError::Authentication { .. } => Some(LOGIN_HINT),
+        ProduceError::Refused { code, .. } if is_denied(*code) => Some(ACL_HINT),
         ProduceError::Refused { code, .. } if code.is_retriable() => Some(STATUS_HINT),
         _ => None,
     }

@@ -4,10 +4,12 @@
 //! is 0 for success, 1 for a usage error, 2 if refused, 3 if unreachable or timed out, and 4 for
 //! partial success.
 
+mod acls;
 mod admin;
 mod assignments;
 mod bench;
 mod brokers;
+mod command_config;
 mod completion;
 mod configs;
 mod consume;
@@ -22,6 +24,7 @@ mod groups;
 mod output;
 mod produce;
 mod profiles;
+mod quotas;
 mod reassignments;
 mod salvage;
 mod security;
@@ -29,14 +32,20 @@ mod status;
 mod time;
 mod topics;
 mod transactions;
+mod users;
 mod waiting;
+mod whoami;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, Parser, Subcommand};
+use kuorum_client::{ConsumerConfig, ProducerConfig};
 
+use crate::command_config::CommandConfig;
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 use crate::profiles::Target;
@@ -65,8 +74,14 @@ struct Global {
     /// The cluster to talk to, by its name in the profile file; or set KUORUM_PROFILE
     #[arg(long, global = true, value_name = "NAME")]
     profile: Option<String>,
+    /// A Java or librdkafka properties file with TLS and SASL settings; or set
+    /// KUORUM_COMMAND_CONFIG
+    #[arg(long, global = true, value_name = "FILE")]
+    command_config: Option<PathBuf>,
     #[arg(skip)]
     target: Target,
+    #[arg(skip)]
+    config: Arc<CommandConfig>,
     /// Timeout in seconds, 30 by default; without it, consume (unless -e is given) and events
     /// --follow run until stopped
     #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
@@ -77,6 +92,46 @@ struct Global {
 }
 
 impl Global {
+    /// Reads the profile and the properties file.
+    fn load(&mut self) -> Result<(), Failure> {
+        self.target = Target::find(self.profile.as_deref())?;
+        let of_target = self.target.settings.command_config.as_ref();
+        if let Some(path) = self.command_config.as_ref().or(of_target) {
+            self.config = Arc::new(CommandConfig::load(path)?);
+        }
+        Ok(())
+    }
+
+    /// The brokers, unless `--bootstrap-server` names others.
+    fn bootstrap(&self) -> Result<&str, Failure> {
+        match (
+            &self.target.settings.bootstrap_server,
+            &self.config.bootstrap_servers,
+        ) {
+            (None, Some(servers)) => Ok(servers),
+            _ => self.target.bootstrap(),
+        }
+    }
+
+    fn consumer_config(&self, servers: &str, client_id: &str) -> Result<ConsumerConfig, Failure> {
+        let mut config = ConsumerConfig {
+            client: self.config.client.clone(),
+            ..ConsumerConfig::default()
+        };
+        config.set("bootstrap.servers", servers)?;
+        if !self.config.has_client_id {
+            config.set("client.id", client_id)?;
+        }
+        Ok(config)
+    }
+
+    fn producer_config(&self, servers: &str, client_id: &str) -> Result<ProducerConfig, Failure> {
+        Ok(ProducerConfig {
+            client: self.consumer_config(servers, client_id)?.client,
+            ..ProducerConfig::default()
+        })
+    }
+
     fn admin(&self) -> Result<&str, Failure> {
         self.admin
             .as_deref()
@@ -107,7 +162,7 @@ struct Bootstrap {
 impl Bootstrap {
     fn servers<'a>(&'a self, global: &'a Global) -> Result<&'a str, Failure> {
         let given = self.bootstrap_server.as_deref();
-        given.map_or_else(|| global.target.bootstrap(), Ok)
+        given.map_or_else(|| global.bootstrap(), Ok)
     }
 }
 
@@ -128,6 +183,17 @@ enum Command {
     Transactions(transactions::Transactions),
     /// Show and change settings, with the options of kafka-configs
     Configs(configs::Configs),
+    /// List, create and delete users, and set their passwords
+    #[command(subcommand)]
+    Users(users::Users),
+    /// List, create, delete, check and suggest access rules
+    #[command(subcommand)]
+    Acls(acls::Acls),
+    /// List, set and delete client quotas
+    #[command(subcommand)]
+    Quotas(quotas::Quotas),
+    /// Show who you are logged in as
+    Whoami,
     /// List, describe, drain and unregister brokers
     #[command(subcommand)]
     Brokers(brokers::Brokers),
@@ -148,7 +214,7 @@ enum Command {
     Status(status::Status),
     /// Show the batches of log files on this machine
     DumpLog(dump_log::DumpLog),
-    /// Check listeners, clocks, limits and disks, as seen from this machine
+    /// Check listeners, clocks, limits, disks and logins, as seen from this machine
     Doctor(doctor::Doctor),
     /// Measure throughput, latency and failover, of Kuorum or Apache Kafka
     #[command(subcommand)]
@@ -159,7 +225,7 @@ enum Command {
     /// List the clusters in the profile file
     ///
     /// The file is KUORUM_PROFILE_FILE, or kuorum/profiles.toml in XDG_CONFIG_HOME or ~/.config.
-    /// Each `[name]` in it may set bootstrap-server, admin and timeout.
+    /// Each `[name]` in it may set bootstrap-server, admin, command-config and timeout.
     Profiles,
     /// Write a completion script for a shell
     Completion(completion::Completion),
@@ -235,6 +301,10 @@ fn tip(error: &clap::Error) -> Option<&'static str> {
         ) if of_groups => Some(
             "\nThese are subcommands, without dashes: kuorum groups list, kuorum groups describe billing",
         ),
+        (ErrorKind::UnknownArgument, "--password") => Some(
+            "\nOther users could see a password among the arguments: give --generate, \
+             --password-stdin or --password-file.",
+        ),
         (ErrorKind::UnknownArgument, "--transactional-id") => Some(
             "\nThe transactional.id is a positional argument: kuorum transactions describe transfers-1",
         ),
@@ -256,7 +326,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         cli.command,
         Command::DumpLog(_) | Command::Security(_) | Command::Profiles | Command::Completion(_)
     ) {
-        global.target = Target::find(global.profile.as_deref())?;
+        global.load()?;
     }
     match cli.command {
         Command::Produce(command) => Box::pin(command.run(&global)).await,
@@ -265,6 +335,10 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Groups(command) => Box::pin(command.run(&global)).await,
         Command::Transactions(command) => Box::pin(command.run(&global)).await,
         Command::Configs(command) => Box::pin(command.run(&global)).await,
+        Command::Users(command) => Box::pin(command.run(&global)).await,
+        Command::Acls(command) => Box::pin(command.run(&global)).await,
+        Command::Quotas(command) => Box::pin(command.run(&global)).await,
+        Command::Whoami => whoami::run(&global).await,
         Command::Brokers(command) => command.run(&global).await,
         Command::Features(command) => command.run(&global).await,
         Command::ElectLeaders(command) => command.run(&global).await,
@@ -398,6 +472,11 @@ mod tests {
             "configs --entity-type topics --entity-name bank-transfers --describe --all",
             "configs --entity-type brokers --entity-default --alter \
              --delete-config unclean.leader.election.enable",
+            "users create billing --generate --write-config . --command-config admin.properties",
+            "acls create --user billing --producer --consumer --topic payments --group billing",
+            "acls check --user billing --operation write --topic payments",
+            "acls suggest audit.jsonl --user billing",
+            "quotas set --user billing producer_byte_rate=1048576",
             "status -o json",
             "brokers describe 1",
             "events --follow --topic payments -o json",

@@ -256,8 +256,7 @@ impl Produce {
     }
 
     fn config(&self, global: &Global) -> Result<ProducerConfig, Failure> {
-        let mut config = ProducerConfig::new(self.bootstrap.servers(global)?)?;
-        config.set("client.id", "kuorum-cli")?;
+        let mut config = global.producer_config(self.bootstrap.servers(global)?, "kuorum-cli")?;
         config.set("acks", &self.acks)?;
         config.set("compression.type", &self.compression)?;
         // The command's timeout bounds each of the producer's waits.

@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, table};
 use crate::{Global, admin};
 
-const LOCAL_ADMIN: &str = "http://localhost:9132,http://localhost:9133,http://localhost:9134";
+const LOCAL_ADMIN: &str = "localhost:9132,localhost:9133,localhost:9134";
 const LOCAL_BOOTSTRAP: &str = "localhost:9092,localhost:9093,localhost:9094";
 /// The profile that applies when nothing else names a cluster.
 const DEFAULT: &str = "default";
@@ -30,6 +30,7 @@ const EXAMPLE: &str = "A profile looks like this:\n\n[prod]\n\
 pub(crate) struct Profile {
     pub(crate) bootstrap_server: Option<String>,
     pub(crate) admin: Option<String>,
+    pub(crate) command_config: Option<PathBuf>,
     pub(crate) timeout: Option<NonZeroU32>,
 }
 
@@ -45,8 +46,12 @@ impl Profile {
             }
             "admin" => {
                 let controllers = addresses(value)?;
-                admin::addresses(&controllers).map_err(|failure| failure.message)?;
+                admin::addresses(&controllers, "http").map_err(|failure| failure.message)?;
                 self.admin = Some(controllers);
+            }
+            "command-config" => {
+                let path = value.as_str().ok_or("a path in quotes is expected")?;
+                self.command_config = Some(path.into());
             }
             "timeout" => {
                 let seconds = value.as_integer().and_then(|it| u32::try_from(it).ok());
@@ -54,7 +59,10 @@ impl Profile {
                 self.timeout =
                     Some(seconds.ok_or("a nonzero number of seconds is expected, without quotes")?);
             }
-            _ => return Err("unknown; there are `bootstrap-server`, `admin` and `timeout`".into()),
+            _ => return Err(
+                "unknown; there are `bootstrap-server`, `admin`, `command-config` and `timeout`"
+                    .into(),
+            ),
         }
         Ok(())
     }
@@ -80,7 +88,12 @@ pub(crate) struct Target {
 impl Target {
     /// Chooses by `--profile`, the environment and the profile file.
     pub(crate) fn find(option: Option<&str>) -> Result<Self, Failure> {
-        Self::choose(option, variable, || load(path().as_deref()))
+        let mut target = Self::choose(option, variable, || load(path().as_deref()))?;
+        // With `--profile`, the environment may hold the login for another cluster.
+        if let (None, Some(path)) = (option, variable("KUORUM_COMMAND_CONFIG")) {
+            target.settings.command_config = Some(path.into());
+        }
+        Ok(target)
     }
 
     fn choose(
@@ -94,7 +107,7 @@ impl Target {
         let settings = Profile {
             bootstrap_server: variable("KUORUM_BOOTSTRAP"),
             admin: variable("KUORUM_ADMIN"),
-            timeout: None,
+            ..Profile::default()
         };
         if option.is_none() && settings != Profile::default() {
             return match named {
@@ -175,8 +188,19 @@ fn load(path: Option<&Path>) -> Result<Profiles, Failure> {
         ErrorKind::NotFound => "KUORUM_PROFILE_FILE names it, and it does not exist".to_owned(),
         _ => error.to_string(),
     });
-    file.and_then(|file| parse(&file))
-        .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
+    let profiles = file.and_then(|file| parse(&file));
+    let mut profiles =
+        profiles.map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
+    for config in profiles
+        .values_mut()
+        .filter_map(|it| it.command_config.as_mut())
+    {
+        *config = match (config.strip_prefix("~"), variable("HOME")) {
+            (Ok(rest), Some(home)) => Path::new(&home).join(rest),
+            _ => path.parent().unwrap_or(path).join(&*config),
+        };
+    }
+    Ok(profiles)
 }
 
 fn parse(file: &[u8]) -> Result<Profiles, String> {
@@ -242,7 +266,14 @@ pub(crate) fn list(global: &Global) -> Result<(), Failure> {
         Output::Json => json(&json!({ "current": current, "profiles": profiles }))?,
         Output::Table if profiles.is_empty() => note(&format!("There are none. {EXAMPLE}")),
         Output::Table => table(
-            &["PROFILE", "CURRENT", "BROKERS", "CONTROLLERS", "TIMEOUT"],
+            &[
+                "PROFILE",
+                "CURRENT",
+                "BROKERS",
+                "CONTROLLERS",
+                "TIMEOUT",
+                "CONFIG",
+            ],
             profiles.iter().map(|(name, profile)| {
                 vec![
                     name.clone(),
@@ -250,6 +281,7 @@ pub(crate) fn list(global: &Global) -> Result<(), Failure> {
                     or_dash(profile.bootstrap_server.as_ref()),
                     or_dash(profile.admin.as_ref()),
                     or_dash(profile.timeout),
+                    or_dash(profile.command_config.as_deref().map(Path::display)),
                 ]
             }),
         )?,

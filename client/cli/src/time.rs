@@ -1,6 +1,9 @@
 //! Parses and formats times: a Unix timestamp in any common unit, `2026-01-31T12:00:00Z`, or an age
 //! such as `10m`. Times without a zone are in UTC.
 
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use kuorum_admin_api::moment::{self, MILLISECONDS, SECONDS};
 
 use crate::failure::Failure;
@@ -34,8 +37,8 @@ fn since_1970(text: &str) -> Option<i64> {
 
 /// The digits behind a decimal point, as thousandths.
 fn thousandths(digits: &str) -> Option<i64> {
-    let is_sound = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    is_sound.then(|| format!("{digits:0<3}")[..3].parse().ok())?
+    let is_valid = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_valid.then(|| format!("{digits:0<3}")[..3].parse().ok())?
 }
 
 /// Formats milliseconds since 1970 as `2026-01-31T12:00:00Z`.
@@ -61,34 +64,11 @@ pub(crate) fn span(ms: u64) -> String {
 }
 
 fn to_the_second(ms: i64) -> String {
-    let (day, second) = (
-        ms.div_euclid(86_400_000),
-        ms.div_euclid(1_000).rem_euclid(86_400),
-    );
-    let (year, month, date) = date_of(day);
-    format!(
-        "{year:04}-{month:02}-{date:02}T{:02}:{:02}:{:02}",
-        second / 3_600,
-        second / 60 % 60,
-        second % 60
-    )
-}
-
-/// Returns the date a given number of days after 1970-01-01, the inverse of [`days`]. Years are
-/// counted from March, so that a leap day is the last day of its year. 146,097 days are 400 years.
-fn date_of(day: i64) -> (i64, i64, i64) {
-    let day = day + 719_468;
-    let (era, day) = (day.div_euclid(146_097), day.rem_euclid(146_097));
-    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-    let day = day - (365 * year + year / 4 - year / 100);
-    let from_march = (5 * day + 2) / 153;
-    let date = day - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 {
-        from_march + 3
-    } else {
-        from_march - 9
-    };
-    (year + era * 400 + i64::from(month <= 2), month, date)
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) => time.strftime("%Y-%m-%dT%H:%M:%S").to_string(),
+        // A producer may set any timestamp, also one after the year 9999.
+        Err(_) => ms.div_euclid(1_000).to_string(),
+    }
 }
 
 fn ago(text: &str, now_ms: i64) -> Option<i64> {
@@ -116,64 +96,37 @@ fn milliseconds(text: &str) -> Option<i64> {
 
 /// `2026-01-31`, with or without a time, a fraction of a second and a zone.
 fn date_and_time(text: &str) -> Option<i64> {
-    let numbers = |text: &str, separator| -> Option<Vec<i64>> {
-        let is_digits = |part: &&str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
-        let mut parts = text.split(separator);
-        let parsed = |part: &str| Some(part).filter(is_digits)?.parse().ok();
-        parts.by_ref().map(parsed).collect()
-    };
-    let (date, time) = match text.split_once(['T', 't', ' ']) {
-        Some((date, time)) => (date, time),
-        None => (text, "00:00"),
-    };
-    let [year, month, day] = numbers(date, '-')?.try_into().ok()?;
-    let (time, zone) = match time.find(['Z', 'z', '+', '-']) {
-        Some(at) => (&time[..at], minutes_east(&time[at..])?),
-        None => (time, 0),
-    };
-    let (time, fraction) = match time.split_once(['.', ',']) {
-        Some((time, fraction)) => (time, thousandths(fraction)?),
-        None => (time, 0),
-    };
-    let (hour, minute, second) = match numbers(time.trim_end(), ':')?.as_slice() {
-        [hour, minute] => (*hour, *minute, 0),
-        [hour, minute, second] => (*hour, *minute, *second),
-        _ => return None,
-    };
-    let sound = (1970..10_000).contains(&year)
-        && (1..=12).contains(&month)
-        && (1..=31).contains(&day)
-        && date_of(days(year, month, day)) == (year, month, day)
-        && (0..24).contains(&hour)
-        && (0..60).contains(&minute)
-        && (0..60).contains(&second);
-    sound.then(|| {
-        let seconds = hour * 3600 + (minute - zone) * 60 + second;
-        (days(year, month, day) * 86_400 + seconds) * 1000 + fraction
-    })
-}
-
-/// Parses a UTC offset into minutes: `Z`, `+01:00`, `-0530` or `+01`.
-fn minutes_east(zone: &str) -> Option<i64> {
-    if zone.eq_ignore_ascii_case("Z") {
-        return Some(0);
+    // Jiff does not accept a space before the offset, which `date` and Git print.
+    let text = text
+        .replace(" +", "+")
+        .replace(" -", "-")
+        .replace(" Z", "Z");
+    // Nor does it accept a month, day or hour with one digit.
+    let mut padded = String::new();
+    let end = text.find(['.', ',', '+']).unwrap_or(text.len());
+    for (index, part) in text[..end]
+        .split_inclusive(['-', ':', 'T', 't', ' '])
+        .enumerate()
+    {
+        if index < 6 && part.bytes().take_while(u8::is_ascii_digit).count() == 1 {
+            padded.push('0');
+        }
+        padded.push_str(part);
     }
-    let (sign, digits) = match zone.strip_prefix('+') {
-        Some(digits) => (1, digits),
-        None => (-1, zone.strip_prefix('-')?),
+    let text = padded + &text[end..];
+    let in_utc = || {
+        Offset::UTC
+            .to_timestamp(text.parse::<DateTime>().ok()?)
+            .ok()
     };
-    let digits = digits.replace(':', "");
-    let is_sound = matches!(digits.len(), 2 | 4) && digits.bytes().all(|b| b.is_ascii_digit());
-    let number: i64 = is_sound.then(|| format!("{digits:0<4}").parse().ok())??;
-    (number / 100 < 24 && number % 100 < 60).then_some(sign * (number / 100 * 60 + number % 100))
-}
-
-/// Days from 1970-01-01 to a date of the Gregorian calendar. Years are taken to begin in March, so
-/// that the leap day is their last.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    365 * year + year / 4 - year / 100 + year / 400 + day_of_year - 719_468
+    let has_offset = text
+        .get(10..)
+        .is_some_and(|time| time.contains(['+', '-', '[']));
+    let time = text
+        .parse::<Timestamp>()
+        .ok()
+        .or_else(|| in_utc().filter(|_| !has_offset))?;
+    Some(time.as_millisecond()).filter(|ms| *ms >= 0)
 }
 
 #[cfg(test)]
@@ -202,11 +155,6 @@ mod tests {
             (-1, "-"),
         ] {
             assert_eq!(text(ms), expected);
-        }
-        for day in 0..40_000 {
-            let (year, month, of_month) = date_of(day);
-            assert_eq!(days(year, month, of_month), day);
-            assert!((1..=31).contains(&of_month), "{day}");
         }
     }
 
@@ -239,6 +187,8 @@ mod tests {
             ),
             ("2026-01-01T01:00+01", Some(1_767_225_600_000)),
             ("2026-01-01T00:00:00+1", None),
+            ("2026-1-1 0:00", Some(1_767_225_600_000)),
+            ("2026-01-01 01:00:00 +0100", Some(1_767_225_600_000)),
             ("2026-01-01T", None),
             ("2026-01-+1", None),
             ("01/02/2026", None),

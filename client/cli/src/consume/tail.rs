@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use kuorum_client::{Consumer, ConsumerConfig, OffsetReset, StartAt, TopicPartition};
 
-use super::{POLL, names};
+use super::{POLL_TIMEOUT, names};
 use crate::failure::{Failure, STATUS_HINT};
 
 /// The smallest window: one more round trip costs more than reading this many records.
@@ -115,7 +115,7 @@ pub(super) async fn starts(
             let message = format!("the last records of {silent} cannot be read: {STATUS_HINT}");
             return Err(Failure::unreachable(message));
         }
-        for record in consumer.poll(POLL).await? {
+        for record in consumer.poll(POLL_TIMEOUT).await? {
             last_progress = Instant::now();
             let at = TopicPartition::new(record.topic, record.partition);
             if let Some(search) = searches.get_mut(&at) {

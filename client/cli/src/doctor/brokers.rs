@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kuorum_client::cluster::View;
-use kuorum_client::{ClientError, Cluster, Consumer, ConsumerConfig};
+use kuorum_client::{ClientError, Cluster, Consumer};
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
@@ -17,6 +17,7 @@ use kuorum_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use kuorum_protocol::messages::metadata::MetadataRequest;
 
 use super::rules::{self, Check, Finding, Level};
+use crate::Global;
 use crate::failure::Failure;
 use crate::output::or_dash;
 
@@ -24,11 +25,12 @@ const BROKER_RESOURCE: i8 = 4;
 
 /// Returns the cluster as the first bootstrap address that answers describes it.
 pub(super) async fn probe(
+    global: &Global,
     servers: &str,
     timeout: Duration,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Arc<View>>, Failure> {
-    let config = ConsumerConfig::new(servers)?.with("client.id", "kuorum-cli")?;
+    let config = global.consumer_config(servers, "kuorum-cli")?;
     // A client for each address, so that a good address cannot hide a bad one.
     let requests = config.client.bootstrap_servers.iter().map(async |address| {
         let mut config = config.clone();
@@ -49,6 +51,7 @@ pub(super) async fn probe(
                     .remove(address)
                     .unwrap_or_else(|| error.to_string());
                 let advice = match accepts_and_ignores(address).await {
+                    _ if matches!(error, ClientError::Authentication(_)) => rules::LOGIN,
                     true => rules::NO_RESPONSE,
                     false => rules::BOOTSTRAP,
                 };

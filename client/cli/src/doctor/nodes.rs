@@ -5,12 +5,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::future::join_all;
 use kuorum_admin_api::{BASE_PATH, Broker, Quorum};
 use kuorum_client::cluster::View;
-use reqwest::{Client, header};
+use reqwest::header;
 
 use super::rules::{self, Check, Finding, Level};
+use super::security;
 use crate::Global;
-use crate::admin::{self, Admin};
-use crate::failure::Failure;
+use crate::admin::{self, Admin, Http};
+use crate::failure::{Exit, Failure};
 
 /// Probes the controllers and brokers over HTTP. `view` is the client metadata, if a broker
 /// responded.
@@ -20,28 +21,34 @@ pub(super) async fn probe(
     timeout: Duration,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
-    let http = admin::http_client().timeout(timeout).build();
-    let http =
-        http.map_err(|error| Failure::usage(format!("cannot create an HTTP client: {error}")))?;
-    let controllers = controllers(&http, admin::addresses(global.admin()?)?, view, findings).await;
+    let addresses = admin::addresses(global.admin()?, global.config.scheme())?;
+    let mut global = Global {
+        timeout: Some(timeout.as_secs()),
+        ..global.clone()
+    };
+    let http = Http::new(&global);
+    let controllers = controllers(&http, addresses, view, findings).await;
     if controllers.is_empty() {
         return Ok(());
     }
-    let admin = Admin::new(&Global {
-        admin: Some(controllers.join(",")),
-        timeout: Some(timeout.as_secs()),
-        ..global.clone()
-    })?;
+    global.admin = Some(controllers.join(","));
+    // Brokers do not register whether their HTTP port has TLS, so the likelier scheme comes first.
+    let schemes = match controllers.iter().any(|url| url.starts_with("https:")) {
+        true => ["https", "http"],
+        false => ["http", "https"],
+    };
+    let admin = Admin::new(&global)?;
     let brokers: Vec<Broker> = admin.list("/brokers").await.unwrap_or_else(|why| {
         let finding = Check::Listeners.found("admin API", Level::Failed, why.message);
         findings.push(finding.advise("`kuorum status` shows the state of the controllers."));
         findings.extend(skipped("brokers", "no controller lists them"));
         Vec::new()
     });
-    let name = |url: &str| format!("controller {}", url.trim_start_matches("http://"));
+    findings.extend(security::probe(&Admin::new(&global)?).await);
+    let name = |url: &str| format!("controller {}", url.rsplit("://").next().unwrap_or(url));
     let mut nodes: Vec<_> = controllers
         .into_iter()
-        .map(|url| (name(&url), url))
+        .map(|url| (name(&url), vec![url]))
         .collect();
     for broker in brokers {
         let subject = format!("broker {}", broker.id);
@@ -60,14 +67,23 @@ pub(super) async fn probe(
                 "replicas",
             ));
         }
-        nodes.push((subject, format!("http://{}", broker.http)));
+        let urls = schemes.map(|scheme| format!("{scheme}://{}", broker.http));
+        nodes.push((subject, urls.into()));
     }
-    let probes = nodes.iter().map(async |(subject, url)| {
+    let probes = nodes.iter().map(async |(subject, urls)| {
+        let mut why = None;
+        for url in urls {
+            let failure = match process(&http, subject, url).await {
+                Ok(found) => return found,
+                Err(failure) => failure,
+            };
+            why.get_or_insert(format!("{url}: {}", first_line(&failure)));
+            if failure.exit == Exit::Unreachable {
+                break;
+            }
+        }
         // Clients do not need this port, so a firewall may rightly block it.
-        let found = process(&http, subject, url).await;
-        found.unwrap_or_else(|error| {
-            skipped(subject, &format!("{url}: {}", admin::root_cause(&error)))
-        })
+        skipped(subject, &why.unwrap_or_default())
     });
     findings.extend(join_all(probes).await.into_iter().flatten());
     Ok(())
@@ -75,17 +91,16 @@ pub(super) async fn probe(
 
 /// Returns the addresses at which a controller of this cluster answers.
 async fn controllers(
-    http: &Client,
+    http: &Http,
     addresses: Vec<String>,
     view: Option<&View>,
     findings: &mut Vec<Finding>,
 ) -> Vec<String> {
     let requests = addresses.iter().map(async |address| {
         let response = http
-            .get(format!("{address}{BASE_PATH}/quorum"))
-            .send()
+            .get_once(&format!("{address}{BASE_PATH}/quorum"))
             .await?;
-        response.error_for_status()?.json::<Quorum>().await
+        admin::read::<Quorum>(response).await
     });
     let responses = join_all(requests).await;
     let mut expected = view.and_then(|view| view.cluster_id.clone());
@@ -100,31 +115,44 @@ async fn controllers(
                 found(Level::Ok, format!("cluster {id}"))
             }
             Ok(id) => found(Level::Failed, format!("cluster {id}")).advise(rules::ONE_CLUSTER),
-            Err(error) => found(Level::Failed, admin::root_cause(&error))
+            Err(failure) if failure.exit != Exit::Unreachable => {
+                found(Level::Failed, first_line(&failure)).advise(rules::LOGIN)
+            }
+            Err(failure) => found(Level::Failed, first_line(&failure))
                 .advise("Check that a controller serves the admin API at each --admin address."),
         });
     }
     good
 }
 
-async fn process(http: &Client, subject: &str, url: &str) -> reqwest::Result<Vec<Finding>> {
+async fn process(http: &Http, subject: &str, url: &str) -> Result<Vec<Finding>, Failure> {
     let seconds = |time: SystemTime| {
         time.duration_since(UNIX_EPOCH)
             .unwrap_or_default()
             .as_secs_f64()
     };
     let sent = seconds(SystemTime::now());
-    let response = http.get(format!("{url}/metrics")).send().await?;
+    let response = http.get_once(&format!("{url}/metrics")).await?;
     let received = seconds(SystemTime::now());
     let date = response.headers().get(header::DATE);
     let clock = match date.and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok()) {
         Some(date) => rules::clock(subject, sent, seconds(date), received),
         None => Check::Clocks.found(subject, Level::Skipped, "its response has no Date header"),
     };
-    let metrics = response.error_for_status()?.text().await?;
+    let metrics = response.text().await;
+    let metrics = metrics.map_err(|error| Failure::unreachable(admin::root_cause(&error)))?;
     let mut findings = vec![clock, rules::open_files(subject, &metrics)];
     findings.extend(rules::connections(subject, &metrics));
     Ok(findings)
+}
+
+fn first_line(failure: &Failure) -> String {
+    failure
+        .message
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .to_owned()
 }
 
 fn skipped(subject: &str, why: &str) -> Vec<Finding> {

@@ -10,7 +10,9 @@ pub(super) const ADVERTISED: &str = "After bootstrap, clients connect to the add
     broker advertises. Check that the broker runs, and set its advertised.listeners to a host and \
     port that lead to it from the clients' machines.";
 pub(super) const BOOTSTRAP: &str = "Check that a broker runs at each bootstrap address, that the \
-    port is its plaintext listener for clients, and that no firewall blocks it.";
+    port is its listener for clients, and that no firewall blocks it.";
+pub(super) const LOGIN: &str = "Give the listener's TLS and SASL settings with --command-config FILE \
+    or KUORUM_COMMAND_CONFIG. Use https:// in --admin if the admin API has TLS.";
 const CONNECTIONS: &str = "At its connection limit a broker leaves new clients waiting. The limit \
     is max.connections, or a quarter of its open files (LimitNOFILE, ulimit -Hn) if that is less. \
     Raise it and restart the broker, or close idle clients.";
@@ -27,6 +29,7 @@ pub(super) enum Check {
     Clocks,
     Limits,
     Disks,
+    Security,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

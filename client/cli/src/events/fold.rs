@@ -46,6 +46,7 @@ impl Line {
         self.merge_key.as_deref() == Some(merge_key)
             && self.event.topic == event.topic
             && self.event.cause == event.cause
+            && self.event.actor == event.actor
             && !self.partitions.contains(&partition)
     }
 }
@@ -132,10 +133,10 @@ fn merge_key(event: &Event) -> Option<String> {
         }
         "leader_changed" if field("unclean") == &Value::Bool(false) => {
             let broker = |name| field(name).as_i64();
-            let before = broker("previous_leader").map_or("nobody".to_owned(), |id| id.to_string());
+            let before = broker("previous_leader").map_or("none".to_owned(), |id| id.to_string());
             Some(match broker("leader") {
                 Some(leader) => format!("broker {leader} leads, previously {before}"),
-                None => format!("nobody leads, previously {before}"),
+                None => format!("no leader, previously {before}"),
             })
         }
         _ => None,

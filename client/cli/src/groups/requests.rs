@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kuorum_client::{ClientError, Consumer, ConsumerConfig, StartAt, TopicPartition};
+use kuorum_client::{ClientError, Consumer, StartAt, TopicPartition};
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::delete_groups::DeleteGroupsRequest;
 use kuorum_protocol::messages::describe_groups::{DescribeGroupsRequest, DescribedGroup};
@@ -72,8 +72,7 @@ pub(super) struct Brokers {
 
 impl Brokers {
     pub(super) fn new(bootstrap: &Bootstrap, global: &Global) -> Result<Self, Failure> {
-        let config =
-            ConsumerConfig::new(bootstrap.servers(global)?)?.with("client.id", "kuorum-cli")?;
+        let config = global.consumer_config(bootstrap.servers(global)?, "kuorum-cli")?;
         Ok(Self {
             consumer: Consumer::new(config),
             deadline: Instant::now() + global.timeout(),

@@ -16,7 +16,7 @@ use serde::Serialize;
 use self::authority::{Authority, Node};
 use self::templates::Administrator;
 use crate::failure::Failure;
-use crate::output::{Output, json, say};
+use crate::output::{Output, json, print_line};
 
 const CA_CERTIFICATE: &str = "ca.pem";
 const CA_KEY: &str = "ca.key";
@@ -78,7 +78,7 @@ impl Security {
         let summary = init.write()?;
         match output {
             Output::Json => json(&summary),
-            Output::Table => init.describe(&summary).lines().try_for_each(say),
+            Output::Table => init.describe(&summary).lines().try_for_each(print_line),
         }
     }
 }

@@ -40,7 +40,7 @@ pub(crate) use listeners::HTTP;
 pub use listeners::{CLIENT, INTERNAL, ListenerConfig};
 pub use node::LogFormat;
 pub use properties::{RawConfig, parse_properties, read_properties};
-pub use providers::{External, ReadExternal};
+pub use providers::{External, ReadExternal, resolve_providers};
 pub use security::{AuditConfig, AuthorizerMode, NodeTls, SecurityConfig};
 pub use topic::{CleanupPolicy, CompressionType, Durability, TimestampType, TopicConfig};
 pub(crate) use value::items;

@@ -1,6 +1,6 @@
 //! Config providers (KIP-297): `${file:PATH:KEY}`, `${directory:PATH:FILE}` and `${env:NAME}`.
 //!
-//! Invariant: only values of a node's own file are substituted. Otherwise a request could read the
+//! Invariant: only values of a local file are substituted. Otherwise a request could read the
 //! node's files.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::path::Path;
 use kuorum_protocol::text;
 use kuorum_security::{Secret, SecretBytes, settings};
 
-use super::error::ConfigError;
+use super::error::{ConfigError, ConfigErrors};
 use super::properties::RawConfig;
 
 /// Something outside the config file that the file refers to.
@@ -26,6 +26,27 @@ pub type ReadExternal<'a> = &'a dyn Fn(External<'_>) -> io::Result<Vec<u8>>;
 
 /// The prefix of the keys that declare providers.
 pub(super) const PREFIX: &str = "config.providers.";
+
+/// Returns the settings of a client's file that `is_used` selects, with their references replaced.
+pub fn resolve_providers(
+    raw: &RawConfig,
+    read: ReadExternal<'_>,
+    is_used: impl Fn(&str) -> bool,
+) -> Result<RawConfig, ConfigErrors> {
+    let mut problems = raw.malformed().to_vec();
+    let providers = Providers::new(raw, read, &mut problems);
+    let mut resolved = RawConfig::default();
+    for (key, value) in raw.iter().filter(|(key, _)| is_used(key)) {
+        match providers.substitute(key, value) {
+            Ok(value) => resolved.set(key, value.expose().as_str()),
+            Err(problem) => problems.push(problem),
+        }
+    }
+    match problems.is_empty() {
+        true => Ok(resolved),
+        false => Err(ConfigErrors(problems)),
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Provider {

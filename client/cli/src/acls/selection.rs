@@ -1,0 +1,272 @@
+//! Pure expansion of the options of `kuorum acls` into rules, filters and checks.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use kuorum_admin_api::{Acl, AclCheck, AclFilter};
+use kuorum_metadata::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
+
+use crate::failure::Failure;
+use crate::users;
+
+const NO_RESOURCE: &str = "give --topic, --group, --transactional-id or --cluster";
+const NO_OPERATION: &str = "give --producer, --consumer or --operation";
+
+/// Options that name rules. Those with a value may be repeated.
+#[derive(Debug, Args)]
+pub(crate) struct Selection {
+    /// A user, or '*' for all; for a certificate, its subject
+    #[arg(
+        long, value_name = "NAME", visible_alias = "principal", alias = "allow-principal",
+        value_parser = users::parse_name
+    )]
+    user: Vec<String>,
+    /// A topic, or '*' for all
+    #[arg(short, long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// A group, or '*' for all
+    #[arg(short, visible_short_alias = 'G', long, value_name = "NAME")]
+    group: Vec<String>,
+    /// A transactional.id, or '*' for all
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// The cluster
+    #[arg(long)]
+    cluster: bool,
+    /// The names of topics, groups and transactional ids are prefixes
+    #[arg(long)]
+    prefix: bool,
+    /// Write, Describe and Create on the topics; Write and Describe on the transactional ids
+    #[arg(long, requires = "topic", conflicts_with_all = ["operation", "cluster"])]
+    producer: bool,
+    /// Read and Describe on the topics; Read on the groups
+    #[arg(long, requires_all = ["topic", "group"], conflicts_with_all = ["operation", "cluster"])]
+    consumer: bool,
+    /// Operations, separated by commas: read, write, create, delete, alter, describe,
+    /// describe-configs, alter-configs, all, …
+    #[arg(long, value_delimiter = ',', value_parser = parse_operation)]
+    operation: Vec<Operation>,
+    /// The client's IP address, or a CIDR range in a rule
+    #[arg(long, value_name = "ADDRESS", alias = "allow-host")]
+    host: Vec<String>,
+    /// Rules that deny instead of allow
+    #[arg(long)]
+    deny: bool,
+}
+
+fn parse_operation(text: &str) -> Result<Operation, String> {
+    text.parse::<Operation>().map_err(|refusal| refusal.message)
+}
+
+/// Each value, or a single `None` if there are none.
+fn or_any<T>(values: impl IntoIterator<Item = T>) -> Vec<Option<T>> {
+    let mut values: Vec<_> = values.into_iter().map(Some).collect();
+    if values.is_empty() {
+        values.push(None);
+    }
+    values
+}
+
+fn required(value: Option<String>, otherwise: &str) -> Result<String, Failure> {
+    value.ok_or_else(|| Failure::usage(otherwise))
+}
+
+impl Selection {
+    fn resources(&self) -> impl Iterator<Item = (ResourceType, &str)> {
+        [
+            (ResourceType::Topic, &self.topic),
+            (ResourceType::Group, &self.group),
+            (ResourceType::TransactionalId, &self.transactional_id),
+        ]
+        .into_iter()
+        .flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.as_str())))
+        .chain(
+            self.cluster
+                .then_some((ResourceType::Cluster, CLUSTER_NAME)),
+        )
+    }
+
+    /// The selected operations on resources of one type. The shortcuts are those of `kafka-acls`.
+    fn operations(&self, kind: ResourceType) -> Result<BTreeSet<Operation>, Failure> {
+        use Operation::{All, Create, Describe, Read, Write};
+        let exists =
+            |operation: &Operation| *operation == All || kind.operations().contains(operation);
+        if let Some(operation) = self.operation.iter().find(|operation| !exists(operation)) {
+            let names: Vec<_> = kind.operations().iter().map(|it| it.name()).collect();
+            return Err(Failure::usage(format!(
+                "a {kind} has no operation {operation}; it has {}",
+                names.join(", ")
+            )));
+        }
+        let (producer, consumer): (&[Operation], &[Operation]) = match kind {
+            ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
+            ResourceType::Group => (&[], &[Read]),
+            _ => (&[Write, Describe], &[]),
+        };
+        let mut operations = BTreeSet::from_iter(self.operation.iter().copied());
+        operations.extend(producer.iter().filter(|_| self.producer));
+        operations.extend(consumer.iter().filter(|_| self.consumer));
+        match operations.is_empty() && (self.producer || self.consumer) {
+            true if self.producer => Err(Failure::usage("--group also needs --consumer")),
+            true => Err(Failure::usage("--transactional-id also needs --producer")),
+            false => Ok(operations),
+        }
+    }
+
+    /// One filter for each combination of the options. Without `--prefix`, names have `pattern`.
+    fn filters(&self, pattern: &str, permission: Option<&str>) -> Result<Vec<AclFilter>, Failure> {
+        let mut filters = Vec::new();
+        for resource in or_any(self.resources()) {
+            let (kind, name) = resource.unzip();
+            let pattern = match (kind, self.prefix) {
+                (None, false) => "ANY",
+                (Some(ResourceType::Cluster), _) | (Some(_), false) => pattern,
+                (_, true) => "PREFIXED",
+            };
+            let operations = match kind {
+                Some(kind) => self.operations(kind)?,
+                None => self.operation.iter().copied().collect(),
+            };
+            for operation in or_any(operations) {
+                for user in or_any(&self.user) {
+                    filters.extend(or_any(&self.host).into_iter().map(|host| AclFilter {
+                        principal: user.map(|user| format!("User:{user}")),
+                        resource_type: kind.map(|kind| kind.to_string()),
+                        resource_name: name.map(str::to_owned),
+                        pattern_type: Some(pattern.to_owned()),
+                        operation: operation.map(|operation| operation.to_string()),
+                        permission: permission.map(str::to_owned),
+                        host: host.cloned(),
+                    }));
+                }
+            }
+        }
+        Ok(filters)
+    }
+
+    fn permission(&self) -> &'static str {
+        if self.deny { "DENY" } else { "ALLOW" }
+    }
+
+    pub(super) fn list_filters(&self) -> Result<Vec<AclFilter>, Failure> {
+        self.filters("MATCH", self.deny.then_some("DENY"))
+    }
+
+    pub(super) fn delete_filters(&self) -> Result<Vec<AclFilter>, Failure> {
+        if self.user.is_empty() && self.resources().next().is_none() {
+            return Err(Failure::usage(format!("{NO_RESOURCE}, or --user")));
+        }
+        self.filters("LITERAL", Some(self.permission()))
+    }
+
+    pub(super) fn acls(&self) -> Result<Vec<Acl>, Failure> {
+        // Kafka accepts such rules, but they match nothing that their author meant.
+        let is_glob = |name: &str| name.ends_with('*') && (self.prefix || name != WILDCARD);
+        if let Some((_, name)) = self.resources().find(|(_, name)| is_glob(name)) {
+            return Err(Failure::usage(format!(
+                "{name:?}: * is a wildcard only on its own; for a prefix, omit it and give --prefix"
+            )));
+        }
+        let acl = |filter: AclFilter| {
+            Ok(Acl {
+                principal: required(filter.principal, "give --user NAME, or --user '*' for all")?,
+                resource_type: required(filter.resource_type, NO_RESOURCE)?,
+                resource_name: required(filter.resource_name, NO_RESOURCE)?,
+                pattern_type: required(filter.pattern_type, NO_RESOURCE)?,
+                operation: required(filter.operation, NO_OPERATION)?,
+                permission: self.permission().to_owned(),
+                host: filter.host.unwrap_or_else(|| WILDCARD.to_owned()),
+            })
+        };
+        self.filters("LITERAL", None)?
+            .into_iter()
+            .map(acl)
+            .collect()
+    }
+
+    pub(super) fn checks(&self) -> Result<Vec<AclCheck>, Failure> {
+        if self.prefix || self.deny {
+            return Err(Failure::usage("check takes neither --prefix nor --deny"));
+        }
+        let check = |filter: AclFilter| {
+            Ok(AclCheck {
+                principal: filter.principal,
+                host: filter.host,
+                resource_type: required(filter.resource_type, NO_RESOURCE)?,
+                resource_name: required(filter.resource_name, NO_RESOURCE)?,
+                operation: required(filter.operation, NO_OPERATION)?,
+            })
+        };
+        self.filters("LITERAL", None)?
+            .into_iter()
+            .map(check)
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        selection: Selection,
+    }
+
+    fn selection(line: &str) -> Selection {
+        Line::parse_from(format!("acls {line}").split_whitespace()).selection
+    }
+
+    #[test]
+    fn options_expand_to_rules() {
+        let rows = [
+            ("--producer -t t", "WRITE t,CREATE t,DESCRIBE t"),
+            ("--consumer -t t -g g", "READ t,DESCRIBE t,READ g"),
+            (
+                "--producer -t t --transactional-id x",
+                "WRITE t,CREATE t,DESCRIBE t,WRITE x,DESCRIBE x",
+            ),
+            (
+                "--operation DescribeConfigs -t t --cluster --prefix",
+                "DESCRIBE_CONFIGS t…,DESCRIBE_CONFIGS kafka-cluster",
+            ),
+            ("--operation all -t *", "ALL *"),
+            ("--producer -t t -g g", "--group also needs --consumer"),
+            ("--operation write -g g", "a GROUP has no operation WRITE"),
+            ("--operation read -t pay*", "\"pay*\": * is a wildcard only"),
+            ("--operation read", NO_RESOURCE),
+            ("-t t", NO_OPERATION),
+        ];
+        let describe = |acl: &Acl| {
+            assert_eq!(
+                (&*acl.principal, &*acl.permission, &*acl.host),
+                ("User:a", "ALLOW", "*")
+            );
+            let dots = if acl.pattern_type == "PREFIXED" {
+                "…"
+            } else {
+                ""
+            };
+            format!("{} {}{dots}", acl.operation, acl.resource_name)
+        };
+        for (line, expected) in rows {
+            match selection(&format!("--user User:a {line}")).acls() {
+                Ok(acls) => assert_eq!(
+                    Vec::from_iter(acls.iter().map(describe)).join(","),
+                    expected
+                ),
+                Err(failure) => assert!(failure.message.starts_with(expected), "{failure:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn delete_spares_deny_rules_and_needs_a_user_or_resource() {
+        let filters = selection("--user a").delete_filters().unwrap();
+        assert_eq!(filters[0].permission.as_deref(), Some("ALLOW"));
+        assert!(selection("--operation read").delete_filters().is_err());
+    }
+}

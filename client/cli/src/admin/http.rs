@@ -1,0 +1,226 @@
+//! The HTTP client, with the TLS settings and the login of `--command-config`.
+//!
+//! Invariant: a password or token is sent only over TLS or to a loopback address, and redirects are
+//! not followed.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_admin_api::Problem;
+use kuorum_security::{ClientSasl, Secret};
+use kuorum_transport::tls::{self, Connector};
+use reqwest::{Client, Method, RequestBuilder, Response, Url, redirect};
+use tokio::sync::OnceCell;
+
+use crate::Global;
+use crate::command_config::CommandConfig;
+use crate::failure::Failure;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const GIVE_CONFIG: &str = "give --command-config FILE, or set KUORUM_COMMAND_CONFIG";
+
+#[derive(Debug)]
+pub(crate) struct Http {
+    config: Arc<CommandConfig>,
+    timeout: Duration,
+    plaintext: OnceCell<Client>,
+    /// Built for the first `https:` address, because it reads the stores.
+    encrypted: OnceCell<Client>,
+    token: OnceCell<Option<Secret>>,
+}
+
+impl Http {
+    pub(crate) fn new(global: &Global) -> Self {
+        Self {
+            config: Arc::clone(&global.config),
+            timeout: global.timeout(),
+            plaintext: OnceCell::new(),
+            encrypted: OnceCell::new(),
+            token: OnceCell::new(),
+        }
+    }
+
+    /// Starts a request without a password or token.
+    pub(crate) async fn anonymous(
+        &self,
+        method: Method,
+        url: &str,
+    ) -> Result<RequestBuilder, Failure> {
+        let uses_tls = url.starts_with("https:");
+        let cell = match uses_tls {
+            true => &self.encrypted,
+            false => &self.plaintext,
+        };
+        let client = cell
+            .get_or_try_init(|| async { self.build(uses_tls) })
+            .await?;
+        Ok(client.request(method, url))
+    }
+
+    /// Starts a request that carries the login, if there is one and `url` is safe for it.
+    pub(crate) async fn request(
+        &self,
+        method: Method,
+        url: &str,
+    ) -> Result<RequestBuilder, Failure> {
+        let request = self.anonymous(method, url).await?;
+        let login = self.config.security.sasl.as_ref();
+        Ok(match login.filter(|_| is_confidential(url)) {
+            None => request,
+            Some(
+                ClientSasl::Plain { username, password }
+                | ClientSasl::Scram {
+                    username, password, ..
+                },
+            ) => request.basic_auth(username, Some(password.expose())),
+            Some(ClientSasl::OAuthBearer { .. }) => match self.token().await? {
+                Some(token) => request.bearer_auth(token.expose()),
+                None => request,
+            },
+        })
+    }
+
+    async fn token(&self) -> Result<&Option<Secret>, Failure> {
+        let fetch = || async {
+            let token = self.config.client.security.fetch_token();
+            let token = tokio::time::timeout(self.timeout, token).await;
+            let token = token.map_err(|_| Failure::unreachable("timed out getting an OAuth token"));
+            Ok::<_, Failure>(token??.map(Secret::new))
+        };
+        self.token.get_or_try_init(fetch).await
+    }
+
+    fn build(&self, uses_tls: bool) -> Result<Client, Failure> {
+        let builder = Client::builder()
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .connect_timeout(CONNECT_TIMEOUT.min(self.timeout));
+        let builder = if uses_tls {
+            let connector = Connector::new(&self.config.security.tls)
+                .map_err(|error| Failure::usage(format!("cannot set up TLS: {error}")))?;
+            builder.tls_backend_preconfigured(connector.client_config())
+        } else {
+            // reqwest panics without a provider. An error here means that one is installed already.
+            #[allow(
+                deprecated,
+                reason = "ring is the only provider that this project builds"
+            )]
+            let _ = rustls::crypto::ring::default_provider().install_default();
+            builder.tls_certs_only([])
+        };
+        let client = builder.build();
+        client.map_err(|error| Failure::usage(format!("cannot create an HTTP client: {error}")))
+    }
+
+    /// Returns the cause and the fix if `error` is a TLS failure.
+    pub(crate) fn explain_tls(&self, error: &reqwest::Error) -> Option<String> {
+        let cause = tls::explain(error)?;
+        Some(match &self.config.path {
+            _ if cause.contains("plaintext listener") => format!("{cause}; try http://"),
+            Some(path) => format!("{cause} (the TLS settings are in {})", path.display()),
+            None => format!("{cause}; for TLS settings, {GIVE_CONFIG}"),
+        })
+    }
+
+    /// Sends one GET. Anything but a successful response is a failure.
+    pub(crate) async fn get_once(&self, url: &str) -> Result<Response, Failure> {
+        let request = self.request(Method::GET, url).await?.timeout(self.timeout);
+        let response = request
+            .send()
+            .await
+            .map_err(|error| match self.explain_tls(&error) {
+                Some(cause) => Failure::refused(cause),
+                None => Failure::unreachable(super::root_cause(&error)),
+            })?;
+        match response.status().is_success() {
+            true => Ok(response),
+            false => Err(self.rejection(url, &super::problem(response).await)),
+        }
+    }
+
+    /// Converts an error response from `url`, adding the fix if it is about security.
+    pub(super) fn rejection(&self, url: &str, problem: &Problem) -> Failure {
+        let mut failure = super::refusal(problem);
+        if let Some(advice) = self.advice(url, problem.status, &failure.message) {
+            failure.message = format!("{}\n{advice}", failure.message);
+        }
+        failure
+    }
+
+    fn advice(&self, url: &str, status: u16, detail: &str) -> Option<String> {
+        let file = self.config.path.as_deref().map(std::path::Path::display);
+        Some(match (status, file, &self.config.security.sasl) {
+            (400, ..) if url.starts_with("http:") && detail.contains("https") => {
+                format!("Use https:// in --admin or KUORUM_ADMIN. For TLS settings, {GIVE_CONFIG}.")
+            }
+            (401, None, _) => format!("To log in, {GIVE_CONFIG}."),
+            (401, Some(file), None) => format!(
+                "{file} has no SASL login: set security.protocol=SASL_SSL and a user, or a \
+                 certificate that this listener accepts."
+            ),
+            (401, Some(_), Some(_)) if !is_confidential(url) => {
+                "The login was not sent, because http:// is not encrypted. Use https://.".to_owned()
+            }
+            (401, Some(file), Some(ClientSasl::OAuthBearer { .. })) => format!(
+                "Check sasl.oauthbearer.* in {file}. The controller's audit log has the reason."
+            ),
+            (401, Some(file), Some(_)) => format!(
+                "Check the user name and password in {file}. An administrator can reset the \
+                 password with `kuorum users set-password`."
+            ),
+            (403, ..) if detail.contains("AUTHORIZATION_FAILED") => {
+                crate::failure::ACL_HINT.to_owned()
+            }
+            _ => return None,
+        })
+    }
+}
+
+/// Whether a request to `url` is encrypted or stays on this machine.
+pub(crate) fn is_confidential(url: &str) -> bool {
+    Url::parse(url).is_ok_and(|url| {
+        let host = url.host_str().unwrap_or_default();
+        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+        url.scheme() == "https" || host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    /// The requests are built, but not sent.
+    #[tokio::test]
+    async fn a_password_stays_off_unencrypted_networks() {
+        let file = b"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
+            sasl.username=a\nsasl.password=b";
+        let mut global = crate::Cli::parse_from(["kuorum", "whoami"]).global;
+        global.config = Arc::new(CommandConfig::parse(file, &|_| Ok(Vec::new())).unwrap());
+        let http = Http::new(&global);
+        for (url, is_sent) in [
+            ("http://localhost:1/", true),
+            ("http://127.0.0.2:1/", true),
+            ("http://[::1]:1/", true),
+            ("http://node.invalid:1/", false),
+            ("http://localhost.invalid:1/", false),
+            ("http://localhost:1@node.invalid/", false),
+        ] {
+            let request = http
+                .request(Method::GET, url)
+                .await
+                .unwrap()
+                .build()
+                .unwrap();
+            let header = request.headers().get("authorization");
+            assert_eq!(
+                header.is_some_and(|it| it == "Basic YTpi"),
+                is_sent,
+                "{url}"
+            );
+        }
+        assert!(is_confidential("https://node.invalid:1/"));
+    }
+}

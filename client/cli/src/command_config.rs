@@ -1,0 +1,187 @@
+//! The properties file of `--command-config`: how to connect and log in.
+//!
+//! Invariant: only connection settings are used. A file that an application also uses must not make
+//! a command join that application's group or fence its producer.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use kuorum_client::{ClientConfig, ConfigError, SecuritySettings};
+use kuorum_metadata::config_def::{External, RawConfig, ReadExternal, resolve_providers};
+use kuorum_security::ClientSecurity;
+use kuorum_security::settings::client_security;
+
+use crate::failure::Failure;
+
+const PROTOCOL: &str = "security.protocol";
+const BOOTSTRAP: &str = "bootstrap.servers";
+/// librdkafka's other name for [`BOOTSTRAP`].
+const BROKER_LIST: &str = "metadata.broker.list";
+/// Keys that Java does not have. A file with one of them is librdkafka's, which has no escapes.
+const LIBRDKAFKA_KEYS: [&str; 6] = [
+    "sasl.mechanisms",
+    "sasl.oauthbearer.client.secret",
+    "sasl.password",
+    "sasl.username",
+    "ssl.ca.location",
+    "ssl.key.location",
+];
+
+/// The validated connection settings of a file. The default stands for no file.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CommandConfig {
+    pub(crate) path: Option<PathBuf>,
+    pub(crate) security: ClientSecurity,
+    pub(crate) client: ClientConfig,
+    pub(crate) bootstrap_servers: Option<String>,
+    /// Whether the file sets `client.id`.
+    pub(crate) has_client_id: bool,
+}
+
+impl CommandConfig {
+    pub(crate) fn load(path: &Path) -> Result<Self, Failure> {
+        let file = std::fs::read(path).map_err(|error| error.to_string());
+        let config = file.and_then(|file| Self::parse(&file, &read_external));
+        let config = config
+            .map_err(|why| Failure::usage(format!("--command-config {}: {why}", path.display())))?;
+        Ok(Self {
+            path: Some(path.to_owned()),
+            ..config
+        })
+    }
+
+    pub(crate) fn parse(file: &[u8], read: ReadExternal<'_>) -> Result<Self, String> {
+        let raw = properties(file)?;
+        let misspelt = |key: &str| key != PROTOCOL && strsim::levenshtein(key, PROTOCOL) <= 3;
+        if let Some((key, _)) = raw.iter().find(|(key, _)| misspelt(key)) {
+            return Err(format!("unknown setting {key:?}; did you mean {PROTOCOL}?"));
+        }
+        let is_used = |key: &str| {
+            SecuritySettings::accepts(key)
+                || ClientConfig::NAMES.contains(&key)
+                || key == BROKER_LIST
+        };
+        let raw = resolve_providers(&raw, read, is_used).map_err(|error| error.to_string())?;
+        let security = client_security(raw.iter()).map_err(|error| error.to_string())?;
+        let client = client_config(&raw).map_err(|error| error.to_string())?;
+        let bootstrap_servers = raw.get(BOOTSTRAP).or_else(|| raw.get(BROKER_LIST));
+        Ok(Self {
+            path: None,
+            security,
+            client,
+            bootstrap_servers: bootstrap_servers.map(str::to_owned),
+            has_client_id: raw.get("client.id").is_some(),
+        })
+    }
+
+    /// The scheme of admin addresses that are given without one.
+    pub(crate) fn scheme(&self) -> &'static str {
+        match self.security.protocol.uses_tls() {
+            true => "https",
+            false => "http",
+        }
+    }
+}
+
+fn properties(file: &[u8]) -> Result<RawConfig, String> {
+    let read = |file: &[u8]| RawConfig::read(file).map_err(|error| error.to_string());
+    let literal = read(
+        &file
+            .split(|byte| *byte == b'\\')
+            .collect::<Vec<_>>()
+            .join(&br"\\"[..]),
+    )?;
+    let is_librdkafka = LIBRDKAFKA_KEYS.iter().any(|key| literal.get(key).is_some());
+    match is_librdkafka && literal.get("sasl.jaas.config").is_none() {
+        true => Ok(literal),
+        false => read(file),
+    }
+}
+
+fn client_config(raw: &RawConfig) -> Result<ClientConfig, ConfigError> {
+    let mut client = ClientConfig::default();
+    // The addresses are checked when they are used, since an option may replace them.
+    for (key, value) in raw
+        .iter()
+        .filter(|(key, _)| ![BOOTSTRAP, BROKER_LIST].contains(key))
+    {
+        client.set(key, value)?;
+    }
+    client.security.validate()?;
+    Ok(client)
+}
+
+fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
+    match external {
+        External::File(path) => std::fs::read(path),
+        External::Env(name) => std::env::var(name)
+            .map(String::into_bytes)
+            .map_err(|_| io::Error::other("it is not set, or is not UTF-8")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_security::ClientSasl;
+
+    use super::*;
+
+    const SCRAM: &str = "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-512\n";
+    const JAAS: &str = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule";
+
+    fn parse(file: &str) -> Result<CommandConfig, String> {
+        CommandConfig::parse(file.as_bytes(), &|external| match external {
+            External::Env("PASSWORD") => Ok(b"from env".to_vec()),
+            External::File(_) => Ok(b"password=from file\n".to_vec()),
+            External::Env(_) => Err(io::ErrorKind::NotFound.into()),
+        })
+    }
+
+    #[test]
+    fn passwords_are_read_as_each_client_reads_them() {
+        let java = |password: &str| {
+            format!("{SCRAM}{JAAS} required \\\n  username=\"a\" \\\n  password=\"{password}\";\n")
+        };
+        let librdkafka =
+            |password: &str| format!("{SCRAM}sasl.username=a\nsasl.password={password}");
+        let rows = [
+            (java("p=1"), "p=1"),
+            (java(r"a\\\\b\u00e9"), r"a\bé"),
+            (format!("\u{feff}{}", java("p").replace('\n', "\r\n")), "p"),
+            (java("${env:PASSWORD}"), "from env"),
+            (librdkafka(r"a\b\u\"), r"a\b\u\"),
+            (librdkafka("${file:/secrets:password}"), "from file"),
+        ];
+        for (file, expected) in rows {
+            let config = parse(&file).expect(&file);
+            let Some(ClientSasl::Scram { password, .. }) = &config.security.sasl else {
+                panic!("{file}: {config:?}");
+            };
+            assert_eq!(password.expose(), expected);
+        }
+    }
+
+    #[test]
+    fn only_connection_settings_are_used() {
+        let file = "metadata.broker.list=a:1\nclient.id=app\ngroup.id=app\n\
+            key.serializer=x\nbasic.auth.user.info=${env:UNSET}";
+        let config = parse(file).unwrap();
+        assert_eq!(config.bootstrap_servers.as_deref(), Some("a:1"));
+        assert!(config.has_client_id);
+    }
+
+    #[test]
+    fn mistakes_are_named_without_the_password() {
+        let rows = [
+            ("security.protocl=SSL".to_owned(), "did you mean"),
+            (format!("{SCRAM}sasl.password=hunter2"), "sasl.username"),
+            (format!("{SCRAM}sasl.pasword=hunter2"), "sasl.pasword"),
+            (format!("{SCRAM}sasl.password=${{env:UNSET}}"), "UNSET"),
+            (format!("{SCRAM}{JAAS} required password=\"hunter2\""), ";"),
+        ];
+        for (file, wanted) in rows {
+            let why = parse(&file).expect_err(&file);
+            assert!(why.contains(wanted) && !why.contains("hunter2"), "{why}");
+        }
+    }
+}
