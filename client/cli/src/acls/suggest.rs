@@ -24,7 +24,7 @@ use crate::{Global, users};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Read the commands before you run them: a request may have been denied for good reason.
-A client stops at its first denial, so repeat this, or set authorizer.mode=audit to see all at once.")]
+A client stops at its first denial, so repeat this, or set authorizer.mode=audit.")]
 pub(crate) struct Suggest {
     /// Audit log files to read; by default, the recent denials that the nodes keep in memory
     #[arg(value_name = "FILE")]
