@@ -91,7 +91,7 @@ impl Groups {
                 Self::Delete(command) => command.run(&brokers).await,
             }
         };
-        brokers.with_progress_note(work).await
+        brokers.with_progress_note(Box::pin(work)).await
     }
 }
 

@@ -39,7 +39,7 @@ macro_rules! apis {
                         api_versions::decode_request(version, body).map(Self::ApiVersions)
                     }
                     ApiKey::AlterUserScramCredentials => {
-                        decode_with_repeated_tags(version, body).map(Self::AlterUserScramCredentials)
+                        decode_with_repeated_tags(version, &body).map(Self::AlterUserScramCredentials)
                     }
                     $(ApiKey::$api => decode_body(version, body).map(Self::$api),)+
                 }
@@ -225,7 +225,7 @@ apis! {
 
 /// Decodes a request that librdkafka ends with its empty list of tagged fields twice. Kafka ignores
 /// the extra byte.
-fn decode_with_repeated_tags<M: Message>(version: i16, body: Bytes) -> Result<M, WireError> {
+fn decode_with_repeated_tags<M: Message>(version: i16, body: &Bytes) -> Result<M, WireError> {
     match decode_body(version, body.clone()) {
         Err(WireError::TrailingBytes(1)) => decode_body(version, body.slice(..body.len() - 1)),
         result => result,

@@ -266,6 +266,5 @@ pub(super) fn describe_all_acls() -> m::describe_acls::DescribeAclsRequest {
         host_filter: None,
         operation: ANY,
         permission_type: ANY,
-        ..Default::default()
     }
 }
