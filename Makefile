@@ -8,10 +8,12 @@ SEEDS ?= 200
 SEED ?=
 SECONDS ?= 60
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
-# The target that makes the programs for `sim-smoke` and `conformance`. CI says chaos-build, and so
-# needs one optimised build instead of two.
+# The target that builds the programs for `conformance` and `parity`. CI uses smoke-build.
 PROGRAMS := build
-BIN_DIR ?= $(TARGET_DIR)/$(if $(filter chaos-build,$(PROGRAMS)),chaos,release)
+PROFILE_OF_build := release
+PROFILE_OF_chaos-build := chaos
+PROFILE_OF_smoke-build := debug
+BIN_DIR ?= $(TARGET_DIR)/$(PROFILE_OF_$(PROGRAMS))
 
 # `SET=` on the command line, with nothing in it, takes stored settings away.
 SET_CLEARED := $(if $(SET),,$(findstring command line,$(origin SET)))
@@ -71,7 +73,7 @@ demo: product ## kill a leader under 100,000 bank transfers, and count what was 
 
 # --- proofs -----------------------------------------------------------------------------------------------------------
 
-.PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-client bench-failover fuzz chaos chaos-smoke chaos-mutations chaos-build
+.PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-client bench-failover fuzz chaos chaos-smoke chaos-mutations chaos-build smoke-build
 # Databases that effects of events can be kept in. The programs are built without them.
 STORES := --features kuorum-client/postgres,kuorum-client/sqlite
 # The same random cases each time, so that a test fails by a change and not by luck. PROPTEST_RNG_SEED=n looks at others.
@@ -92,12 +94,12 @@ sim: build shells-build ## seeded simulation of replication and elections: SEEDS
 	$(if $(SEED),,$(BIN_DIR)/sim-shells --seeds $$(( ($(SEEDS) + 9) / 10 )))
 
 # With the sim-shells that `test` has built: an optimised one takes longer to build than these seeds to run.
-sim-smoke: $(PROGRAMS) ## the seeds that CI runs, in two minutes; after `make test`
-	$(BIN_DIR)/sim --seeds 200
+sim-smoke: ## the seeds that CI runs, in two minutes; after `make test`
+	cargo run --profile chaos --locked -p kuorum-sim --bin sim -- --seeds 200
 	$(TARGET_DIR)/debug/sim-shells --seeds 20
 
 sim-mutations: ## the simulation and its scripted runs with each rule removed, one at a time: each time a property must be found broken
-	cargo test --release --locked -p kuorum-sim --features mutations --test sim -- mutations:: each_script_fails_without_its_rule
+	cargo test --profile chaos --locked -p kuorum-sim --features mutations --test sim -- mutations:: each_script_fails_without_its_rule
 
 sim-shells: shells-build ## controllers with openraft, brokers and clients on a simulated network and disks: SEEDS=n, or SEED=s to run one again
 	$(BIN_DIR)/sim-shells $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
@@ -108,21 +110,27 @@ shells-build:
 
 # The programs of `chaos` are others: their disks forget what was not synced, and fail by order. They lie in a folder of their own.
 CHAOS := $(TARGET_DIR)/chaos/harness chaos
-CHAOS_BINS := $(addprefix --bin ,kuorum-controller kuorum-broker kuorum harness sim)
-CHAOS_BUILD := cargo build --profile chaos --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests -p kuorum-sim $(CHAOS_BINS) --features kuorum-broker/chaos,kuorum-controller/chaos,kuorum-chaos-tests/chaos
+CHAOS_BINS := $(addprefix --bin ,kuorum-controller kuorum-broker kuorum harness)
+CHAOS_FEATURES := --features kuorum-broker/chaos,kuorum-controller/chaos,kuorum-chaos-tests/chaos
+CHAOS_BUILD := cargo build --profile chaos --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests $(CHAOS_BINS) $(CHAOS_FEATURES)
 chaos-build:
 	$(CHAOS_BUILD)
+
+# The same programs without optimisation, from the dependencies that `test` has compiled. Naming an
+# example gives those dependencies the features that they have in tests.
+smoke-build:
+	cargo build --locked --workspace $(STORES) $(CHAOS_BINS) $(CHAOS_FEATURES) --example group_commit
 
 chaos: chaos-build ## every scenario with real processes, each with a report in .chaos-report: SCENARIO=name, SEED=1, SCALE=1 (10 is a tenth of the power cut)
 	-@chaos-tests/conformance/install.sh older-librdkafka java
 	$(CHAOS) $(addprefix --scenario ,$(SCENARIO))
 
 chaos-mutations: ## every scenario with each rule it guards removed from the programs, one at a time: each time it must fail. SCENARIO=name
-	$(CHAOS_BUILD),kuorum-broker/mutations,kuorum-controller/mutations,kuorum-sim/mutations,kuorum-chaos-tests/mutations
+	$(CHAOS_BUILD),kuorum-broker/mutations,kuorum-controller/mutations,kuorum-chaos-tests/mutations
 	$(CHAOS) --mutations --scale 10 $(addprefix --scenario ,$(SCENARIO))
 
-chaos-smoke: chaos-build ## the scenarios that CI runs, in four minutes
-	$(CHAOS) --smoke --scale 10
+chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes
+	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
 
 conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster
 	chaos-tests/conformance/run.sh
