@@ -199,8 +199,10 @@ where
             response
         }
     });
-    let mut connection =
-        pin!(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+    // A peer that may only probe must not be able to hold one of the limited connections.
+    let mut builder = http1::Builder::new();
+    builder.keep_alive(!probes_only);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     if shared
         .shutdown
         .run_until_cancelled(connection.as_mut())

@@ -41,9 +41,11 @@ async fn plaintext_at_a_tls_port_reaches_only_the_probes_unless_allowed() {
             plaintext_allowed,
             ..ServeOptions::new("ADMIN", 10)
         });
-        let mut plaintext = pipes.connect().await;
-        assert_contains(&get(&mut plaintext, "/readyz?verbose").await, "false None");
-        assert_contains(&get(&mut plaintext, "/topics").await, expected);
+        for (path, expected) in [("/readyz?verbose", "false None"), ("/topics", expected)] {
+            let response = get(&mut pipes.connect().await, path).await;
+            assert_contains(&response, expected);
+            assert_eq!(response.contains("connection: close"), !plaintext_allowed);
+        }
         let connector = Connector::new(&tls).unwrap();
         let mut stream = connector
             .handshake("127.0.0.1:0", pipes.connect().await)
