@@ -25,7 +25,7 @@ pub use authorize::Allowed;
 #[derive(Clone, Debug)]
 pub struct Context {
     services: Arc<BrokerServices>,
-    /// The API of the request, for the audit log.
+    /// The API of the request, for the audit log. `None` for an HTTP request.
     pub api: Option<ApiKey>,
     /// The caller's principal.
     pub principal: Principal,

@@ -18,6 +18,7 @@ use kuorum_transport::http::login::{Authenticator, LoginError, LoginOptions};
 
 use super::common::{HttpServices, shutting_down};
 use crate::api::authorizer::{Operation, Resource};
+use crate::api::context::Context;
 use crate::config;
 
 pub(super) fn authenticator(services: &HttpServices) -> Arc<Authenticator> {
@@ -35,7 +36,8 @@ pub(super) fn authenticator(services: &HttpServices) -> Arc<Authenticator> {
     ))
 }
 
-/// Middleware that requires a login, and the permission Describe on the cluster.
+/// Middleware that requires a login, and the permission Describe on the cluster. A denial is
+/// audited, so that audit mode finds the scrapers that still need an ACL.
 pub(super) async fn may_describe_cluster(
     State((services, authenticator)): State<(Weak<HttpServices>, Arc<Authenticator>)>,
     Extension(peer): Extension<Peer>,
@@ -59,12 +61,15 @@ pub(super) async fn may_describe_cluster(
         Err(error) => return authenticator.reject(&error),
     };
     let Some(is_allowed) = services.upgrade().map(|services| {
-        services.authorizer.allows(
-            &principal,
+        let cx = Context::new(
+            Arc::clone(&services.broker),
+            principal.clone(),
             peer.address.ip().to_canonical(),
-            Operation::Describe,
-            Resource::CLUSTER,
-        )
+            Arc::clone(&peer.listener),
+            None,
+            "".into(),
+        );
+        cx.authorize(Operation::Describe, Resource::CLUSTER).is_ok()
     }) else {
         return shutting_down();
     };

@@ -163,7 +163,7 @@ impl Context {
         };
         self.audit.record(Entry {
             event: Event::Access {
-                request: self.api.map_or("", |api| api.name()).to_owned(),
+                request: self.api.map_or("HTTP", |api| api.name()).to_owned(),
                 operation: operation.to_owned(),
                 resource_type: resource.resource_type.name().to_owned(),
                 resource_name: resource.name.to_owned(),
