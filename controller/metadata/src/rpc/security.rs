@@ -19,6 +19,8 @@ pub struct SecurityReport {
     /// The listeners that other machines can use without authenticating, as `NAME at host:port`.
     pub open_listeners: Vec<String>,
     pub certificates: Vec<CertificateReport>,
+    /// Whether `authorizer.class.name` is set.
+    pub has_authorizer: bool,
     /// Whether `authorizer.mode` is `audit`.
     pub audit_mode: bool,
 }
@@ -53,6 +55,8 @@ pub enum WarningKind {
     CertificateExpiring,
     CertificateNotReloaded,
     AuditMode,
+    /// Only the health check finds this, because it compares the nodes' reports.
+    AuthorizerMissing,
 }
 
 impl WarningKind {
@@ -63,6 +67,7 @@ impl WarningKind {
             Self::CertificateExpiring => "CERTIFICATES_EXPIRING",
             Self::CertificateNotReloaded => "CERTIFICATES_NOT_RELOADED",
             Self::AuditMode => "AUTHORIZER_IN_AUDIT_MODE",
+            Self::AuthorizerMissing => "AUTHORIZER_MISSING",
         }
     }
 
@@ -84,6 +89,11 @@ impl WarningKind {
             Self::AuditMode => {
                 "requests that the ACLs deny are recorded but allowed. Set \
                  authorizer.mode=enforce when the audit log shows no more of them"
+            }
+            Self::AuthorizerMissing => {
+                "other nodes apply ACLs, but through these any user can do anything, including \
+                 changing passwords and ACLs. Set authorizer.class.name on every broker and \
+                 controller"
             }
         }
     }
@@ -114,6 +124,7 @@ impl SecurityReport {
                 .map(|it| format!("{} at {}", it.name, it.address))
                 .collect(),
             certificates,
+            has_authorizer: security.authorizer.is_some(),
             audit_mode: security.authorizer == Some(AuthorizerMode::Audit),
         }
     }

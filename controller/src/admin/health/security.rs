@@ -52,7 +52,13 @@ fn notes(
     now: Timestamp,
 ) -> Vec<HealthNote> {
     let mut found: BTreeMap<WarningKind, Vec<String>> = BTreeMap::new();
+    let reports: Vec<_> = reports.collect();
+    let uses_acls = reports.iter().any(|(_, report)| report.has_authorizer);
     for (node, report) in reports {
+        if uses_acls && !report.has_authorizer {
+            let entries = found.entry(WarningKind::AuthorizerMissing).or_default();
+            entries.push(format!("{node}: authorizer.class.name is not set"));
+        }
         for warning in report.warnings(now) {
             let entry = format!("{node}: {}", warning.detail);
             found.entry(warning.kind).or_default().push(entry);
@@ -72,6 +78,28 @@ mod tests {
     use kuorum_metadata::rpc::security::CertificateReport;
 
     use super::*;
+
+    #[test]
+    fn a_node_without_an_authorizer_is_reported_if_another_has_one() {
+        for (broker, controller, expected) in [
+            (false, false, ""),
+            (true, true, ""),
+            (true, false, "controller-1: authorizer.class.name is not set"),
+            (false, true, "broker-1: authorizer.class.name is not set"),
+        ] {
+            let nodes = [("broker-1", broker), ("controller-1", controller)];
+            let reports = nodes.into_iter().map(|(node, has_authorizer)| {
+                let report = SecurityReport {
+                    has_authorizer,
+                    ..SecurityReport::default()
+                };
+                (node.to_owned(), report)
+            });
+            let notes = notes(reports, Timestamp(0)).into_iter();
+            let samples: String = notes.flat_map(|note| note.sample).collect();
+            assert_eq!(samples, expected);
+        }
+    }
 
     #[test]
     fn a_certificate_is_reported_from_thirty_days_before_it_expires() {
