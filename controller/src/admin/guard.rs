@@ -21,6 +21,8 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'self'; frame-ancestors 'none
 struct Policy {
     /// Host names and addresses. `*.` stands for one label, as in a certificate.
     names: Vec<String>,
+    /// The hosts that `Origin` may name when it differs from `Host`.
+    origins: Vec<String>,
     any_host: bool,
     /// Whether `Host` may be any IP address. DNS rebinding needs a name.
     any_address: bool,
@@ -35,13 +37,9 @@ pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Ne
     let is_exposed = is_open && config.admin_allow_unauthenticated;
     let mut names = own_names(&admin);
     names.push(config.admin_listener.host.clone());
-    names.extend(
-        config
-            .admin_allowed_hosts
-            .iter()
-            .filter_map(|it| parse(it))
-            .map(|it| it.host),
-    );
+    let allowed = config.admin_allowed_hosts.iter().filter_map(|it| parse(it));
+    let allowed: Vec<String> = allowed.map(|it| it.host).collect();
+    names.extend(allowed.iter().cloned());
     names.extend(
         admin
             .certificates
@@ -50,6 +48,9 @@ pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Ne
             .flat_map(|tls| tls.stores().names()),
     );
     let policy = Policy {
+        // Browsers add remembered passwords and certificates by themselves, so another service on
+        // this machine must not be able to send requests from its pages.
+        origins: if is_open { names.clone() } else { allowed },
         names,
         any_host: is_exposed && config.admin_allowed_hosts.is_empty(),
         any_address: is_exposed || !is_open,
@@ -154,7 +155,7 @@ impl Policy {
         self.any_host || parse(authority).is_some_and(accepts)
     }
 
-    /// An origin may differ from `Host` if it is one of the names, since a proxy may rewrite `Host`.
+    /// An origin may differ from `Host`, since a proxy may rewrite `Host`.
     fn accepts_origin(&self, origin: &str, host: Option<&str>) -> bool {
         let Some(authority) = origin
             .strip_prefix("http://")
@@ -164,7 +165,7 @@ impl Policy {
         };
         let accepts = |address: ListenAddress| match address.is_loopback() {
             true => self.loopback_origins,
-            false => self.has_name(&address.host),
+            false => (self.origins.iter()).any(|it| it.eq_ignore_ascii_case(&address.host)),
         };
         Some(authority) == host || parse(authority).is_some_and(accepts)
     }
@@ -194,7 +195,10 @@ mod tests {
     #[test]
     fn a_foreign_host_or_origin_is_refused() {
         let policy = |any_host, any_address, loopback_origins| Policy {
-            names: vec!["Admin.example".to_owned(), "*.nodes.example".to_owned()],
+            names: ["Admin.example", "*.nodes.example", "own.example"]
+                .map(String::from)
+                .into(),
+            origins: vec!["Admin.example".to_owned()],
             any_host,
             any_address,
             loopback_origins,
@@ -230,6 +234,8 @@ mod tests {
             ("localhost:9132", "http://192.0.2.1", [true; 3]),
             ("localhost:9132", "https://evil.example", [true; 3]),
             ("localhost:9132", "null", [true; 3]),
+            ("own.example:9132", "https://own.example:9132", [false; 3]),
+            ("own.example:9132", "https://own.example:3000", [true; 3]),
         ] {
             let headers = [(header::HOST, host), (header::ORIGIN, origin)].into_iter();
             let headers = headers.filter(|(_, value)| !value.is_empty());

@@ -84,7 +84,11 @@ mod tests {
         for (broker, controller, expected) in [
             (false, false, ""),
             (true, true, ""),
-            (true, false, "controller-1: authorizer.class.name is not set"),
+            (
+                true,
+                false,
+                "controller-1: authorizer.class.name is not set",
+            ),
             (false, true, "broker-1: authorizer.class.name is not set"),
         ] {
             let nodes = [("broker-1", broker), ("controller-1", controller)];
