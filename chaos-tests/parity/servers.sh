@@ -30,16 +30,17 @@ if [ "${5:-}" = secure ]; then
         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
         'sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512'
         connections.max.reauth.ms=3600000
+        # Only CLIENT asks for a login. Kafka's own requests and our health check are anonymous.
+        'super.users=User:admin;User:ANONYMOUS'
         'listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT'
     )
-    # Kafka's own requests come unauthenticated through INTERNAL and CONTROLLER.
     listeners=CLIENT://127.0.0.1:$4,INTERNAL://127.0.0.1:$(($4 + 10))
     kafka+=(
         "listeners=$listeners,CONTROLLER://127.0.0.1:$(($4 + 30))"
-        inter.broker.listener.name=INTERNAL 'super.users=User:admin;User:ANONYMOUS'
+        inter.broker.listener.name=INTERNAL
     )
     java_options+=" -Djava.security.auth.login.config=$jaas"
-    kuorum+=("sasl.jaas.file=$jaas" super.users=User:admin)
+    kuorum+=("sasl.jaas.file=$jaas")
 fi
 
 case "${1:-} ${2:-}" in
