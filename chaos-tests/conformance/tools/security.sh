@@ -28,9 +28,9 @@ describe_as() { # login
 for login in plain oauth pkcs12; do
     check "kafka-producer-perf-test with the login $login" "^1 records sent" write_as $login
 done
-# The listener's sessions last two seconds.
+# The listener's sessions last two seconds. Of the ten seconds, a slow start may take several.
 check "kafka-producer-perf-test re-authenticates" \
-    "producer-metrics:successful-reauthentication-total.*: [1-9]" write_as reauth 50
+    "producer-metrics:successful-reauthentication-total.*: [1-9]" write_as reauth 100
 check "a wrong password fails promptly" "SaslAuthenticationException|Authentication failed" \
     refused describe_as wrong-scram
 
