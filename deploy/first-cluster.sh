@@ -6,7 +6,7 @@
 #   deploy/first-cluster.sh DIR  takes the three programs from DIR instead
 #
 # Machine n is a temporary directory and the address 127.0.0.1n; PORT_BASE moves the ports. The
-# functions below stand in for sudo, useradd and systemctl, so users and permissions are not tested.
+# functions below stand in for sudo, useradd, chown, scp and systemctl, so file ownership is not tested.
 set -euo pipefail
 
 die() { echo "first-cluster: $*" >&2; exit 1; }
@@ -59,7 +59,6 @@ localise() {
         BEGIN { ($root, $n, $base) = splice @ARGV }
         s/^N=1$/N=$n/;
         s/^HOST=10\.0\.0\.1$/HOST=10.0.0.$n/;
-        s/\b127\.0\.0\.1\b/127.0.0.1$n/g;
         s/\b10\.0\.0\.(\d)\b/127.0.0.1$1/g;
         s/:(9[01]\d2)\b/":" . ($1 - 9092 + $base)/ge;
         s{(^|[\s=>"\x27])~?/(?=[\w.])}{$1$root/}g;
@@ -74,6 +73,17 @@ sudo() {
 useradd() {
     while [[ $1 != --home-dir ]]; do shift; done
     mkdir "$2"
+}
+
+chown() { [[ -e ${!#} ]]; }
+
+# Copies into another machine's directory. Paths in its settings were localised for this machine.
+scp() { # options source host:path
+    local host=${3%%:*}
+    local home=$work/${host: -1}
+    local target=$home/${3#*:}
+    cp "$1" "$2" "$target"
+    FROM=$root/ TO=$home/ perl -pi -e 's/\Q$ENV{FROM}/$ENV{TO}/' "$target/security.properties"
 }
 
 # Only machine 1 builds. The others copy its programs, as the page allows.
@@ -123,10 +133,22 @@ kuorum() { timeout 60 "$root/usr/local/bin/kuorum" "$@"; }
 
 page=$checkout/docs/first-cluster.md
 
-# Runs the code blocks that have this label, in this shell, as a reader would paste them.
-run() {
-    sed -n '/^```sh '"$1"'$/,/^```$/{/^```/!p}' "$page" | localise >"$root/$1.sh"
-    source "$root/$1.sh" &>"$work/output"
+# Runs a step's code blocks that have this label, in this shell, as a reader would paste them.
+run() { # step label
+    sed -n "/^## $1\. /,/^## /p" "$page" | sed -n '/^```sh '"$2"'$/,/^```$/{/^```/!p}' |
+        localise >"$root/$1-$2.sh"
+    [[ -s $root/$1-$2.sh ]] || return 0
+    source "$root/$1-$2.sh" &>"$work/output"
+}
+
+# Runs a step's blocks for every machine, and then those for one machine on the first.
+step() {
+    for machine in 1 2 3; do
+        root=$work/$machine
+        run "$1" every-machine
+    done
+    machine=1 root=$work/1
+    run "$1" one-machine
 }
 
 await() {
@@ -151,17 +173,27 @@ if grep '^```.' "$page" | grep -vE '^```sh (every|one)-machine$' >"$work/output"
     die "label each code block 'sh every-machine' or 'sh one-machine'"
 fi
 
+[[ $(grep -c '^## ' "$page") == 7 ]] || die "the page no longer has the seven steps that this script runs"
+
 for machine in 1 2 3; do
     root=$work/$machine
     mkdir -p "$root"/{.cargo/bin,usr/local/bin,etc/systemd/system,var/lib}
     cd "$root"
-    run every-machine
+    run 1 every-machine
 done
+for number in 2 3 4 5; do step "$number"; done
 await healthy
 
-run one-machine
-printed 2 '"amount":50000'
+step 6
+printed 1 '"amount":50000'
+if kuorum topics create other --command-config billing.properties &>"$work/output"; then
+    die "the application's user could create another topic"
+fi
+printed 1 TOPIC_AUTHORIZATION_FAILED
+
+step 7
+printed 1 '"amount":50000'
 printed 1 '"amount":700'
 await failed_over
 await healthy
-echo "first-cluster: three nodes started, a leader was killed, no record was lost ($SECONDS s)"
+echo "first-cluster: three secured nodes started, a leader was killed, no record was lost ($SECONDS s)"
