@@ -83,7 +83,7 @@ fn host(text: &str) -> Result<String, String> {
 }
 
 pub(super) struct Authority {
-    /// Its certificate.
+    /// Its certificate, or a trust store that contains it.
     pub(super) pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -98,21 +98,27 @@ impl Authority {
         })
     }
 
-    /// Returns `None` unless [`Self::generate`] made this certificate for this key.
+    /// Returns `None` unless `pem` has a certificate that [`Self::generate`] made for this key.
     pub(super) fn open(pem: String, key: &str) -> Option<Self> {
         let key = KeyPair::from_pem(key).ok()?;
-        let lines = pem.lines().map(str::trim);
-        let body: String = lines
-            .skip(1)
-            .take_while(|line| !line.starts_with('-'))
-            .collect();
-        let der = BASE64_STANDARD.decode(body).ok()?;
-        let contains = |part: &[u8]| der.windows(part.len()).any(|window| window == part);
-        let is_pair = contains(key.public_key_raw()) && contains(authority_name(&key).as_bytes());
+        let is_pair = certificates(&pem).any(|(_, der)| is_certificate_of(&der, &key));
         is_pair.then(|| Self {
             pem,
             issuer: Issuer::new(authority_params(&key), key),
         })
+    }
+
+    /// Returns its own certificate, without the others in the trust store.
+    pub(super) fn certificate(&self) -> String {
+        let own =
+            certificates(&self.pem).filter(|(_, der)| is_certificate_of(der, self.issuer.key()));
+        own.map(|(text, _)| text).collect()
+    }
+
+    /// Whether this authority is the issuer of a certificate in `key_store`.
+    pub(super) fn has_issued(&self, key_store: &str) -> bool {
+        let name = authority_name(self.issuer.key());
+        certificates(key_store).any(|(_, der)| contains(&der, name.as_bytes()))
     }
 
     pub(super) fn key_pem(&self) -> String {
@@ -145,6 +151,28 @@ impl Authority {
             certificate.pem()
         ))
     }
+}
+
+/// Returns each certificate in a PEM file, as its text up to the end of its last line, and as DER.
+pub(super) fn certificates(pem: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----";
+    pem.match_indices(BEGIN).filter_map(|(start, _)| {
+        let (body, rest) = pem[start + BEGIN.len()..].split_once(END)?;
+        let der = BASE64_STANDARD
+            .decode(body.split_whitespace().collect::<String>())
+            .ok()?;
+        let end = pem.len() - rest.trim_start_matches(['\r', '\n']).len();
+        Some((&pem[start..end], der))
+    })
+}
+
+fn is_certificate_of(der: &[u8], key: &KeyPair) -> bool {
+    contains(der, key.public_key_raw()) && contains(der, authority_name(key).as_bytes())
+}
+
+fn contains(der: &[u8], part: &[u8]) -> bool {
+    der.windows(part.len()).any(|window| window == part)
 }
 
 /// The name derives from the key, so that two authorities can share a trust store, and so that a

@@ -1,8 +1,9 @@
-//! `kuorum security init`: writes the certificates, settings and first user of a secured cluster.
+//! `kuorum security`: writes the certificates, settings and first user of a secured cluster.
 //!
 //! Invariant: no file is lost. A second run only adds nodes, and a renewal keeps the previous file.
 
 mod authority;
+mod rotate;
 mod templates;
 
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -39,6 +40,14 @@ pub(crate) enum Security {
   kuorum security init --nodes kafka-4=kafka-4.example.com+10.0.0.4
   kuorum security init --nodes kafka-4 --renew")]
     Init(Init),
+    /// Replace the authority that `init` wrote, in three steps and without a restart
+    #[command(
+        after_help = "Example, copying the changed files to the machines after each step:
+  kuorum security rotate-ca trust
+  kuorum security rotate-ca reissue
+  kuorum security rotate-ca retire"
+    )]
+    RotateCa(rotate::RotateCa),
 }
 
 #[derive(Debug, Args)]
@@ -74,7 +83,10 @@ struct Summary {
 
 impl Security {
     pub(crate) fn run(self, output: Output) -> Result<(), Failure> {
-        let Self::Init(init) = self;
+        let init = match self {
+            Self::Init(init) => init,
+            Self::RotateCa(rotate) => return rotate.run(output),
+        };
         let summary = init.write()?;
         match output {
             Output::Json => json(&summary),
@@ -114,7 +126,7 @@ impl Init {
             let key_store = home.join(KEY_STORE);
             if self.renew {
                 let node = node.clone().or_hosts_of(&read(&key_store)?);
-                replace(&key_store, &authority.issue(&node, self.days)?)?;
+                replace(&key_store, &authority.issue(&node, self.days)?, PRIVATE)?;
                 summary.renewed.push(node.name);
             } else if key_store.exists() {
                 summary.unchanged.push(node.name.clone());
@@ -288,17 +300,17 @@ fn create(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     write().map_err(failed("write", path))
 }
 
-/// Replaces a key store atomically, because a running node may read it. The previous one gets the
+/// Replaces a file atomically, because a running node may read it. The previous one gets the
 /// first unused suffix of `.1`, `.2` and so on.
-fn replace(path: &Path, text: &str) -> Result<(), Failure> {
+fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let mut number = 1;
-    while path.with_extension(format!("pem.{number}")).exists() {
+    while path.with_added_extension(number.to_string()).exists() {
         number += 1;
     }
-    let previous = path.with_extension(format!("pem.{number}"));
+    let previous = path.with_added_extension(number.to_string());
     fs::copy(path, &previous).map_err(failed("write", &previous))?;
-    let temporary = path.with_extension(format!("pem.{number}.tmp"));
-    create(&temporary, text, PRIVATE)?;
+    let temporary = path.with_added_extension(format!("{number}.tmp"));
+    create(&temporary, text, mode)?;
     fs::rename(&temporary, path).map_err(failed("replace", path))
 }
 
