@@ -73,7 +73,7 @@ demo: product ## kill a leader under 100,000 bank transfers, and count what was 
 
 # --- proofs -----------------------------------------------------------------------------------------------------------
 
-.PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-client bench-failover fuzz chaos chaos-smoke chaos-mutations chaos-build smoke-build
+.PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-client bench-failover bench-security fuzz chaos chaos-smoke chaos-mutations chaos-build smoke-build
 # Databases that effects of events can be kept in. The programs are built without them.
 STORES := --features kuorum-client/postgres,kuorum-client/sqlite
 # The same random cases each time, so that a test fails by a change and not by luck. PROPTEST_RNG_SEED=n looks at others.
@@ -121,7 +121,7 @@ chaos-build:
 smoke-build:
 	cargo build --locked --workspace $(STORES) $(CHAOS_BINS) $(CHAOS_FEATURES) --example group_commit
 
-chaos: chaos-build ## every scenario with real processes, each with a report in .chaos-report: SCENARIO=name, SEED=1, SCALE=1 (10 is a tenth of the power cut)
+chaos: chaos-build ## every scenario with real processes, each with a report in .chaos-report: SCENARIO=name, SEED=1, SCALE=1 (10 is a tenth of the power cut), SECURE=1
 	-@chaos-tests/conformance/install.sh older-librdkafka java
 	$(CHAOS) $(addprefix --scenario ,$(SCENARIO))
 
@@ -129,7 +129,7 @@ chaos-mutations: ## every scenario with each rule it guards removed from the pro
 	$(CHAOS_BUILD),kuorum-broker/mutations,kuorum-controller/mutations,kuorum-chaos-tests/mutations
 	$(CHAOS) --mutations --scale 10 $(addprefix --scenario ,$(SCENARIO))
 
-chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes
+chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes; SECURE=1 runs them with TLS, logins and ACLs
 	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
 
 conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster
@@ -142,7 +142,7 @@ parity: $(PROGRAMS) ## the same requests to Kuorum and to Apache Kafka, with the
 parity-replay: $(PROGRAMS) ## a few of those sequences against recorded answers, without a Kafka
 	chaos-tests/parity/run.sh replay
 
-bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions and the client, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer too
+bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security and the client, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer too
 	PEER="$(PEER)" chaos-tests/bench/run.sh $(PEER_ARGS)
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
@@ -166,6 +166,9 @@ bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.m
 
 bench-client: build ## the last part of bench alone: our client beside librdkafka, ordered workers, dedup
 	chaos-tests/bench/client.sh
+
+bench-security: build ## TLS as a share of plaintext per CPU-second, an ACL check and a storm of logins; a missed limit is an error: ARGS=--help
+	$(BIN_DIR)/bench security $(ARGS)
 
 bench-failover: build ## how long writes stop when a leader dies or freezes, for our producer, librdkafka and Java: KILLS=50 PAUSES=5 STOCK_KILLS=50 STOCK_PAUSES=1; picture in .bench/failover.html
 	$(BIN_DIR)/bench failover

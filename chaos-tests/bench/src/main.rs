@@ -10,6 +10,7 @@ mod limits;
 mod measure;
 mod node;
 mod partitions;
+mod security;
 mod transactions;
 
 use std::path::PathBuf;
@@ -39,6 +40,8 @@ enum Command {
     Transactions(transactions::Arguments),
     /// How long writes stop when a leader dies or freezes, for each client.
     Failover(failover::Arguments),
+    /// The cost of TLS, ACLs and logins.
+    Security(security::Arguments),
     /// The Rust client beside librdkafka.
     #[command(subcommand)]
     Client(client::Command),
@@ -60,6 +63,7 @@ fn main() -> Result<ExitCode> {
         Command::Groups(arguments) => groups::run(&arguments),
         Command::Transactions(arguments) => transactions::run(&arguments),
         Command::Failover(arguments) => failover::run(&arguments),
+        Command::Security(arguments) => security::run(&arguments),
         Command::Client(command) => client::run(command),
         Command::Limits { directory, names } => {
             limits::run(&directory, &names).map(|()| ExitCode::SUCCESS)

@@ -18,12 +18,12 @@ const POLL_RECORDS: usize = 500;
 
 #[derive(Debug, clap::Args)]
 pub struct Load {
-    topic: String,
-    partitions: usize,
-    records: usize,
-    size: usize,
+    pub topic: String,
+    pub partitions: usize,
+    pub records: usize,
+    pub size: usize,
     #[arg(value_parser = setting)]
-    settings: Vec<(String, String)>,
+    pub settings: Vec<(String, String)>,
 }
 
 fn setting(text: &str) -> Result<(String, String)> {
@@ -33,10 +33,15 @@ fn setting(text: &str) -> Result<(String, String)> {
 
 impl Load {
     pub async fn produce(self) -> Result<()> {
+        report(self.write().await?, 0)
+    }
+
+    /// Writes the records, and returns when it began.
+    pub async fn write(&self) -> Result<Instant> {
         let producer = self.connected_producer().await?;
         let start = Instant::now();
         self.send_all(&producer, self.records).await?;
-        report(start, 0)
+        Ok(start)
     }
 
     /// Fills the buffer as if no broker answered: on a runtime with one thread, nothing is sent
@@ -54,6 +59,11 @@ impl Load {
     }
 
     pub async fn consume(self) -> Result<()> {
+        report(self.read().await?, 0)
+    }
+
+    /// Reads the records, and returns when the first arrived.
+    pub async fn read(&self) -> Result<Instant> {
         let mut config = ConsumerConfig::default();
         for (name, value) in &self.settings {
             config.set(name, value)?;
@@ -73,7 +83,7 @@ impl Load {
                 read += 1;
             }
         }
-        report(start.context("no record was asked for")?, 0)
+        start.context("no record was asked for")
     }
 
     async fn connected_producer(&self) -> Result<Producer> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::runtime::Builder;
 
-use self::load::Load;
+pub use self::load::Load;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
