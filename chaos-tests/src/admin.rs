@@ -1,6 +1,7 @@
 //! A client of the admin API. Every call has a timeout and fails over to another controller.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -9,8 +10,10 @@ use kuorum_admin_api::{
     Quorum, ReassignmentPage, ReassignmentReport, ReassignmentRequest,
 };
 use kuorum_protocol::PartitionIndex;
-use reqwest::Method;
+use reqwest::{Method, RequestBuilder};
 use serde::de::DeserializeOwned;
+
+use crate::credentials::Credentials;
 
 const CALL: Duration = Duration::from_secs(5);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
@@ -18,8 +21,30 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
 /// Asks the controllers of one cluster.
 #[derive(Clone, Debug)]
 pub struct Admin {
-    controllers: Vec<String>,
-    http: reqwest::Client,
+    /// `host:port` of each controller.
+    addresses: Vec<String>,
+    /// Shared, so that a change of credentials reaches every clone.
+    http: Arc<RwLock<Http>>,
+}
+
+#[derive(Debug)]
+struct Http {
+    client: reqwest::Client,
+    credentials: Credentials,
+}
+
+impl Http {
+    fn new(credentials: Credentials) -> Result<Self> {
+        let client = credentials
+            .configure(http_client())
+            .connect_timeout(Duration::from_millis(500))
+            .timeout(CALL)
+            .build()?;
+        Ok(Self {
+            client,
+            credentials,
+        })
+    }
 }
 
 /// Starts building an HTTP client for a local cluster: no proxy and no system certificates.
@@ -39,11 +64,40 @@ impl Admin {
     /// # Errors
     /// When no HTTP client can be made.
     pub fn new(controllers: Vec<String>) -> Result<Self> {
-        let http = http_client()
-            .connect_timeout(Duration::from_millis(500))
-            .timeout(CALL)
-            .build()?;
-        Ok(Self { controllers, http })
+        Self::with_credentials(controllers, Credentials::default())
+    }
+
+    /// `controllers` are URLs or addresses. The credentials decide between HTTP and HTTPS.
+    ///
+    /// # Errors
+    /// When no HTTP client can be made.
+    pub fn with_credentials(controllers: Vec<String>, credentials: Credentials) -> Result<Self> {
+        let address = |url: String| url.rsplit("://").next().unwrap_or_default().to_owned();
+        Ok(Self {
+            addresses: controllers.into_iter().map(address).collect(),
+            http: Arc::new(RwLock::new(Http::new(credentials)?)),
+        })
+    }
+
+    /// Changes the credentials of this client and of its clones, with new connections.
+    ///
+    /// # Errors
+    /// When no HTTP client can be made.
+    pub fn log_in(&self, credentials: Credentials) -> Result<()> {
+        *self.http.write().unwrap_or_else(PoisonError::into_inner) = Http::new(credentials)?;
+        Ok(())
+    }
+
+    /// The URL of an HTTP listener of this cluster, without a path.
+    #[must_use]
+    pub fn url(&self, address: &str) -> String {
+        let http = self.http.read().unwrap_or_else(PoisonError::into_inner);
+        http.credentials.url(address)
+    }
+
+    fn request(&self, method: Method, url: &str) -> RequestBuilder {
+        let http = self.http.read().unwrap_or_else(PoisonError::into_inner);
+        http.credentials.authorize(http.client.request(method, url))
     }
 
     /// Makes a topic, and waits until every partition of it is led.
@@ -68,11 +122,10 @@ impl Admin {
         };
         let body = serde_json::to_vec(&topic)?;
         let mut problem = String::new();
-        for controller in &self.controllers {
+        for controller in self.controllers() {
             let url = format!("{controller}/api/v1/topics");
             let call = self
-                .http
-                .post(url)
+                .request(Method::POST, &url)
                 .header("content-type", "application/json");
             match call.body(body.clone()).send().await {
                 Ok(answer) if answer.status().is_success() => {
@@ -282,13 +335,22 @@ impl Admin {
     /// # Errors
     /// When nobody answers there.
     pub async fn text(&self, url: &str) -> Result<String> {
-        Ok(self.http.get(url).send().await?.text().await?)
+        Ok(self
+            .request(Method::GET, url)
+            .send()
+            .await?
+            .error_for_status()?
+            .text()
+            .await?)
     }
 
     /// The URLs of the controllers.
     #[must_use]
-    pub fn controllers(&self) -> &[String] {
-        &self.controllers
+    pub fn controllers(&self) -> Vec<String> {
+        self.addresses
+            .iter()
+            .map(|address| self.url(address))
+            .collect()
     }
 
     /// Gives leadership to preferred leaders wherever that is possible.
@@ -336,9 +398,9 @@ impl Admin {
     /// The body of the first answer that is good.
     async fn send(&self, method: Method, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>> {
         let mut problem = String::from("there are no controllers");
-        for controller in &self.controllers {
+        for controller in self.controllers() {
             let url = format!("{controller}{path}");
-            let mut call = self.http.request(method.clone(), url);
+            let mut call = self.request(method.clone(), &url);
             if let Some(body) = &body {
                 call = call
                     .header("content-type", "application/json")
@@ -361,8 +423,9 @@ impl Admin {
     /// When none does.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         let mut problem = String::from("there are no controllers");
-        for controller in &self.controllers {
-            match self.http.get(format!("{controller}{path}")).send().await {
+        for controller in self.controllers() {
+            let url = format!("{controller}{path}");
+            match self.request(Method::GET, &url).send().await {
                 Ok(answer) if answer.status().is_success() => {
                     let body = answer.bytes().await?;
                     return serde_json::from_slice(&body).with_context(|| {

@@ -17,6 +17,8 @@ use kuorum_transport::{CallError, Connection};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::credentials::{Bootstrap, Credentials};
+
 const CREATE_TOPICS: i16 = 7;
 const METADATA: i16 = 12;
 const FIND_COORDINATOR: i16 = 4;
@@ -39,17 +41,20 @@ pub fn soon() -> Instant {
 #[derive(Debug)]
 pub struct Brokers {
     addresses: Vec<String>,
+    credentials: Credentials,
     turn: AtomicUsize,
     asked: Mutex<Option<Connection>>,
     links: Mutex<BTreeMap<String, Connection>>,
 }
 
 impl Brokers {
-    /// `bootstrap` is host:port, comma separated.
+    /// Connects to no broker yet.
     #[must_use]
-    pub fn new(bootstrap: &str) -> Self {
+    pub fn new(bootstrap: impl Into<Bootstrap>) -> Self {
+        let bootstrap = bootstrap.into();
         Self {
-            addresses: bootstrap.split(',').map(str::to_owned).collect(),
+            addresses: bootstrap.servers.split(',').map(str::to_owned).collect(),
+            credentials: bootstrap.credentials,
             turn: AtomicUsize::new(0),
             asked: Mutex::default(),
             links: Mutex::default(),
@@ -65,7 +70,10 @@ impl Brokers {
         if let Some(open) = links.get(address).filter(|open| !open.is_closed()) {
             return Ok(open.clone());
         }
-        let link = Connection::connect(address, Some("chaos-tests"), soon()).await?;
+        let link = self
+            .credentials
+            .connect(address, "chaos-tests", soon())
+            .await?;
         links.insert(address.to_owned(), link.clone());
         Ok(link)
     }
@@ -81,7 +89,10 @@ impl Brokers {
         }
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let address = &self.addresses[turn % self.addresses.len()];
-        let open = Connection::connect(address, Some("chaos-tests"), soon()).await?;
+        let open = self
+            .credentials
+            .connect(address, "chaos-tests", soon())
+            .await?;
         *asked = Some(open.clone());
         Ok(open)
     }
@@ -124,7 +135,7 @@ impl Brokers {
     /// When nobody does, or it does not answer.
     pub async fn reach(&self, group: &str, who: &str) -> Result<(i32, Connection)> {
         let (broker, address) = self.coordinator(group).await?;
-        let connection = Connection::connect(&address, Some(who), soon()).await?;
+        let connection = self.credentials.connect(&address, who, soon()).await?;
         Ok((broker, connection))
     }
 

@@ -7,6 +7,9 @@ use std::process::{Child, ChildStdout, Command, Output, Stdio};
 
 use anyhow::{Context, Result, bail};
 
+use crate::admin::Admin;
+use crate::credentials::{Bootstrap, Credentials};
+
 /// Three nodes, six processes, in a directory of their own.
 #[derive(Debug)]
 pub struct LocalCluster {
@@ -16,7 +19,12 @@ pub struct LocalCluster {
     delete_on_drop: bool,
     hosts: String,
     open_files: Option<u32>,
+    /// If `None`, the variable `SECURE` and the existing cluster decide.
+    secure: Option<bool>,
 }
+
+/// The administrator's client settings in [`LocalCluster::security_directory`].
+pub const ADMIN_FILE: &str = "admin.librdkafka.properties";
 
 const NEEDS_BASH: &str = "bash is needed to drive a local cluster";
 
@@ -108,6 +116,7 @@ impl LocalCluster {
             delete_on_drop: false,
             hosts: String::new(),
             open_files: None,
+            secure: None,
         }
     }
 
@@ -123,6 +132,13 @@ impl LocalCluster {
     #[must_use]
     pub fn on_hosts(mut self, hosts: impl Into<String>) -> Self {
         self.hosts = hosts.into();
+        self
+    }
+
+    /// The same, with or without TLS, logins and ACLs, as `make up SECURE=1` sets them.
+    #[must_use]
+    pub fn secure(mut self, secure: bool) -> Self {
+        self.secure = Some(secure);
         self
     }
 
@@ -320,6 +336,35 @@ impl LocalCluster {
             .collect())
     }
 
+    /// The brokers' addresses with the administrator's credentials, if the cluster is secure.
+    ///
+    /// # Errors
+    /// If the script fails, or the credentials cannot be read.
+    pub fn clients(&self) -> Result<Bootstrap> {
+        let credentials = match self.directory.join("secure").exists() {
+            true => Credentials::read(&self.security_directory().join(ADMIN_FILE))?,
+            false => Credentials::default(),
+        };
+        Ok(Bootstrap {
+            servers: self.bootstrap()?,
+            credentials,
+        })
+    }
+
+    /// A client of the admin API with the administrator's credentials, if the cluster is secure.
+    ///
+    /// # Errors
+    /// As [`Self::clients`].
+    pub fn admin_client(&self) -> Result<Admin> {
+        Admin::with_credentials(self.admin()?, self.clients()?.credentials)
+    }
+
+    /// Where the files of `kuorum security init` are.
+    #[must_use]
+    pub fn security_directory(&self) -> PathBuf {
+        self.directory.join("security")
+    }
+
     /// What a call of make must say to mean this cluster: ` CLUSTER_DIR=…`, or nothing where it is
     /// the usual one.
     ///
@@ -387,6 +432,9 @@ impl LocalCluster {
             .env("SET", set)
             .env("HOSTS", &self.hosts)
             .stdin(Stdio::null());
+        if let Some(secure) = self.secure {
+            command.env("SECURE", u8::from(secure).to_string());
+        }
         command
     }
 

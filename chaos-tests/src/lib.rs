@@ -5,6 +5,7 @@ pub mod admin;
 pub mod brokers;
 pub mod chaos;
 pub mod cluster;
+pub mod credentials;
 pub mod handover;
 pub mod kills;
 pub mod many_replicas;

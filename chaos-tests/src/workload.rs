@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use kuorum_client::{
-    ConsumeError, Consumer, ConsumerConfig, Delivery, ProduceError, Producer, ProducerConfig,
-    ProducerRecord, StartAt, TopicPartition,
+    ConsumeError, Consumer, Delivery, ProduceError, Producer, ProducerRecord, StartAt,
+    TopicPartition,
 };
 use kuorum_protocol::Timestamp;
 use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::admin::Admin;
+use crate::credentials::{Bootstrap, Credentials};
 use crate::transfers::{Side, number_in, record_of};
 use kuorum_checks::checkers::FINAL;
 use kuorum_checks::history::{Booking, Entry, Event, History, Outcome};
@@ -183,10 +184,10 @@ impl Writing {
 
 /// Begins to write.
 #[must_use]
-pub fn write(bootstrap: &str, stream: Stream, history: &History) -> Writing {
+pub fn write(bootstrap: impl Into<Bootstrap>, stream: Stream, history: &History) -> Writing {
     let progress = Progress::default();
     let task = tokio::spawn(write_all(
-        bootstrap.to_owned(),
+        bootstrap.into(),
         stream,
         history.clone(),
         progress.clone(),
@@ -195,13 +196,14 @@ pub fn write(bootstrap: &str, stream: Stream, history: &History) -> Writing {
 }
 
 async fn write_all(
-    bootstrap: String,
+    bootstrap: Bootstrap,
     stream: Stream,
     history: History,
     progress: Progress,
 ) -> Result<()> {
     let timeout = stream.delivery_timeout.as_millis();
-    let config = ProducerConfig::new(&bootstrap)?
+    let config = bootstrap
+        .producer()?
         .with("acks", stream.acks)?
         .with("linger.ms", "2")?
         .with("batch.size", "65536")?
@@ -285,9 +287,16 @@ impl Waiting {
     ///
     /// # Errors
     /// When it does not.
-    pub async fn at(address: &str, stream: Stream, history: History) -> Result<Self> {
+    pub async fn at(
+        address: &str,
+        credentials: &Credentials,
+        stream: Stream,
+        history: History,
+    ) -> Result<Self> {
         let deadline = Instant::now() + Duration::from_secs(5);
-        let connection = Connection::connect(address, Some(&stream.name), deadline.into()).await?;
+        let connection = credentials
+            .connect(address, &stream.name, deadline.into())
+            .await?;
         Ok(Self {
             connection,
             stream,
@@ -427,14 +436,16 @@ fn partitions_of(topic: &str, partitions: i32) -> Vec<TopicPartition> {
 /// # Errors
 /// When the consumer cannot be made.
 pub fn follow(
-    bootstrap: &str,
+    bootstrap: impl Into<Bootstrap>,
     name: &str,
     topic: &str,
     partitions: i32,
     history: History,
 ) -> Result<Following> {
     // The rack means nothing unless a scenario gives the brokers theirs.
-    let config = ConsumerConfig::new(bootstrap)?
+    let config = bootstrap
+        .into()
+        .consumer()?
         .with("auto.offset.reset", "none")?
         .with("client.rack", "rack-3")?;
     let (reader, topic): (Arc<str>, Arc<str>) = (name.into(), topic.into());
@@ -498,8 +509,15 @@ pub fn follow(
 ///
 /// # Errors
 /// When the consumer cannot be made.
-pub fn audit(bootstrap: &str, topic: &str, partitions: i32, history: History) -> Result<Following> {
-    let config = ConsumerConfig::new(bootstrap)?
+pub fn audit(
+    bootstrap: impl Into<Bootstrap>,
+    topic: &str,
+    partitions: i32,
+    history: History,
+) -> Result<Following> {
+    let config = bootstrap
+        .into()
+        .consumer()?
         .with("auto.offset.reset", "none")?
         .with("isolation.level", "read_committed")?;
     let topic: Arc<str> = topic.into();
@@ -572,12 +590,12 @@ pub(crate) fn polled(
 /// # Errors
 /// When the client cannot be made.
 pub fn ask_latest(
-    bootstrap: &str,
+    bootstrap: impl Into<Bootstrap>,
     topic: &str,
     partitions: i32,
     history: History,
 ) -> Result<Following> {
-    let config = ConsumerConfig::new(bootstrap)?;
+    let config = bootstrap.into().consumer()?;
     let topic: Arc<str> = topic.into();
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
@@ -621,14 +639,14 @@ pub fn ask_latest(
 /// # Errors
 /// When a partition cannot be read to its end.
 pub async fn read_all(
-    bootstrap: &str,
+    bootstrap: impl Into<Bootstrap>,
     name: &str,
     topic: &str,
     partitions: i32,
     history: &History,
 ) -> Result<()> {
     let (reader, topic): (Arc<str>, Arc<str>) = (name.into(), topic.into());
-    let mut consumer = Consumer::new(ConsumerConfig::new(bootstrap)?);
+    let mut consumer = Consumer::new(bootstrap.into().consumer()?);
     let all = partitions_of(&topic, partitions);
     let ends = consumer.offsets(&all, StartAt::End, READ_STALLED).await?;
     consumer.assign(all.into_iter().map(|one| (one, StartAt::Beginning)));
@@ -659,7 +677,7 @@ pub async fn read_all(
 /// # Errors
 /// When a partition cannot be read to its end.
 pub async fn verify(
-    bootstrap: &str,
+    bootstrap: impl Into<Bootstrap>,
     topic: &str,
     partitions: i32,
     mut writes: Vec<Entry>,

@@ -60,7 +60,7 @@ impl Bookkeeper {
         let mut program: Command =
             stock::program(kind, &folder, "Bookkeeper.java", "bookkeeper.py");
         let child = program
-            .env("KUORUM_BOOTSTRAP", lab.bootstrap())
+            .env("KUORUM_BOOTSTRAP", lab.bootstrap().servers)
             .args([books.from, books.to, books.group])
             .arg(format!("{}-{place}", books.group))
             .stdin(Stdio::null())

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use kuorum_client::{Consumer, ConsumerConfig, StartAt, TopicPartition};
+use kuorum_client::{Consumer, StartAt, TopicPartition};
 use kuorum_coordinator::partition_of;
 use kuorum_coordinator::records::Entry;
 use kuorum_protocol::Monotonic;
@@ -16,6 +16,7 @@ use kuorum_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use kuorum_transport::Connection;
 use tokio::task::JoinHandle;
 
+use crate::credentials::Bootstrap;
 use crate::member_wire as wire;
 use crate::workload::polled;
 use kuorum_checks::history::{Event, History, Membership};
@@ -48,7 +49,7 @@ impl Reader {
     /// nobody else.
     #[must_use]
     pub fn begin(
-        bootstrap: &str,
+        bootstrap: Bootstrap,
         name: &str,
         subscription: Subscription,
         patience: Duration,
@@ -56,7 +57,7 @@ impl Reader {
     ) -> Self {
         let order = Arc::new(Order::default());
         let reading = Reading {
-            bootstrap: bootstrap.to_owned(),
+            bootstrap,
             member: Member::new(name, subscription.clone()),
             subscription,
             patience,
@@ -98,7 +99,7 @@ impl Reader {
 }
 
 struct Reading {
-    bootstrap: String,
+    bootstrap: Bootstrap,
     subscription: Subscription,
     member: Member,
     patience: Duration,
@@ -112,7 +113,10 @@ struct Reading {
 
 impl Reading {
     async fn run(mut self) -> Result<()> {
-        let config = ConsumerConfig::new(&self.bootstrap)?.with("auto.offset.reset", "none")?;
+        let config = self
+            .bootstrap
+            .consumer()?
+            .with("auto.offset.reset", "none")?;
         let mut consumer = Consumer::new(config);
         let mut says_goodbye = false;
         self.tell();
@@ -210,12 +214,12 @@ impl Reading {
 
     /// Any broker says who coordinates the group; another one each time.
     async fn find(&mut self) -> Result<(i32, Connection)> {
-        let brokers: Vec<&str> = self.bootstrap.split(',').collect();
+        let brokers: Vec<&str> = self.bootstrap.servers.split(',').collect();
         let any = brokers[self.asked % brokers.len()];
         self.asked += 1;
         let deadline = Instant::now() + Duration::from_secs(1);
-        let name = Some(&*self.member.name);
-        let connection = Connection::connect(any, name, deadline.into()).await?;
+        let (credentials, name) = (&self.bootstrap.credentials, &*self.member.name);
+        let connection = credentials.connect(any, name, deadline.into()).await?;
         let request = FindCoordinatorRequest {
             key: self.subscription.group.to_string(),
             ..FindCoordinatorRequest::default()
@@ -223,7 +227,7 @@ impl Reading {
         let found = connection.call(3, &request, deadline.into()).await?;
         ensure!(found.error_code == 0, "error {}", found.error_code);
         let address = format!("{}:{}", found.host, found.port);
-        let connection = Connection::connect(&address, name, deadline.into()).await?;
+        let connection = credentials.connect(&address, name, deadline.into()).await?;
         Ok((found.node_id, connection))
     }
 }
@@ -233,13 +237,13 @@ impl Reading {
 /// # Errors
 /// When the log cannot be read to its end.
 pub async fn read_commits(
-    bootstrap: &str,
+    bootstrap: Bootstrap,
     group: &str,
     partitions: i32,
     history: &History,
 ) -> Result<()> {
     let place = TopicPartition::new(CONSUMER_OFFSETS, partition_of(group, partitions));
-    let mut consumer = Consumer::new(ConsumerConfig::new(bootstrap)?);
+    let mut consumer = Consumer::new(bootstrap.consumer()?);
     let ends = consumer
         .offsets(std::slice::from_ref(&place), StartAt::End, READ_STALLED)
         .await?;

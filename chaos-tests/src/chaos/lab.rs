@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use super::network::Network;
 use super::watch::{self, Watching};
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
+use crate::credentials::{Bootstrap, Credentials};
 use crate::workload::{self, Following, Stream, Waiting, Writing};
 use kuorum_checks::checkers::{self, FINAL, Loss, Run, Verdict};
 use kuorum_checks::history::{Entry, Event, History, Outcome};
@@ -34,6 +36,8 @@ pub struct Options {
     pub scale: u64,
     /// Whether each node is a host of its own.
     pub hosts: bool,
+    /// Whether the cluster starts with TLS, logins and ACLs.
+    pub secure: bool,
 }
 
 /// A cluster under test.
@@ -44,7 +48,7 @@ pub struct Lab {
     pub history: History,
     pub seed: u64,
     pub scale: u64,
-    bootstrap: String,
+    bootstrap: Mutex<Bootstrap>,
     /// When the history began, in milliseconds since 1970.
     wall: f64,
     topics: Mutex<Vec<(String, i32)>>,
@@ -83,6 +87,7 @@ impl Lab {
         let hosts = network.as_ref().map(Network::hosts).unwrap_or_default();
         let cluster = LocalCluster::at(&directory, options.port_base, &options.binaries)
             .on_hosts(hosts)
+            .secure(options.secure)
             .for_test();
         if directory.join("port_base").exists() {
             cluster.clean()?;
@@ -96,8 +101,8 @@ impl Lab {
         }
         let allow = match network {
             // Hosts of the bridge can be reached by nobody but this machine.
-            Some(_) => "admin.allow.unauthenticated=true",
-            None => "",
+            Some(_) if !options.secure => "admin.allow.unauthenticated=true",
+            _ => "",
         };
         tokio::task::block_in_place(|| cluster.up(&format!("log.format=json {allow} {set}")))?;
         let history = History::default();
@@ -109,8 +114,8 @@ impl Lab {
             hosts: network.is_some(),
         });
         Ok(Self {
-            admin: Admin::new(cluster.admin()?)?,
-            bootstrap: cluster.bootstrap()?,
+            admin: cluster.admin_client()?,
+            bootstrap: Mutex::new(cluster.clients()?),
             faults: Faults::new(cluster, network, history.clone()),
             history,
             wall,
@@ -127,8 +132,45 @@ impl Lab {
 
     /// Where clients connect.
     #[must_use]
-    pub fn bootstrap(&self) -> &str {
-        &self.bootstrap
+    pub fn bootstrap(&self) -> Bootstrap {
+        lock(&self.bootstrap).clone()
+    }
+
+    /// Uses these credentials for admin calls and new clients, and stops the readers that
+    /// [`Self::follow`] started with the previous ones.
+    ///
+    /// # Errors
+    /// If a reader had failed.
+    pub async fn log_in(&self, credentials: Credentials) -> Result<()> {
+        self.admin.log_in(credentials.clone())?;
+        lock(&self.bootstrap).credentials = credentials;
+        self.stop_following().await
+    }
+
+    /// Runs `kuorum` against the cluster, and returns what it prints.
+    ///
+    /// # Errors
+    /// If it fails.
+    pub fn kuorum(&self, arguments: &[&str]) -> Result<String> {
+        let bootstrap = self.bootstrap();
+        let mut command = Command::new(LocalCluster::built_binaries()?.join("kuorum"));
+        command
+            .args(arguments)
+            .env("KUORUM_ADMIN", self.admin.controllers().join(","))
+            .env("KUORUM_BOOTSTRAP", &bootstrap.servers)
+            .env_remove("KUORUM_COMMAND_CONFIG");
+        if let Some(file) = bootstrap.credentials.file() {
+            command.env("KUORUM_COMMAND_CONFIG", file);
+        }
+        let output =
+            tokio::task::block_in_place(|| command.output()).context("cannot run kuorum")?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(
+            output.status.success(),
+            "kuorum {}: {error}",
+            arguments.join(" ")
+        );
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
     /// Tells the next step of the story.
@@ -150,12 +192,19 @@ impl Lab {
     ) -> Result<()> {
         self.quiet_topic(name, partitions, replicas, configs)
             .await?;
-        let bootstrap = self.bootstrap();
-        let history = || self.history.clone();
-        let watching = watch::partitions(self.admin.clone(), name, history());
+        let watching = watch::partitions(self.admin.clone(), name, self.history.clone());
         lock(&self.watching).push(watching);
-        let reader = workload::follow(bootstrap, "live", name, partitions, history())?;
-        let asker = workload::ask_latest(bootstrap, name, partitions, history())?;
+        self.follow(name, partitions)
+    }
+
+    /// Starts a reader of a topic, and a client that keeps requesting its end offsets.
+    ///
+    /// # Errors
+    /// If a client cannot be created.
+    pub fn follow(&self, name: &str, partitions: i32) -> Result<()> {
+        let history = || self.history.clone();
+        let reader = workload::follow(self.bootstrap(), "live", name, partitions, history())?;
+        let asker = workload::ask_latest(self.bootstrap(), name, partitions, history())?;
         lock(&self.following).extend([reader, asker]);
         Ok(())
     }
@@ -202,7 +251,7 @@ impl Lab {
     /// Begins to write.
     #[must_use]
     pub fn write(&self, stream: Stream) -> Writing {
-        workload::write(&self.bootstrap, stream, &self.history)
+        workload::write(self.bootstrap(), stream, &self.history)
     }
 
     /// Whether a broker's disk says that partition 0 of a topic is committed up to here.
@@ -234,7 +283,8 @@ impl Lab {
             .find(|listener| listener.name == "CLIENT")
             .with_context(|| format!("where clients find broker {broker}"))?;
         let address = format!("{}:{}", client.host, client.port);
-        Waiting::at(&address, stream, self.history.clone()).await
+        let credentials = self.bootstrap().credentials;
+        Waiting::at(&address, &credentials, stream, self.history.clone()).await
     }
 
     /// From here on records of this partition may be lost, acknowledged or not: an unclean election
@@ -353,14 +403,11 @@ impl Lab {
     /// When the cluster does not become whole, or cannot be read.
     pub async fn finish(&self) -> Result<()> {
         self.whole().await?;
-        let following: Vec<Following> = lock(&self.following).drain(..).collect();
-        for one in following {
-            one.stop().await?;
-        }
+        self.stop_following().await?;
         let topics = lock(&self.topics).clone();
         let accounts = lock(&self.accounts).clone();
         for (topic, partitions) in topics.iter().filter(|(topic, _)| !accounts.contains(topic)) {
-            workload::read_all(&self.bootstrap, FINAL, topic, *partitions, &self.history).await?;
+            workload::read_all(self.bootstrap(), FINAL, topic, *partitions, &self.history).await?;
         }
         self.note_digests().await?;
         let watching: Vec<Watching> = lock(&self.watching).drain(..).collect();
@@ -370,6 +417,14 @@ impl Lab {
         tokio::task::block_in_place(|| self.faults.cluster.down())?;
         for (topic, partitions) in &topics {
             watch::read_replicas(&self.faults.cluster, topic, *partitions, &self.history)?;
+        }
+        Ok(())
+    }
+
+    async fn stop_following(&self) -> Result<()> {
+        let following: Vec<Following> = lock(&self.following).drain(..).collect();
+        for one in following {
+            one.stop().await?;
         }
         Ok(())
     }

@@ -239,7 +239,7 @@ impl Streaming {
         let (history, wall) = (lab.history.clone(), lab.wall());
         let complaints = lab.faults.cluster.directory().join(log);
         let mut child = program(kind, folder, "Failover.java", "failover.py")
-            .env("KUORUM_BOOTSTRAP", lab.bootstrap())
+            .env("KUORUM_BOOTSTRAP", lab.bootstrap().servers)
             .env("TOPIC", stream.topic)
             .env("FIRST", stream.first.to_string())
             .env("RATE", stream.rate.to_string())

@@ -272,7 +272,7 @@ pub async fn digests(admin: &Admin) -> Result<Vec<Event>> {
     for broker in admin.brokers().await? {
         places.push((
             format!("broker {}", broker.id),
-            format!("http://{}/metrics", broker.http),
+            format!("{}/metrics", admin.url(&broker.http)),
         ));
     }
     let mut found = Vec::new();

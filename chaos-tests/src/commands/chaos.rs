@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use clap::builder::FalseyValueParser;
 use kuorum_chaos_tests::chaos::lab::{Ended, Lab, Options};
 use kuorum_chaos_tests::chaos::report::{self, Line};
 use kuorum_chaos_tests::chaos::scenarios::{self, Scenario};
@@ -49,6 +50,9 @@ pub struct Arguments {
     /// Nodes share the loopback device, even where they could be hosts of their own.
     #[arg(long)]
     loopback: bool,
+    /// Runs the scenarios on a cluster with TLS, logins and ACLs.
+    #[arg(long, env = "SECURE", value_parser = FalseyValueParser::new())]
+    secure: bool,
     /// Runs each scenario once for every rule it guards, with that rule removed from the programs;
     /// each time it must fail.
     #[cfg(feature = "mutations")]
@@ -137,6 +141,7 @@ mod without {
             .args(["chaos", "--scenario", scenario.name])
             .args(["--seed", &arguments.seed.to_string()])
             .args(["--scale", &arguments.scale.to_string()])
+            .args(arguments.secure.then_some("--secure"))
             .arg("--report")
             .arg(report)
             .env("KUORUM_WITHOUT", rule)
@@ -204,6 +209,7 @@ fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
         seed: arguments.seed,
         scale: arguments.scale,
         hosts: sandbox::inside(),
+        secure: arguments.secure,
     };
     let one_file = arguments
         .report
@@ -225,8 +231,13 @@ fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
     };
     std::fs::create_dir_all(&folder)?;
     println!(
-        "{} scenarios, seed {}, scale 1:{}, nodes {}",
+        "{} scenarios on {} cluster, seed {}, scale 1:{}, nodes {}",
         scenarios.len(),
+        if options.secure {
+            "a secure"
+        } else {
+            "an open"
+        },
         options.seed,
         options.scale,
         if options.hosts {
@@ -286,6 +297,10 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
         Some("needs nodes that are hosts of their own (root, or user namespaces)")
     } else if scenario.needs.chaos_build && !cfg!(feature = "chaos") {
         Some("needs the programs of the chaos build (make chaos-build)")
+    } else if scenario.needs.open_cluster && options.secure {
+        Some("starts from an open cluster (run it without SECURE=1)")
+    } else if scenario.needs.stock_clients && options.secure {
+        Some("its librdkafka and Java programs take no credentials (run it without SECURE=1)")
     } else if scenario.needs.stock_clients && !bookkeeper::installed().await {
         Some(
             "needs other people's clients (chaos-tests/conformance/install.sh older-librdkafka java)",
@@ -346,8 +361,11 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
     }
     if !passed {
         println!(
-            "      again: make chaos SCENARIO={} SEED={} SCALE={}",
-            scenario.name, options.seed, options.scale
+            "      again: make chaos SCENARIO={} SEED={} SCALE={}{}",
+            scenario.name,
+            options.seed,
+            options.scale,
+            if options.secure { " SECURE=1" } else { "" }
         );
     }
     Ok(Line {

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
-use kuorum_chaos_tests::admin::Admin;
 use kuorum_chaos_tests::cluster::{ClusterOptions, LocalCluster, Process};
 use kuorum_chaos_tests::workload::{self, Stream};
 use kuorum_checks::history::History;
@@ -38,7 +37,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         start.elapsed().as_secs_f64()
     );
 
-    let admin = Admin::new(cluster.admin()?)?;
+    let admin = cluster.admin_client()?;
     let seconds = std::time::SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
     let topic = format!("bank-transfers-{seconds}");
     admin
@@ -52,7 +51,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     let history = History::default();
     let stream = Stream::transfers(&topic, 0..TRANSFERS, Some(RATE));
     let bar = bar()?;
-    let writer = workload::write(&bootstrap, stream, &history);
+    let writer = workload::write(cluster.clients()?, stream, &history);
     let progress = writer.progress.clone();
     let victim = loop {
         bar.set_position(progress.acknowledged());
@@ -120,7 +119,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     println!("  broker {victim} has caught up: all replicas are in sync\n");
 
     println!("Reading everything back …");
-    let verdict = workload::verify(&bootstrap, &topic, PARTITIONS, history.entries()).await?;
+    let verdict =
+        workload::verify(cluster.clients()?, &topic, PARTITIONS, history.entries()).await?;
     println!("{verdict}\n");
 
     let binaries = LocalCluster::built_binaries()?;

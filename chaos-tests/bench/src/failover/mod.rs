@@ -107,6 +107,7 @@ async fn measure(arguments: &Arguments) -> Result<ExitCode> {
         seed: 1,
         scale: 1,
         hosts: false,
+        secure: false,
     };
     let mut kinds: Vec<&'static Kind> = Vec::new();
     for kind in stock::ALL {

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 
 use super::{HOSTS, Lab, Mutation, NOTHING, QUICK, Scenario};
 use crate::cluster::Process;
-use crate::workload::Stream;
+use crate::workload::{Stream, Writing};
 
 const TOPIC: &str = "bank-transfers";
 const PARTITIONS: i32 = 3;
@@ -82,19 +82,7 @@ async fn rolling_restart(lab: &Lab) -> Result<()> {
     let stream = lab.write(Stream::endless("transfers", TOPIC, RATE));
     lab.flow(&stream, RATE / 2).await?;
     for id in 1..=3 {
-        for process in [Process::Broker(id), Process::Controller(id)] {
-            let told = Instant::now();
-            lab.faults.stop(process)?;
-            let took = told.elapsed();
-            lab.step(format!("{process} was gone after {} ms", took.as_millis()));
-            ensure!(
-                took < GONE,
-                "{process} was gone after {took:?} only: nobody took over what it led"
-            );
-            lab.faults.start(process)?;
-            lab.whole().await?;
-            lab.flow(&stream, RATE / 4).await?;
-        }
+        restart_node(lab, id, &stream).await?;
     }
     stream.stop().await?;
     let pause = lab.longest_pause();
@@ -104,6 +92,24 @@ async fn rolling_restart(lab: &Lab) -> Result<()> {
         "writes paused for {pause:?} although every stop was announced"
     );
     lab.ensure_no_failed_write()
+}
+
+/// Restarts a node's broker and then its controller, each once the cluster has recovered.
+pub(super) async fn restart_node(lab: &Lab, id: i32, stream: &Writing) -> Result<()> {
+    for process in [Process::Broker(id), Process::Controller(id)] {
+        let stopping = Instant::now();
+        lab.faults.stop(process)?;
+        let took = stopping.elapsed();
+        lab.step(format!("{process} was gone after {} ms", took.as_millis()));
+        ensure!(
+            took < GONE,
+            "{process} was gone after {took:?} only: nobody took over what it led"
+        );
+        lab.faults.start(process)?;
+        lab.whole().await?;
+        lab.flow(stream, RATE / 4).await?;
+    }
+    Ok(())
 }
 
 pub(super) const ISOLATE_THE_LEADER: Scenario = Scenario {

@@ -17,6 +17,7 @@ mod groups;
 mod leaders;
 mod power_cut;
 mod racks;
+mod security;
 mod transactions;
 mod unclean;
 
@@ -54,12 +55,15 @@ pub struct Needs {
     pub chaos_build: bool,
     /// Other people's clients, as `make conformance` fetches them.
     pub stock_clients: bool,
+    /// A cluster without security.
+    pub open_cluster: bool,
 }
 
 const NOTHING: Needs = Needs {
     hosts: false,
     chaos_build: false,
     stock_clients: false,
+    open_cluster: false,
 };
 const HOSTS: Needs = Needs {
     hosts: true,
@@ -105,6 +109,7 @@ pub const ALL: &[Scenario] = &[
     groups::THREE_CONSUMERS,
     transactions::CONSUME_TRANSFORM_PRODUCE,
     transactions::ANSWERED_AND_DEAD,
+    security::OPEN_TO_SECURE,
 ];
 
 /// The scenario of this name.

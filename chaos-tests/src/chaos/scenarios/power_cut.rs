@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::unclean::offset_of;
 use super::{AVAILABLE, CHAOS_BUILD, Lab, Mutation, QUICK, Scenario};
-use crate::cluster::{LocalCluster, Process};
+use crate::cluster::Process;
 use crate::workload::{self, Stream};
 use kuorum_checks::history::Event;
 
@@ -191,7 +191,7 @@ async fn path_a(lab: &Lab) -> Result<()> {
     lab.step(format!(
         "the table has {all} rows, and each of the {more} once"
     ));
-    let said = let_go(lab, &id)?;
+    let said = lab.kuorum(&["salvage", "delete", &id, "--yes"])?;
     ensure!(
         said == format!("{id} deleted from brokers 1 and 2"),
         "{said}"
@@ -238,18 +238,6 @@ async fn replay(lab: &Lab, id: &str) -> Result<Value> {
     .await
     .with_context(|| format!("the replay is {last}"))?;
     Ok(last)
-}
-
-/// Deletes the item with the command that the how-to names, and returns what it says.
-fn let_go(lab: &Lab, id: &str) -> Result<String> {
-    let output = Command::new(LocalCluster::built_binaries()?.join("kuorum"))
-        .args(["salvage", "delete", id, "--yes"])
-        .env("KUORUM_ADMIN", lab.faults.cluster.admin()?.join(","))
-        .output()
-        .context("kuorum is built with the others")?;
-    let refusal = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "kuorum salvage delete: {refusal}");
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 /// What a consumer makes of a topic: a table of transfers in SQLite, by Python's own module.

@@ -84,7 +84,7 @@ async fn bytes_served(lab: &Lab) -> Result<(u64, u64)> {
     const METRIC: &str = "kafka_server_brokertopicmetrics_bytesout_total ";
     let (mut near, mut far) = (0, 0);
     for broker in lab.admin.brokers().await? {
-        let url = format!("http://{}/metrics", broker.http);
+        let url = format!("{}/metrics", lab.admin.url(&broker.http));
         let page = lab.admin.text(&url).await?;
         let value = page.lines().find_map(|line| line.strip_prefix(METRIC));
         let bytes: u64 = value.context("a broker counts what it sends")?.parse()?;
