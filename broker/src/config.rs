@@ -50,7 +50,8 @@ impl BrokerConfig {
                     .collect(),
                 migration_policy: MigrationPolicy::find(&self.group_consumer_migration_policy)
                     .unwrap_or_default(),
-                // Each shard reads this from the metadata before it handles a request.
+                // A placeholder: each shard reads this setting from the metadata before it handles
+                // a request.
                 mixed_groups: false,
             },
         }

@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionLimit {
     pub(crate) max: usize,
-    /// Where the limit comes from, as a metric's label.
+    /// The source of the limit, used as a metric label.
     pub(crate) set_by: &'static str,
     pub(crate) advice: &'static str,
 }

@@ -10,11 +10,11 @@ use kuorum_transport::tls::{Acceptor, Connector, Stores, TlsError};
 #[derive(Clone, Debug, Default)]
 pub struct Certificates {
     acceptors: BTreeMap<String, Acceptor>,
-    /// For the controllers' listener.
+    /// The connector for the controllers' listener.
     pub controllers: Option<Connector>,
-    /// For other brokers' inter-broker listener.
+    /// The connector for other brokers' inter-broker listener.
     pub brokers: Option<Connector>,
-    /// For other brokers' HTTP listener.
+    /// The connector for other brokers' HTTP listener.
     pub broker_http: Option<Connector>,
 }
 
@@ -76,7 +76,8 @@ impl Certificates {
     pub(crate) fn stores(&self) -> Vec<(String, Stores)> {
         let acceptors = self.acceptors.iter();
         let acceptors = acceptors.map(|(name, it)| (name.clone(), it.stores().clone()));
-        // The other connectors use the key stores of this broker's own listeners.
+        // Only the controllers' connector is added, because the other connectors use the key stores
+        // of this broker's own listeners.
         let controllers = self.controllers.iter();
         let controllers = controllers.map(|it| ("CONTROLLER".to_owned(), it.stores().clone()));
         acceptors.chain(controllers).collect()

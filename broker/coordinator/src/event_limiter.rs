@@ -20,7 +20,7 @@ pub(crate) struct EventLimiter(VecDeque<Timestamp>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventDecision {
     Event,
-    /// Record it, and suppress further events for this long.
+    /// Record the event, and suppress further events for this long.
     LastFor(Duration),
     Nothing,
 }

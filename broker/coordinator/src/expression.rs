@@ -26,7 +26,7 @@ const MAX_REPEAT: u32 = 1000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Alphabet {
     Ascii,
-    /// `\p` and `(?i)` still know the properties of ASCII characters only.
+    /// All of Unicode. Even so, `\p` and `(?i)` apply only to ASCII characters.
     Unicode,
 }
 
@@ -60,13 +60,13 @@ struct Flags {
     dot_matches_newline: bool,
 }
 
-/// Rewrites an expression for the regex crate. Its methods return `None` on a syntax error.
+/// Rewrites an RE2 expression for the regex crate. Its methods return `None` on a syntax error.
 struct Translator<'a> {
     rest: &'a str,
     alphabet: Alphabet,
     out: String,
     flags: Flags,
-    /// Where each group starts in `out`, and the flags outside it.
+    /// For each open group, its start position in `out` and the flags outside it.
     open_groups: Vec<(usize, Flags)>,
     group_names: BTreeSet<&'a str>,
     /// The start in `out` of the last atom, which a following `*`, `+` or `{n}` would repeat.

@@ -16,9 +16,9 @@ pub const MAX_TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// One batch for the partition. It is committed as a whole or not at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// For [`Machine::written`].
+    /// The number that identifies this write in [`Machine::written`].
     pub number: u64,
-    /// Keys and values; without a value it is a tombstone.
+    /// The records' keys and values. A record without a value is a tombstone.
     pub records: Vec<(Bytes, Option<Bytes>)>,
     /// If set, the records take effect only when this producer's transaction commits.
     pub producer: Option<TransactionalProducer>,
@@ -38,7 +38,7 @@ pub struct TransactionalProducer {
 pub struct Effects<T, A, E> {
     /// Responses to completed requests.
     pub responses: Vec<(T, Result<A, ErrorCode>)>,
-    /// To be appended in this order.
+    /// The batches to append, in order.
     pub writes: Vec<Write>,
     /// Events for the caller to act on.
     pub events: Vec<E>,
@@ -70,14 +70,14 @@ pub trait Machine: Sized {
     /// Applies one record from the log.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the record cannot be read.
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>, now: Now) -> Result<(), WireError>;
 
     /// Applies a record that takes effect when its producer's transaction commits. Only the group
     /// coordinator writes such records.
     ///
     /// # Errors
-    /// If it cannot be read.
+    /// If the record cannot be read.
     fn replay_staged(
         &mut self,
         _producer: ProducerId,

@@ -19,16 +19,16 @@ use crate::subscription::{self, CONSUMER};
 /// [`TRACKED_REBALANCES`]: crate::group::rebalance_history::TRACKED_REBALANCES
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
 
-/// A group.
+/// A summary of one group.
 #[derive(Clone, Debug)]
 pub struct Overview {
     pub group: String,
     pub state: State,
-    /// When the group entered its current state.
+    /// The time at which the group entered its current state.
     pub since: Timestamp,
     pub generation: i32,
     pub kind: Kind,
-    /// Empty if it never had members.
+    /// The protocol type, or an empty string if the group never had members.
     pub protocol_type: String,
     pub members: usize,
     pub rebalances: Rebalances,
@@ -36,7 +36,7 @@ pub struct Overview {
     /// The topics that the members subscribe to. `None` if there are no members or their
     /// subscriptions are unknown.
     pub subscriptions: Option<BTreeSet<String>>,
-    /// Which member reads each partition.
+    /// The member that reads each partition.
     pub readers: BTreeMap<(String, i32), String>,
 }
 
@@ -116,7 +116,8 @@ fn readers(group: &GroupDescription) -> BTreeMap<(String, i32), String> {
 }
 
 impl Overview {
-    /// Whether its members are known not to read `topic`, although offsets of it may remain.
+    /// Whether the group's members are known not to read `topic`. The group may still have offsets
+    /// for it.
     #[must_use]
     pub fn has_left(&self, topic: &str) -> bool {
         let subscriptions = self.subscriptions.as_ref();
@@ -139,7 +140,8 @@ impl Overview {
             .offsets
             .iter()
             .map(|(_, _, offset)| offset.committed_at);
-        // Allow time after a new assignment or newly arrived records.
+        // The idle time counts from the latest of the last commit, the last assignment and the
+        // oldest unread record.
         let idle = [committed.max()?, self.since, unread?].map(age);
         let idle = idle.into_iter().min()?;
         (idle >= STUCK_AFTER).then_some(Stuck::NoProgress(idle))

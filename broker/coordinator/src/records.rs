@@ -15,7 +15,7 @@ const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 /// The versions of values that are written.
 const OFFSET_VALUE: i16 = 4;
-/// The only version with an expiry time.
+/// The only version of an offset's value that has an expiry time.
 const EXPIRING_OFFSET_VALUE: i16 = 1;
 const GROUP_VALUE: i16 = 3;
 /// From this version on values have compact lengths and tagged fields.
@@ -23,7 +23,7 @@ const FLEXIBLE_VALUE: i16 = 4;
 /// The tag of the topic's id in the value of an offset.
 const TOPIC_ID: u32 = 0;
 
-/// What a group has committed for a partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub offset: Offset,
@@ -32,7 +32,8 @@ pub struct CommittedOffset {
     /// Application-defined metadata.
     pub metadata: String,
     pub committed_at: Timestamp,
-    /// Replaces `offsets.retention.minutes`, if the commit named its own retention.
+    /// The offset's expiry time, if the commit specified its own retention. It overrides
+    /// `offsets.retention.minutes`.
     pub expires_at: Option<Timestamp>,
     /// The topic's id. Absent in older record versions.
     pub topic_id: Option<TopicId>,
@@ -81,7 +82,7 @@ pub struct GroupValue {
     pub generation: i32,
     pub protocol: Option<String>,
     pub leader: Option<String>,
-    /// When the group came into its state.
+    /// The time at which the group entered its state.
     pub since: Timestamp,
     pub members: Vec<MemberValue>,
 }
@@ -108,7 +109,7 @@ impl Entry {
         }
     }
 
-    /// The group that it belongs to.
+    /// Returns the id of the group that the record belongs to.
     pub fn group(&self) -> &str {
         match self {
             Self::Offset { group, .. }
@@ -146,7 +147,7 @@ impl Entry {
         Ok((key.finish(), value))
     }
 
-    /// Reads a record. `None` is a kind that this version does not know.
+    /// Decodes a record. Returns `None` for a record type that this release does not know.
     ///
     /// # Errors
     /// If the bytes are none of Kafka's formats.
@@ -198,9 +199,9 @@ fn encode_offset(offset: &CommittedOffset) -> Result<Bytes, WireError> {
     Ok(out.finish())
 }
 
-/// This version has no leader epoch, and neither have the requests with a retention. The topic id
-/// follows Kafka's fields, where other readers ignore it: a recreated topic must not inherit the
-/// offset.
+/// Encodes an offset in the only record version that has an expiry time. That version has no leader
+/// epoch, but neither do the requests that set a retention. The topic id is appended after Kafka's
+/// fields, where other readers ignore it, so that a recreated topic does not inherit the offset.
 fn encode_expiring_offset(
     offset: &CommittedOffset,
     expires_at: Timestamp,

@@ -47,7 +47,7 @@ pub struct ConsumerSettings {
     pub mixed_groups: bool,
 }
 
-/// In which directions a group with members may change its protocol.
+/// The directions in which a group with members may change its protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MigrationPolicy {
     #[default]
@@ -103,8 +103,8 @@ impl GroupConfigs for GroupOverrides {
 }
 
 impl Settings {
-    /// The settings of a group. Its overrides may have been checked against other limits, so they
-    /// are clamped to these, as in Kafka.
+    /// Returns these settings with a group's overrides applied. The overrides may have been checked
+    /// against other limits, so they are clamped to the current ones, as in Kafka.
     pub fn with(&self, overrides: GroupOverrides) -> Cow<'_, Self> {
         let clamp = |value: Duration, limits: &RangeInclusive<Duration>| {
             value.max(*limits.start()).min(*limits.end())
@@ -126,7 +126,7 @@ impl ConsumerSettings {
     /// Checks a group's overrides before they are stored.
     ///
     /// # Errors
-    /// The limit that they break.
+    /// A description of the limit that an override violates.
     pub fn check(&self, overrides: GroupOverrides) -> Result<(), String> {
         const SESSION: &str = "consumer.session.timeout.ms";
         const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";

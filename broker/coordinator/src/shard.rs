@@ -51,7 +51,7 @@ pub struct GroupDescription {
     pub members: Vec<MemberDescription>,
 }
 
-/// A member.
+/// The description of one group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberDescription {
     pub member_id: String,
@@ -251,7 +251,8 @@ impl<T> Shard<T> {
                     then,
                 });
             }
-            // Strings from a request always fit, but one extended here may not.
+            // Encoding can fail here: a string from a request always fits its length field, but one
+            // that the coordinator has extended may not.
             Err(_) => refuse(then, ErrorCode::InvalidRequest, fx),
         }
     }
@@ -385,7 +386,7 @@ impl<T> Shard<T> {
         self.groups.get(group).map(|group| group.members.kind())
     }
 
-    /// One group, if it is here.
+    /// Describes a group, or returns `None` if this shard does not have it.
     pub fn describe(&self, group: &str) -> Option<GroupDescription> {
         let members = match &self.groups.get(group)?.members {
             Members::Classic(members) => members,

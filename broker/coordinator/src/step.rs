@@ -44,13 +44,13 @@ pub struct OffsetsQuery {
     pub stable: bool,
 }
 
-/// What a group has committed in each partition of a topic.
+/// A group's committed offset in each partition of one topic.
 pub type FoundPartitions = Vec<(i32, Option<CommittedOffset>)>;
 
-/// What a group has committed.
+/// A group's committed offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundOffsets {
-    /// By topic.
+    /// The offsets, grouped by topic.
     pub topics: Vec<(String, FoundPartitions)>,
     /// Partitions whose offset an open transaction may change, if stable offsets were requested
     /// (KIP-447). They are in `topics` too, without an offset.

@@ -17,7 +17,7 @@ const NEWEST: i16 = 3;
 /// Partitions by topic name.
 pub type NamedPartitions = BTreeMap<String, Vec<i32>>;
 
-/// What a classic consumer sends with JoinGroup.
+/// The subscription that a classic consumer sends with JoinGroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Subscription {
     pub version: i16,
@@ -63,8 +63,8 @@ fn get_topics(input: &mut Decoder) -> Option<(i16, BTreeSet<String>)> {
     Some((version, topics.collect::<Option<_>>()?))
 }
 
-/// The partitions that a consumer was assigned, by topic; `None` if it cannot be read. Between two
-/// generations it has none.
+/// Decodes a consumer's assigned partitions by topic, or returns `None` if they cannot be read. A
+/// consumer has no partitions between two generations.
 pub fn assigned(assignment: &Bytes) -> Option<NamedPartitions> {
     parse_assignment(assignment).map(|(partitions, _)| partitions)
 }

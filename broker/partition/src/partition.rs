@@ -77,7 +77,7 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// The last high watermark received from the leader. `None` until the first fetch response in
     /// this role.
     leaders_high_watermark: Option<Offset>,
-    /// When the log first had unflushed records, for `flush.ms`.
+    /// The time since which the log has had unflushed records, for `flush.ms`.
     dirty_since: Option<Monotonic>,
     /// The recovery point in the on-disk checkpoint, if this process wrote it.
     checkpointed: Option<Offset>,

@@ -169,7 +169,7 @@ impl ApiKey {
             | Self::DeleteTopics
             | Self::OffsetForLeaderEpoch
             | Self::DescribeConfigs => 2,
-            // The other APIs up to this key existed before KIP-219, with only version 0.
+            // The remaining APIs up to DeleteGroups had only version 0 before KIP-219.
             api if api <= Self::DeleteGroups => 1,
             _ => 0,
         };

@@ -52,9 +52,9 @@ impl Timestamp {
 /// The current time on both clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// For deadlines and sessions.
+    /// The monotonic time, for deadlines and sessions.
     pub monotonic: Monotonic,
-    /// For timestamps of records.
+    /// The wall-clock time, for record timestamps.
     pub wall: Timestamp,
 }
 

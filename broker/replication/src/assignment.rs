@@ -86,13 +86,14 @@ pub struct Registration {
     pub may_join: bool,
 }
 
-/// When a record counts as stored on a replica (`acks.durability`).
+/// The point at which a record counts as stored on a replica (`acks.durability`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// Once it is flushed to disk.
+    /// A record counts once it is flushed to disk.
     #[default]
     Flushed,
-    /// Once it is in the page cache, where it survives a process crash but not a power loss.
+    /// A record counts once it is in the page cache, where it survives a process crash but not a
+    /// power loss.
     PageCache,
 }
 

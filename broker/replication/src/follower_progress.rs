@@ -22,7 +22,8 @@ pub struct FollowerProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LastFetch {
     at: Monotonic,
-    /// The leader's log end when that fetch was handled, taken before reading any records.
+    /// The leader's log end when the follower's last fetch was handled, taken before reading any
+    /// records.
     leader_end: Offset,
 }
 

@@ -34,7 +34,7 @@ pub struct AuditRecord {
     pub entry: Entry,
 }
 
-/// What happened. Equal entries are repeats of each other.
+/// An audited event, without its time. Equal entries are repeats of each other.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entry {
     #[serde(flatten)]
@@ -74,7 +74,7 @@ pub enum Outcome {
 }
 
 impl AuditRecord {
-    /// One line, with its line feed.
+    /// Formats the record as one line, including the line feed.
     pub fn to_line(&self) -> String {
         serde_json::to_string(self).expect("a record has only strings and numbers") + "\n"
     }

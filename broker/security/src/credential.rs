@@ -194,8 +194,8 @@ pub fn random_salt() -> Vec<u8> {
     salt_from(&crate::random::<32>())
 }
 
-/// Kafka's tools make salts of 25 or 26 digits in base 36. Ours look the same, so that the false
-/// salt of an unknown user does not stand out among either.
+/// Builds a salt of 25 digits in base 36, like those of Kafka's tools. The false salt of an unknown
+/// user therefore looks like a real salt, whichever tool made that.
 pub(crate) fn salt_from(entropy: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     entropy
@@ -215,7 +215,7 @@ fn check_parameters(salt: &[u8], iterations: u32) -> Result<(), CredentialError>
     Ok(())
 }
 
-/// For `#[serde(with = "…")]` on a field of the metadata log.
+/// Serializes a credential in a field of the metadata log, through `#[serde(with = "…")]`.
 pub mod stored {
     use serde::{Deserialize, Deserializer, Serializer, de};
 

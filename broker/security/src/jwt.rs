@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::OAuthOptions;
 use crate::sasl::Login;
 
-/// The most that is read of a key set.
+/// The maximum size of a JWKS document, in bytes.
 pub const MAX_JWKS_LEN: usize = 1 << 20;
 const MAX_TOKEN_LEN: usize = 64 * 1024;
 /// A token without a key id is tried against this many keys at most.
@@ -106,7 +106,7 @@ impl KeySet {
         }
     }
 
-    /// Serves both OAUTHBEARER and HTTP Bearer.
+    /// Checks a token's signature and claims, for both OAUTHBEARER and HTTP Bearer.
     pub fn validate(
         &self,
         token: &str,
@@ -114,7 +114,8 @@ impl KeySet {
         now: i64,
     ) -> Result<Login, TokenError> {
         self.verify_signature(token)?;
-        // The library's own checks of the claims would read the system clock.
+        // The claims are checked here, because the library's own checks would read the system
+        // clock. The signature was verified above.
         let claims: Value =
             dangerous::insecure_decode_claims(token).map_err(|_| TokenError::Malformed)?;
         if claims["iss"].as_str() != Some(&options.issuer) {
@@ -192,7 +193,7 @@ pub(crate) fn time_claim(claims: &Value, name: &str) -> Option<i64> {
         .map(|seconds| (seconds * 1000.0) as i64)
 }
 
-/// When to load a key set again. The caller keeps the last good set when a load fails.
+/// Decides when to reload a key set. The caller keeps the last good set when a load fails.
 #[derive(Debug, Clone)]
 pub struct RefreshPolicy {
     interval_ms: i64,
@@ -209,7 +210,7 @@ impl RefreshPolicy {
         }
     }
 
-    /// When the next periodic load is due.
+    /// Returns the time at which the next periodic load is due.
     pub fn due_ms(&self) -> i64 {
         self.due_ms
     }
@@ -229,7 +230,8 @@ impl RefreshPolicy {
     }
 }
 
-/// jsonwebtoken's own providers would add a second cryptography library.
+/// Lets jsonwebtoken verify signatures with ring. Its own providers would add a second cryptography
+/// library.
 static RING_PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
     verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.clone()))),

@@ -8,10 +8,10 @@ use serde_json::Value;
 use crate::jwt::time_claim;
 use crate::{Secret, TokenEndpoint};
 
-/// The most that is read of a token endpoint's response.
+/// The maximum size of a token endpoint's response, in bytes.
 pub const MAX_RESPONSE_LEN: usize = 1 << 20;
 pub const CONTENT_TYPE: &str = "application/x-www-form-urlencoded";
-/// Assumed if neither the response nor the token says when it expires.
+/// The lifetime assumed for a token if neither the response nor the token states its expiry.
 const DEFAULT_LIFETIME_MS: i64 = 300_000;
 const FORM: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -31,7 +31,7 @@ pub struct TokenRequest {
 pub struct Token {
     pub value: Secret,
     pub expires_ms: i64,
-    /// When to get the next token: after 80 % of this one's lifetime, as in Kafka.
+    /// The time to get the next token: after 80 % of this one's lifetime, as in Kafka.
     pub refresh_ms: i64,
 }
 
@@ -55,7 +55,8 @@ impl TokenResponseError {
     }
 }
 
-/// Like Kafka's clients by default, this does not URL-encode the id and the secret.
+/// Builds the request for a token. Like Kafka's clients by default, it does not URL-encode the
+/// client id and the secret.
 pub fn token_request(endpoint: &TokenEndpoint) -> TokenRequest {
     let pair = Secret::new(format!(
         "{}:{}",

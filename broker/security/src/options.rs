@@ -143,19 +143,19 @@ impl Default for SaslServerOptions {
     }
 }
 
-/// Where the issuer's public keys are published.
+/// The location of the issuer's public keys.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum JwksSource {
     Url(String),
     File(PathBuf),
 }
 
-/// Which bearer tokens a listener accepts.
+/// The settings that decide which bearer tokens a listener accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OAuthOptions {
     pub jwks: JwksSource,
     pub issuer: String,
-    /// A token must name at least one of these.
+    /// The accepted audiences. A token must name at least one of them.
     pub audiences: Vec<String>,
     pub subject_claim: String,
     pub clock_skew_ms: i64,
@@ -199,7 +199,7 @@ impl ClientSasl {
     }
 }
 
-/// Where a client gets tokens, by OAuth's client credentials grant.
+/// The endpoint from which a client gets tokens, by OAuth's client credentials grant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenEndpoint {
     /// An `https:` or `http:` endpoint, or a `file:` that holds a token.
@@ -207,6 +207,6 @@ pub struct TokenEndpoint {
     pub client_id: String,
     pub client_secret: Secret,
     pub scope: Option<String>,
-    /// For the connection to the endpoint, not to the brokers.
+    /// The TLS options for connecting to the token endpoint, not to the brokers.
     pub tls: Box<TlsOptions>,
 }

@@ -166,7 +166,7 @@ impl Rule {
         let (pattern, body) = split_at_slash(body).ok_or(SYNTAX)?;
         let (replacement, body) = split_at_slash(body).ok_or(SYNTAX)?;
         let case = body.chars().next().filter(|c| matches!(c, 'L' | 'U'));
-        // Kafka ignores whatever else precedes the next comma.
+        // Skip any other text before the next comma, as Kafka does.
         *rest = body.split_once(',').map_or("", |(_, after)| after);
 
         // As in Java, `\w`, `\d` and `(?i)` know only ASCII.

@@ -62,8 +62,8 @@ impl Rate {
 
     /// Adds usage unless the quota is exceeded already, in which case it returns the throttle time.
     ///
-    /// Kafka includes `amount` in the test for a fetch. A consumer with large fetches then gets as
-    /// little as half its quota, and never gets a batch that exceeds ten seconds of it.
+    /// Unlike Kafka, this leaves `amount` out of the check. Including it can cut a consumer with
+    /// large fetches to half its quota, and blocks any batch larger than ten seconds of quota.
     pub fn try_record(&mut self, amount: f64, quota: f64, now: i64) -> i32 {
         let throttle_ms = self.throttle_ms(quota, now);
         if throttle_ms == 0 {
@@ -105,7 +105,8 @@ impl Rate {
         quota * ((WINDOWS - 1) * WINDOW_MS / 1000) as f64
     }
 
-    /// The span is padded to ten whole windows, so that a first request is not a huge rate.
+    /// Returns the total usage and the time that it spans. The span is padded to ten whole windows,
+    /// so that a first request does not count as a huge rate.
     fn measure(&self, now: i64) -> (f64, i64) {
         let current = || self.samples.iter().filter(|sample| sample.is_current(now));
         let elapsed = current()
@@ -119,8 +120,8 @@ impl Rate {
     }
 }
 
-/// The bucket of KIP-599, for `controller_mutation_rate`. It starts full, holds eleven seconds of
-/// quota, and admits a request of any size unless it is in debt.
+/// The token bucket of KIP-599, for `controller_mutation_rate`. It starts full, holds eleven
+/// seconds of quota, and admits a request of any size unless it is in debt.
 #[derive(Debug, Clone, Default)]
 pub struct TokenBucket {
     /// How many tokens are missing from a full bucket.
@@ -140,7 +141,8 @@ impl TokenBucket {
         }
     }
 
-    /// Takes tokens even in debt, for requests too old to be refused. Returns the throttle time.
+    /// Takes tokens even if the bucket is in debt, for request versions that cannot be refused.
+    /// Returns the throttle time.
     pub fn take(&mut self, amount: f64, quota: f64, now: i64) -> i32 {
         let refill = quota * (now - self.updated_ms).max(0) as f64 / 1000.0;
         self.used = (self.used - refill).max(0.0) + amount;

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use crate::Secret;
 
-/// Where certificates or keys come from. A file's content tells PEM, PKCS12 and JKS apart.
+/// The source of certificates or keys. A file's format (PEM, PKCS12 or JKS) is detected from its
+/// content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     File(PathBuf),
@@ -42,9 +43,9 @@ pub enum TlsVersion {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsOptions {
     pub key_store: Option<KeyStore>,
-    /// Decrypts the private key. Without it, the key store's password does.
+    /// The password of the private key. Defaults to the key store's password.
     pub key_password: Option<Secret>,
-    /// Without it, a client trusts the system's authorities.
+    /// The trusted authorities. If this is `None`, a client trusts the system's authorities.
     pub trust_store: Option<Store>,
     pub client_auth: ClientAuth,
     pub crl_file: Option<PathBuf>,

@@ -17,7 +17,8 @@ pub(crate) struct Blobs {
 }
 
 impl Blobs {
-    /// Syncs all files: a process that was killed, or an older release, may have written them.
+    /// Opens the directory and syncs all its files, because a killed process or an older release
+    /// may have left them unsynced.
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let mut blobs = Self {
             directory: File::open(&path)?,
@@ -43,7 +44,7 @@ impl Blobs {
             let position = entry.file_name().to_str().and_then(|it| it.parse().ok());
             if position > self.synced {
                 newest = newest.max(position);
-                // sled removes a file once its page is replaced.
+                // Ignore a missing file: sled removes a file once its page is replaced.
                 ignore(ErrorKind::NotFound, sync(&entry.path()))?;
             }
         }
@@ -51,8 +52,8 @@ impl Blobs {
             sync(&self.path)?;
         }
         self.synced = newest;
-        // Any new file changes this time, however coarse the file system's clock is. If it cannot
-        // be set, the directory is merely listed every time.
+        // Reset the directory's modification time, so that any new file changes it, however coarse
+        // the file system's clock is. If this fails, the directory is merely listed every time.
         self.directory.set_modified(UNIX_EPOCH).ok();
         Ok(())
     }
@@ -80,7 +81,8 @@ pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// sled would mistake a snapshot that a killed process left half-written for the newest one.
+/// Removes snapshots that a killed process left half-written, which sled would mistake for the
+/// newest one.
 pub(crate) fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
     for entry in fs::read_dir(path)? {
         let entry = entry?;

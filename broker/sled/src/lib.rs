@@ -31,8 +31,8 @@ pub type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 pub struct Database {
     /// Reads take the lock too: sled splits and merges pages while it reads.
     state: Mutex<State>,
-    /// Opened once, because the kernel reports a failed write only on descriptors that were open at
-    /// the time.
+    /// sled's log file. It is opened once, because the kernel reports a failed write only on
+    /// descriptors that were open at the time.
     log: File,
 }
 
@@ -53,7 +53,7 @@ impl Database {
     pub fn open(path: &Path, config: sled::Config) -> sled::Result<Self> {
         files::create_directory(path)?;
         files::remove_unfinished_snapshots(path)?;
-        // sled's own flusher would write the log without syncing the blobs first.
+        // Disable sled's own flusher, which would write the log without syncing the blobs first.
         let db = config.path(path).flush_every_ms(None).open()?;
         let log = File::open(path.join("db"))?;
         let blobs = Blobs::open(path.join("blobs"))?;
@@ -131,7 +131,8 @@ impl Database {
         if let Err(error) = self.log.sync_data() {
             self.state.lock().failure.get_or_insert(error.into());
         }
-        // Of two concurrent syncs, only one would get the error of a failed write.
+        // Check for a recorded failure, because only one of two concurrent syncs gets the error of
+        // a failed write.
         self.lock().map(drop)
     }
 

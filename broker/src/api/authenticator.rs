@@ -48,8 +48,8 @@ impl Authenticator {
         let oauth = oauth.filter_map(|it| it.security.sasl.as_ref()?.oauth.as_ref());
         Self {
             listeners: listeners.collect(),
-            // The cluster id is the salt key only until the first user exists. Before that, there
-            // are no user names to hide.
+            // The cluster id serves as the key for unknown users' salts only until the first user
+            // exists. Before that, there are no user names to hide.
             verifier: Verifier::new(config.cluster_id.as_bytes()),
             keys: KeySets::new(oauth, clock.clone()),
             // A burst of logins may use at most half of the processors.

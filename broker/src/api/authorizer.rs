@@ -42,7 +42,8 @@ impl Needs {
         }
     }
 
-    /// The table checks this permission, and passes the handler a `ClusterAccess`.
+    /// Requires `operation` on the cluster. The API table checks it, and passes the handler a
+    /// `ClusterAccess`.
     pub const fn cluster(operation: Operation) -> Self {
         Self::new(operation, ResourceKind::Cluster)
     }

@@ -165,7 +165,8 @@ impl Service for Dispatch {
     type Session = Session;
 
     fn throttle_connection(&self, listener: &str, address: IpAddr) -> Option<Duration> {
-        // Nodes are exempt, and only the listener can tell them apart before the TLS handshake.
+        // Nodes are exempt from the connection quota. Before the TLS handshake, they can be
+        // recognized only by their listener.
         let services = &self.services;
         let mut listeners = services.config.listeners.iter();
         if listeners.any(|it| it.inter_broker && it.name == listener) {

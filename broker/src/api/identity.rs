@@ -11,7 +11,7 @@ use kuorum_transport::Peer;
 
 use crate::config::INTERNAL;
 
-/// Who a peer is, judging by its listener and its certificate.
+/// A peer's identity, as determined from its listener and its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
     /// Another node. It is anonymous on a plaintext connection.

@@ -166,7 +166,7 @@ impl ControllerClient {
             if let Some(foreign) = self.most_are(&strangers.borrow_and_update()) {
                 return foreign;
             }
-            // The sender lives as long as this client.
+            // This cannot fail, because the sender lives as long as this client.
             if strangers.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }

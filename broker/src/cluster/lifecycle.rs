@@ -56,7 +56,7 @@ pub struct Membership {
 /// This broker's state, as last reported by the controllers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Phase {
-    /// `None` before the registration.
+    /// The broker epoch, or `None` before the broker is registered.
     pub epoch: Option<BrokerEpoch>,
     /// Whether the broker is unfenced.
     pub unfenced: bool,
@@ -158,7 +158,7 @@ impl Membership {
 #[derive(Clone, Debug)]
 pub struct RegistrationInfo {
     pub listeners: Vec<Listener>,
-    /// Where `/livez`, `/readyz` and `/metrics` are served: `host:port`.
+    /// The `host:port` that serves `/livez`, `/readyz` and `/metrics`.
     pub http: String,
     pub rack: Option<String>,
     /// The online log directories.

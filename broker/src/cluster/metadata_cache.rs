@@ -77,7 +77,7 @@ impl MetadataCache {
 
     /// Waits until the broker has caught up with the metadata log for the first time.
     pub async fn caught_up(&self) {
-        // The sender lives as long as this cache.
+        // The wait cannot fail, because the sender lives as long as this cache.
         drop(self.caught_up.subscribe().wait_for(|known| *known).await);
     }
 

@@ -61,7 +61,7 @@ impl UnusedIds {
 }
 
 impl ProducerIds {
-    /// Starts with no ids.
+    /// Creates an allocator that has no ids yet.
     pub fn new(controllers: ControllerClient, membership: Arc<Membership>) -> Self {
         Self {
             controllers,
@@ -103,7 +103,7 @@ impl ProducerIds {
     pub async fn prefetch(self: Arc<Self>, stop: CancellationToken) {
         let mut phase = self.membership.subscribe();
         let work = async {
-            // The membership lives as long as `self`.
+            // The wait cannot fail, because the membership lives as long as `self`.
             while phase.wait_for(|phase| phase.epoch.is_some()).await.is_ok() {
                 // Do not hold the lock during the request, so that the remaining ids stay
                 // available.

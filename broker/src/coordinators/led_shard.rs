@@ -181,7 +181,8 @@ impl<C: Coordinated> LedShard<C> {
                         WriteKind::End(None, _) => {}
                     });
                     if let WriteKind::End(_, token) = what {
-                        // A transaction coordinator that has stopped waiting will retry.
+                        // Ignore a send error: a transaction coordinator that has stopped waiting
+                        // will retry.
                         let _ = token.send(());
                     }
                 }
@@ -336,7 +337,7 @@ impl<C: Coordinated> LedShard<C> {
 
 fn answer<A>(answers: Vec<(Token<A>, Result<A, ErrorCode>)>) {
     for (token, outcome) in answers {
-        // The client may have disconnected.
+        // Ignore a send error: the client may have disconnected.
         let _ = token.send(outcome);
     }
 }

@@ -35,7 +35,7 @@ use crate::replicas::replica_manager::ReplicaManager;
 use leaders::{Leaders, OffsetsQuery};
 use report::{Detail, Report};
 
-/// How long a survey is reused for lists and metrics.
+/// How long a snapshot of the groups ([`Survey`]) is reused for lists and metrics.
 const MAX_SURVEY_AGE: Duration = Duration::from_secs(5);
 /// How long a caller waits for a fresh survey. Longer than the timeout for querying leaders, and
 /// shorter than the controllers' timeout.

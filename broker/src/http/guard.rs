@@ -114,8 +114,8 @@ fn check(config: &BrokerConfig, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     }
 }
 
-/// A web page can make its own domain resolve to this broker, and then sends no `Origin`. It cannot
-/// do that with an IP address or with one of the broker's names.
+/// Whether `host` is an IP address or one of this broker's names. This defeats DNS rebinding, in
+/// which a web page makes its own domain resolve to the broker and then sends no `Origin`.
 fn is_own_host(config: &BrokerConfig, host: &str) -> bool {
     let advertised = config
         .advertised_listeners

@@ -105,7 +105,8 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
     );
     let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("kuorum_build", "Build information", build);
-    // Chaos tests compare this between processes. It is too expensive for production scrapes.
+    // Chaos tests compare this metric between processes. It is too expensive for production
+    // scrapes.
     #[cfg(feature = "chaos")]
     registry.register(
         "kuorum_metadata_digest",

@@ -189,7 +189,8 @@ fn security_report(services: &BrokerServices) -> SecurityReport {
     )
 }
 
-/// Reads the directories each time, so that a stray is no longer reported once it is removed.
+/// Lists stray logs. The directories are read each time, so that a removed one is no longer
+/// reported.
 async fn strays(State(services): WeakServices) -> Response {
     let Some(services) = services.upgrade() else {
         return shutting_down();

@@ -25,9 +25,9 @@ use crate::replicas::replica_manager::ReplicaManager;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// Topics are often created in bulk, and syncing their new logs keeps the disk busy. Syncing
-/// therefore starts once no replica has been added for this long, or after `MAX_LINGER` at the
-/// latest. The delay is safe: an unreported replica has no promised data to lose.
+/// How long no replica must have been added before new logs are synced; `MAX_LINGER` caps the wait.
+/// Topics are often created in bulk, and syncing their new logs keeps the disk busy. The delay is
+/// safe: an unreported replica has no promised data to lose.
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_LINGER: Duration = Duration::from_secs(10);
 /// Maximum number of assignments per request. Logs are synced and reported in batches of this size.

@@ -360,7 +360,7 @@ impl Hosted {
             storage_failed,
         } = effects;
         for (token, outcome) in completed {
-            // The producer may have disconnected.
+            // Ignore a send error: the producer may have disconnected.
             drop(token.send(outcome));
         }
         if high_watermark_advanced || appended || role_changed || replicas_changed {

@@ -166,9 +166,9 @@ fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecord
 struct EventBudget(usize);
 
 impl EventBudget {
-    /// The maximum burst.
+    /// The maximum number of deletion events in one burst.
     const BURST: usize = 64;
-    /// The refill per retention check.
+    /// The number of events added to the allowance at each retention check.
     const REFILL: usize = 4;
 
     /// Keeps as many deletions as the allowance permits, preferring those with implausible

@@ -136,9 +136,9 @@ struct Shared {
 struct Reachability {
     /// The connection that carried the last response.
     last: Option<Watch>,
-    /// When the last response arrived.
+    /// The time at which the last response arrived.
     heard: Option<Instant>,
-    /// When connections started to break or be refused.
+    /// The time at which connections started to break or be refused.
     lost: Option<Instant>,
 }
 
@@ -306,7 +306,8 @@ enum LeaderResponse {
     Epochs(OffsetForLeaderEpochResponse),
 }
 
-/// The connection used for OffsetForLeaderEpoch. The lanes before it carry fetches.
+/// The index of the lane (connection) for OffsetForLeaderEpoch. Lanes with lower indexes carry
+/// fetches.
 const EPOCHS_LANE: usize = 2;
 
 /// The adaptive fetch size: about as much as the leader's disk and network link deliver in
@@ -356,7 +357,7 @@ struct LeaderFetcher {
     comparing: Vec<RequestedPartition>,
     /// Whether the leader keeps pending fetches between requests. Older broker versions do not.
     leader_keeps_fetches: bool,
-    /// When to start a new session and list all partitions again.
+    /// The time to start a new session and list all partitions again.
     renew_at: Instant,
     /// The broker epoch in which the current session started.
     broker_epoch: Option<BrokerEpoch>,
@@ -367,7 +368,7 @@ struct LeaderFetcher {
     supervisor: Supervisor,
     /// Partitions whose fetched records are being appended by another task.
     appending: Arc<Mutex<HashSet<Key>>>,
-    /// When a ready partition was first held back to wait for a flush.
+    /// The time at which a ready partition was first held back to wait for a flush.
     held_since: Option<Instant>,
     turn: usize,
 }

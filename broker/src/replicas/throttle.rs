@@ -20,9 +20,9 @@ const UNLIMITED: i64 = i64::MAX;
 /// One broker's leader and follower throttles.
 #[derive(Debug, Default)]
 pub struct Throttle {
-    /// What this broker serves as a leader.
+    /// The limit on the bytes that this broker serves as a leader.
     pub leader: RateLimit,
-    /// What this broker fetches as a follower.
+    /// The limit on the bytes that this broker fetches as a follower.
     pub follower: RateLimit,
 }
 

@@ -90,7 +90,7 @@ pub enum AppendError {
     Corrupt {
         /// The offset that the batch would have had.
         offset: Offset,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: &'static str,
     },
     /// The batch does not begin where the log ends.

@@ -68,7 +68,7 @@ pub struct FoundLog<D: Dir> {
 /// A log with records that is no longer used, and is kept until an operator removes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stray {
-    /// Its directory.
+    /// The path of the stray log's directory.
     pub path: String,
     /// The topic's id; `None` if partition.metadata is missing or damaged.
     pub topic_id: Option<TopicId>,
@@ -102,7 +102,7 @@ pub enum LogDirsError {
     Damaged {
         /// The directory.
         path: String,
-        /// What is wrong with the file.
+        /// A description of the problem in the file.
         reason: String,
     },
     /// Two logs of the same partition: one of them is stale.
@@ -710,9 +710,9 @@ impl<D: Dir> LogDirs<D> {
     /// Writes the clean shutdown markers. Every log must have been closed and every checkpoint
     /// written.
     ///
-    /// A failed directory gets no marker. One that was clean at startup gets it again. Any other
-    /// gets it only if all its logs were opened (KAFKA-15375) and the controller was informed of
-    /// their state.
+    /// A failed directory gets no marker. A directory that was clean at startup gets its marker
+    /// again. Any other directory gets one only if all its logs were opened (KAFKA-15375) and the
+    /// controller was informed of their state.
     ///
     /// # Errors
     /// `Storage`.

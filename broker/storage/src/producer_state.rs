@@ -40,7 +40,7 @@ pub struct ProducedBatch {
     pub first_offset: Offset,
     /// Offset of its last record.
     pub last_offset: Offset,
-    /// Its highest timestamp.
+    /// The batch's highest timestamp.
     pub timestamp: Timestamp,
 }
 
@@ -53,14 +53,15 @@ pub struct Producer {
     pub marked: bool,
     /// The coordinator epoch of the last marker, or −1 if there is none.
     pub coordinator_epoch: i32,
-    /// Timestamp of its last batch or marker.
+    /// The timestamp of the producer's last batch or marker.
     pub last_timestamp: Timestamp,
-    /// The local time at which its last batch or marker was appended, from which expiration counts.
-    /// Later than the true time if the state was rebuilt from the log, but never earlier.
+    /// The local time at which the producer's last batch or marker was appended, from which
+    /// expiration counts. Later than the true time if the state was rebuilt from the log, but never
+    /// earlier.
     pub last_append: Timestamp,
-    /// The first offset of its open transaction in this partition.
+    /// The first offset of the producer's open transaction in this partition.
     pub open_transaction: Option<Offset>,
-    /// Its last batches, oldest first.
+    /// The producer's last batches, oldest first.
     pub batches: VecDeque<ProducedBatch>,
 }
 

@@ -117,7 +117,7 @@ pub struct Item {
     pub epochs: LeaderEpochs,
     /// A human-readable reason for the truncation.
     pub cause: String,
-    /// When the item was created.
+    /// The time at which the item was created.
     pub created_at: Timestamp,
     /// The item's files, in offset order.
     pub parts: Vec<Part>,

@@ -82,14 +82,14 @@ pub(crate) struct Segment<D: Dir> {
     pub(crate) log: Arc<D::File>,
     pub(crate) offsets: OffsetIndex<D::File>,
     pub(crate) times: TimeIndex<D::File>,
-    /// The offset after its last record.
+    /// The offset after the segment's last record.
     pub(crate) next: Offset,
     /// Bytes of the log file that hold batches.
     pub(crate) size: u64,
     /// The highest timestamp in the segment, and the last offset of the batch that has it. `None`
     /// if no record has a timestamp.
     pub(crate) max_timestamp: Option<(Timestamp, Offset)>,
-    /// The timestamp of its first batch, if that has one.
+    /// The timestamp of the segment's first batch, if that has one.
     first_timestamp: Option<Timestamp>,
     /// The wall-clock time of the first append. May be later than the true time if an earlier
     /// process wrote the segment.
@@ -401,7 +401,8 @@ impl<D: Dir> Segment<D> {
             for at in (0..self.size).step_by(COPY_CHUNK) {
                 let wanted = COPY_CHUNK.min((self.size - at) as usize);
                 copy.write_at(&self.log.read_up_to(wanted, at)?, at)?;
-                // One sync of a whole segment could take so long that the disk counts as hung.
+                // Sync as the copy grows, because one sync of a whole segment could take so long
+                // that the disk counts as hung.
                 if (at + wanted as u64).is_multiple_of(COPY_SYNC) {
                     copy.sync_data()?;
                 }

@@ -17,7 +17,8 @@ use kuorum_security::audit::{AuditRecord, Entry, Event, Folder, Outcome};
 
 use crate::{Clock, Instant};
 
-/// How many distinct entries of each event and outcome are written per fold window.
+/// How many distinct entries of each event and outcome are written per
+/// [`AuditOptions::fold_window`].
 const MAX_ENTRIES_PER_WINDOW: usize = 4096;
 /// How many records may wait for the writer thread.
 const QUEUE_CAPACITY: usize = 8192;
@@ -51,7 +52,8 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     folder: Folder,
-    /// Kept apart from `denials`, so that peers without credentials cannot evict those.
+    /// Recent failed or anonymous logins. They are kept apart from `denials`, so that peers without
+    /// credentials cannot evict the denied requests.
     logins: Recent,
     denials: Recent,
 }
@@ -217,7 +219,8 @@ impl Writer {
         records.iter().for_each(|record| state.remember(record));
         drop(state);
         records.iter().for_each(|record| self.write(record));
-        // Reopening follows a file that a log shipper has moved or deleted.
+        // Close the file, so that the next write reopens the path in case a log shipper has moved
+        // or deleted it.
         self.file = None;
     }
 
@@ -244,7 +247,7 @@ impl Writer {
             (file, size) = self.open()?;
         }
         if let Err(error) = file.write_all(line.as_bytes()) {
-            // A partial line would also make the next one unreadable.
+            // Remove any partly written line, because it would make the next line unreadable too.
             let _ = file.set_len(size);
             return Err(error);
         }

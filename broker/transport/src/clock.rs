@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use tokio::time::Instant;
 
-/// Where a seeded clock's wall time begins: 2026-01-01T00:00:00Z, in milliseconds.
+/// The initial wall time of a seeded clock: 2026-01-01T00:00:00Z, in milliseconds.
 const SEEDED_WALL_START: i64 = 1_767_225_600_000;
 
 /// A clock and a source of randomness. Clones share both.

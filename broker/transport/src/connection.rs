@@ -38,7 +38,7 @@ const MIN_RESPONSE: usize = 4;
 /// unknown. Memory is allocated only as bytes arrive.
 const MAX_RESPONSE: usize = i32::MAX as usize;
 
-/// Why a plaintext connection to a TLS listener fails.
+/// The error message for a plaintext connection to a TLS listener.
 const TLS_LISTENER: &str =
     "it speaks TLS; set security.protocol to SSL or SASL_SSL, or use a plaintext Kafka listener";
 
@@ -49,7 +49,7 @@ type Frame = Vec<Bytes>;
 #[derive(Debug)]
 enum Outgoing {
     Frame(Frame),
-    /// Only frames from this queue are written until it closes.
+    /// A separate queue that has exclusive use of the connection until that queue is closed.
     Exclusive(mpsc::Receiver<Outgoing>),
 }
 
@@ -146,7 +146,7 @@ struct Waiting {
     callers: HashMap<i32, oneshot::Sender<Bytes>>,
     /// Why the connection closed. Once this is set, no callers are waiting.
     closed: Option<CallError>,
-    /// When bytes were last received.
+    /// The time at which bytes were last received.
     last_read: Option<Instant>,
     /// The connection is closed when an incomplete response exceeds this many bytes.
     response_limit: Option<usize>,

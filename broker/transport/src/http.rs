@@ -199,7 +199,8 @@ where
             response
         }
     });
-    // A peer that may only probe must not be able to hold one of the limited connections.
+    // Disable keep-alive for a peer that may only send health probes, so that it cannot hold one of
+    // the limited connections.
     let mut builder = http1::Builder::new();
     builder.keep_alive(!probes_only);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
@@ -246,8 +247,8 @@ impl ReadyQuery {
     }
 }
 
-/// What a connection is waiting for. Hyper's own header timeout is not used, because it would also
-/// close idle keep-alive connections after ten seconds.
+/// The event that a connection is waiting for. Hyper's own header timeout is not used, because it
+/// would also close idle keep-alive connections after ten seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Idle,

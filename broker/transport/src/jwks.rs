@@ -22,11 +22,11 @@ use crate::Clock;
 use crate::http::client::{BoxError, Client, read_body};
 use crate::tls::Connector;
 
-/// Shorter than the policy's minimum interval, so that logins which waited for one load do not
-/// each start another.
+/// The timeout for loading a key set. It is shorter than the minimum interval between loads, so
+/// that logins which waited for one load do not each start another.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the policy is asked whether a periodic load is due.
+/// How often to check whether a key set is due for its periodic reload.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The key sets of the issuers that a node trusts. Clones share them.

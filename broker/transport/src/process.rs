@@ -16,7 +16,7 @@ pub struct Process {
     /// How many files may be open.
     pub max_files: i64,
     pub threads: i64,
-    /// When the process started, in seconds since 1970.
+    /// The start time of the process, in seconds since 1970.
     pub start_seconds: f64,
 }
 
@@ -56,7 +56,7 @@ fn resident_bytes() -> i64 {
     kilobytes.unwrap_or(0) * 1024
 }
 
-/// When the kernel booted, in seconds since 1970.
+/// Returns the kernel's boot time, in seconds since 1970.
 fn booted_at() -> f64 {
     let stat = read_to_string("/proc/stat").unwrap_or_default();
     let seconds = stat

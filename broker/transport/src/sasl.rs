@@ -51,7 +51,7 @@ pub trait Credentials: Debug + Send + Sync + 'static {
     fn start(&self) -> Starting<'_>;
 }
 
-/// Opens connections that are logged in and stay so.
+/// A dialer that logs in on each connection, and re-authenticates before the session expires.
 #[derive(Clone, Debug)]
 pub struct SaslDialer {
     inner: Arc<dyn Dialing>,

@@ -130,7 +130,8 @@ impl Class {
     pub(super) fn to_regex(&self, alphabet: Alphabet) -> String {
         let valid: &[(u32, u32)] = match alphabet {
             Alphabet::Ascii => &[(0, 0x7f)],
-            // Surrogates are no characters.
+            // Surrogate code points (0xd800 to 0xdfff) are left out, because they are not
+            // characters.
             Alphabet::Unicode => &[(0, 0xd7ff), (0xe000, 0x10_ffff)],
         };
         let mut ranges = String::new();
@@ -143,7 +144,8 @@ impl Class {
             }
         }
         match ranges.is_empty() {
-            // The crate has no literal for the empty class.
+            // The regex crate has no literal for the empty class, so intersect two disjoint
+            // classes.
             true => "[a&&b]".to_owned(),
             false => format!("[{ranges}]"),
         }

@@ -275,7 +275,7 @@ impl<T> Classic<T> {
             .map(|(id, member)| (id.as_str(), member))
     }
 
-    /// The topics that its consumers subscribe to; `None` if that cannot be known.
+    /// Returns the topics that the members subscribe to, or `None` if that cannot be known.
     pub(crate) fn subscriptions(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type() != Some(subscription::CONSUMER) {
             return None;
@@ -712,7 +712,8 @@ impl<T> Classic<T> {
         }
         let differs =
             |given: &Option<String>, own: &Option<String>| given.is_some() && given != own;
-        // Without a leader, the member joined under KIP-848 and received its own first protocol.
+        // The protocol name is compared only if the group has a leader. Otherwise the member joined
+        // under KIP-848, and was told its own first protocol instead of the group's.
         if differs(&sync.protocol_type, &self.protocol_type)
             || self.has_leader() && differs(&sync.protocol, &self.protocol)
         {

@@ -33,7 +33,7 @@ pub(crate) struct Member<T> {
     pub protocols: Vec<Protocol>,
     pub assignment: Bytes,
     pub waiting: Waiting<T>,
-    /// When the session expires. Ignored while a request is pending.
+    /// The time at which the session expires. It is ignored while a request is pending.
     pub deadline: Monotonic,
     /// The latest connection on which the member committed offsets.
     pub commit_connection: u64,

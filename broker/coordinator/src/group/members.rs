@@ -128,7 +128,7 @@ impl<T> Members<T> {
         self.len() == 0
     }
 
-    /// The topics that its consumers subscribe to; `None` if that cannot be known.
+    /// Returns the topics that the members subscribe to, or `None` if that cannot be known.
     pub(crate) fn subscriptions(&self) -> Option<BTreeSet<String>> {
         match self {
             Self::Classic(members) => members.subscriptions(),

@@ -136,8 +136,8 @@ impl<T> Group<T> {
         for waiting in classic.take_all_waiting() {
             step.respond(waiting, Err(ErrorCode::RebalanceInProgress));
         }
-        // Members with pending requests sent no heartbeats, and this group is restored if the write
-        // fails.
+        // Restart the sessions: members with pending requests have sent no heartbeats, and this
+        // classic group is restored if the write fails.
         classic.begin_sessions(now);
         let previous = replace(&mut self.members, Members::Consumer(members));
         let tombstone = previous.protocol_type().and(previous.tombstone(&self.id));
@@ -198,8 +198,9 @@ impl<T> Group<T> {
         match &mut self.members {
             Members::Classic(members) => {
                 members.tick(now, settings, step);
-                // After a downgrade no leader watches for new partitions, and a new coordinator
-                // does not know that a rebalance was due. Ticks come at least once a session.
+                // Check for unassigned partitions here: after a downgrade no leader watches for new
+                // partitions, and a new coordinator does not know that a rebalance was due. This
+                // runs at least once per session timeout.
                 let is_unwatched = members.state() == State::Stable && !members.has_leader();
                 if is_unwatched && !is_fully_assigned(members, topics) {
                     members.rebalance(now, settings, step);

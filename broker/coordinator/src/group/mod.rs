@@ -47,12 +47,12 @@ impl Committer {
 /// may all be stale.
 pub(crate) const UNKNOWN_CONNECTION: u64 = u64::MAX;
 
-/// A timeout from a record.
+/// Converts a timeout in a record, in milliseconds, to a duration.
 fn from_millis(millis: i32) -> Duration {
     Duration::from_millis(u64::try_from(millis).unwrap_or(0))
 }
 
-/// A timeout for a record.
+/// Converts a timeout to milliseconds for a record.
 fn to_millis(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }
@@ -124,7 +124,7 @@ impl<T> Group<T> {
         step.writes.push((entries, Then::Response(token)));
     }
 
-    /// The records of a commit.
+    /// Returns the log records for an offset commit.
     pub(crate) fn committed(
         &self,
         commits: Vec<Commit>,

@@ -116,7 +116,7 @@ impl Offsets {
         self.topics.get(topic)?.get(&partition)
     }
 
-    /// What is committed for a partition.
+    /// Returns the committed offset of a partition.
     pub fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         self.partition(topic, partition)?.committed.as_ref()
     }

@@ -16,13 +16,14 @@ pub const TRACKED_REBALANCES: usize = 10;
 /// Maximum number of causes kept per rebalance.
 const MAX_CAUSES: usize = 10;
 
-/// Maximum length of a rebalance's description, in bytes. Events hold 256 and may add a suffix.
+/// Maximum length of a rebalance's description, in bytes. An event's message is limited to 256
+/// bytes, and may add a suffix to the description.
 const MAX_DESCRIPTION_BYTES: usize = 200;
 
 /// Maximum characters of a member id in a description.
 const MAX_ID_CHARS: usize = 60;
 
-/// What happened to a member.
+/// A change to a member or its topics that causes a rebalance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A new member joined.
@@ -72,7 +73,7 @@ pub struct Rebalance {
     pub members: usize,
     /// The causes, in chronological order.
     pub causes: Vec<(String, Change)>,
-    /// How many more causes there were.
+    /// The number of further causes that were not kept.
     pub more: usize,
     /// Whether to record the rebalance as a cluster event.
     pub decision: EventDecision,
@@ -119,7 +120,7 @@ impl Rebalance {
     }
 }
 
-/// What a group's coordinator remembers of its rebalances.
+/// A group's recent rebalance history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rebalances {
     causes: Vec<(String, Change)>,

@@ -83,7 +83,7 @@ pub struct MemberValue {
     pub classic: Option<ClassicMetadata>,
 }
 
-/// What a classic member sent with its last JoinGroup.
+/// The metadata from a classic member's last JoinGroup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClassicMetadata {
     pub session_timeout_ms: i32,
@@ -100,7 +100,8 @@ pub struct Current {
     pub assigned: Partitions,
     /// Partitions pending revocation. No other member receives them until they are revoked.
     pub pending_revocation: Partitions,
-    /// For each partition of both sets, the epoch in which the member received it (KIP-1251).
+    /// For each partition that is assigned or pending revocation, the epoch in which the member
+    /// received it (KIP-1251).
     pub assignment_epochs: AssignmentEpochs,
 }
 
@@ -192,7 +193,7 @@ impl ConsumerRecord {
         Ok((key.finish(), Some(out.finish())))
     }
 
-    /// Reads a record whose key is of that kind; `None` if it is none of these.
+    /// Decodes a record of the given key type. Returns `None` if that is not a KIP-848 record type.
     pub(super) fn decode(
         kind: i16,
         key: &mut Decoder,

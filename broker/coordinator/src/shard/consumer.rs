@@ -30,7 +30,7 @@ pub struct ConsumerDescription {
     pub members: Vec<ConsumerMember>,
 }
 
-/// A member.
+/// The description of one member of a KIP-848 group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerMember {
     pub member_id: String,
@@ -48,7 +48,7 @@ impl<T> Shard<T> {
         self.topics = topics;
     }
 
-    /// Whether the cluster's feature level allows classic members in groups of KIP-848.
+    /// Sets whether the cluster's feature level allows classic members in KIP-848 groups.
     pub fn allow_mixed_groups(&mut self, allowed: bool) {
         self.settings.consumer.mixed_groups = allowed;
     }

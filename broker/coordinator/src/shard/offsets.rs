@@ -53,9 +53,9 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Whether the member has since committed on a newer connection, which makes this request
-    /// stale. After a coordinator change that is unknown, so the first request counts as stale and
-    /// a retry succeeds.
+    /// Whether the member has already committed on a newer connection, which makes this request
+    /// stale. A new coordinator does not know the member's latest connection, so it treats the
+    /// first request as stale, and a retry succeeds.
     fn is_superseded(&mut self, group: &str, who: &Committer) -> bool {
         let group = self.groups.get_mut(group);
         let Some(newest) = group.and_then(|group| group.members.commit_connection(&who.member_id))

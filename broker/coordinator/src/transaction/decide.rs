@@ -171,8 +171,9 @@ impl Transaction {
         }
     }
 
-    /// Whether `producer` has the id that follows the last epoch. It learns that id when its
-    /// transaction is prepared, but can use it only once that is complete.
+    /// Whether `producer` has the id that replaces the current one when its epochs are exhausted.
+    /// The producer learns that id when its transaction is prepared, but can use it only once the
+    /// transaction is complete.
     fn is_next(&self, producer: Producer) -> bool {
         self.next_id != ProducerId::NONE && producer.id == self.next_id
     }
@@ -180,7 +181,8 @@ impl Transaction {
     fn init(&self, init: &Init, now: Timestamp) -> Decision {
         let is_fenced = match init.expected {
             None => false,
-            // A delayed request from before the transaction must not abort it.
+            // Require the exact epoch, so that a delayed request from before the transaction cannot
+            // abort it.
             Some(expected) if self.state == State::Ongoing => expected != self.producer,
             Some(expected) => !self.is_of(expected),
         };
@@ -328,7 +330,7 @@ impl Transaction {
         if self.producer.epoch <= LAST_EPOCH {
             return Decision::Response(Ok(Response::Producer(self.producer)));
         }
-        // A timeout used up the epochs of this producer id.
+        // A new producer id is needed, because a timeout used up the last epoch of this one.
         let Some(id) = end.fresh else {
             return Decision::Response(Ok(Response::NeedsId));
         };

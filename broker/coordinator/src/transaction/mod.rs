@@ -24,7 +24,7 @@ pub use filter::Filter;
 pub use settings::Settings;
 pub use shard::{Effects, Shard};
 
-/// The last epoch that a producer is given. The one after it only fences.
+/// The last epoch that a producer is given. The epoch after it is used only to fence the producer.
 pub const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 const NO_EPOCH: ProducerEpoch = ProducerEpoch(-1);
@@ -71,7 +71,7 @@ impl State {
         }
     }
 
-    /// The outcome, once there is one: whether it is a commit.
+    /// Returns whether the transaction commits, or `None` if its outcome is not decided.
     pub fn outcome(self) -> Option<bool> {
         match self {
             Self::Empty | Self::Ongoing => None,

@@ -36,7 +36,7 @@ pub fn encode(
     Ok((key.finish(), transaction.map(encode_value).transpose()?))
 }
 
-/// Reads a record. `None` is one that this version does not know.
+/// Decodes a record. Returns `None` for a record type that this release does not know.
 ///
 /// # Errors
 /// If the bytes are none of Kafka's formats.

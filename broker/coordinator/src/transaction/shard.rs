@@ -38,7 +38,7 @@ struct Waiting<T> {
     until: Monotonic,
 }
 
-/// What follows when a write is committed.
+/// The action to take when a write is committed.
 #[derive(Clone, Debug)]
 enum Then<T> {
     Response(Vec<T>, Response),
@@ -232,7 +232,7 @@ impl<T> Shard<T> {
                 {
                     self.report_fenced(id, aborted.fenced(), FenceReason::TakenOver, now, fx);
                 }
-                // Queue it ahead of later requests, which it may be about to fence.
+                // Queue this request ahead of later ones, whose producer it may be about to fence.
                 self.with_waiters.insert(id.clone());
                 let entry = self.ids.entry(id.clone()).or_default();
                 entry.waiting.insert(0, waiting);
@@ -355,7 +355,8 @@ impl<T> Shard<T> {
         let Some(complete) = known.map(|known| known.complete(now.wall)) else {
             return;
         };
-        // The next transaction often waits already. Opening it here saves a replicated write.
+        // The next transaction's first request is often waiting already. Opening that transaction
+        // here saves a replicated write.
         let first = entry.waiting.first().map(|waiting| &waiting.request);
         let add = first.filter(|request| matches!(request, Request::Add(_)));
         let opening = add.map(|add| decide(Some(&complete), add, now.wall));

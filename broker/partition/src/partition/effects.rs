@@ -20,7 +20,7 @@ pub type ProduceToken = oneshot::Sender<Result<(), ProduceError>>;
 pub struct Effects<T = ProduceToken> {
     /// Waiting produces that have completed, in offset order.
     pub completed: Vec<(T, Result<(), ProduceError>)>,
-    /// To be sent to the controllers; the reply goes to `Partition::isr_decided`.
+    /// An ISR proposal to send to the controllers. The reply goes to `Partition::isr_decided`.
     pub propose_isr: Option<IsrProposal>,
     /// The high watermark advanced, so consumers have new records.
     pub high_watermark_advanced: bool,

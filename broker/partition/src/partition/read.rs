@@ -130,7 +130,7 @@ pub struct PlannedRead<D: Dir> {
     leader_epoch: LeaderEpoch,
 }
 
-/// What ListOffsets may ask for.
+/// The offset that a ListOffsets request asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
     /// The offset up to which the reader may read.
@@ -143,7 +143,7 @@ pub enum OffsetQuery {
     At(Timestamp),
 }
 
-/// What ListOffsets found. Latest and Earliest have no timestamp.
+/// The result of a ListOffsets lookup. It has no timestamp for `Latest` and `Earliest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
     pub timestamp: Timestamp,
@@ -230,8 +230,8 @@ impl<D: Dir, T> Partition<D, T> {
             }
         };
         if spec.from >= until {
-            // A leader that is cut off will get no new records, so make the consumer refresh its
-            // metadata.
+            // A leader that is cut off from the cluster will get no new records, so make the
+            // consumer refresh its metadata.
             if is_cut_off && matches!(spec.reader, Reader::Consumer { .. }) {
                 return Err(ReadError::NotLeader(LeaderHint {
                     leader: None,

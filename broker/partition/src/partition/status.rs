@@ -18,7 +18,7 @@ pub struct Status {
     pub flushed_end: Offset,
     /// Produces that wait for the high watermark.
     pub parked: usize,
-    /// On the leader: each follower.
+    /// The state of each follower, if this replica leads.
     pub followers: Vec<FollowerStatus>,
 }
 

@@ -110,7 +110,8 @@ impl<S: Shell> ReplicaSet<S> {
         let (log, recovery) = match opened {
             Ok(opened) => opened,
             Err(LogError::Storage(failure)) if failure.is_transient() => {
-                // Starting without this log would report its records to the controllers as lost.
+                // Panic, because starting without this log would report its records to the
+                // controllers as lost.
                 panic!(
                     "the log of {}-{} cannot be opened now: {failure}",
                     found.topic, found.partition

@@ -37,7 +37,7 @@ pub struct RemainingWork<H> {
     pub skipped: Vec<Key>,
 }
 
-/// What happens to the files of a replica that this broker drops, and why.
+/// The treatment of a dropped replica's files, and the reason for it.
 #[derive(Clone, Copy, Debug)]
 enum Disposal {
     Delete(&'static str),

@@ -41,7 +41,7 @@ const RECORD_COUNT: Range<usize> = 57..HEADER_SIZE;
 
 /// The bits of a batch's attributes.
 pub mod attributes {
-    /// Which codec the records are compressed with.
+    /// The bits that select the compression codec.
     pub const CODEC_MASK: i16 = 0b111;
     /// The timestamp type is LogAppendTime instead of CreateTime (KIP-32).
     pub const LOG_APPEND_TIME: i16 = 1 << 3;

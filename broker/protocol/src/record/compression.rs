@@ -106,9 +106,9 @@ pub enum CompressionError {
     /// The data is invalid for the codec, or not every client can read it.
     #[error("the {codec} data cannot be read: {reason}")]
     Malformed {
-        /// The codec in question.
+        /// The codec that rejected the data.
         codec: Codec,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
     /// The decompressed data would exceed the caller's limit.

@@ -53,7 +53,7 @@ pub enum RecordError {
     Malformed {
         /// The record's index in the batch.
         index: i32,
-        /// What is wrong.
+        /// A description of the problem.
         reason: &'static str,
     },
     /// The batch holds fewer records than its header declares.

@@ -98,8 +98,8 @@ impl Client {
         }
     }
 
-    /// When to re-authenticate a session that began at `start_ms`: after 85 to 95 % of its
-    /// lifetime, as `jitter` goes from 0 to 1. A lifetime of 0 never ends.
+    /// Returns the time to re-authenticate a session that began at `start_ms`: after 85 to 95 % of
+    /// its lifetime, as `jitter` goes from 0 to 1. A lifetime of 0 never ends.
     pub fn reauthenticate_at(start_ms: i64, lifetime_ms: i64, jitter: f64) -> Option<i64> {
         let delay = lifetime_ms as f64 * (0.85 + 0.1 * jitter);
         (lifetime_ms > 0).then(|| start_ms.saturating_add(delay as i64))

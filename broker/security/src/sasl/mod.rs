@@ -17,14 +17,15 @@ use crate::{
     JwksSource, Mechanism, Principal, ScramCredential, ScramMechanism, Secret, SecretBytes,
 };
 
-/// What a node currently knows of users and token issuers.
+/// A node's current view of user credentials and token issuers' keys.
 pub trait Credentials {
     fn scram(&self, user: &str, mechanism: ScramMechanism) -> Option<ScramCredential>;
 
     /// The last key set that was loaded from `source`.
     fn keys(&self, source: &JwksSource) -> Option<Arc<KeySet>>;
 
-    /// The cluster's key for the salts of unknown users. It replaces the [`Verifier`]'s own.
+    /// Returns the cluster's key for deriving the false salts of unknown users. If there is one, it
+    /// is used instead of the [`Verifier`]'s own key.
     fn false_salt_key(&self) -> Option<&Secret> {
         None
     }
@@ -34,7 +35,7 @@ pub trait Credentials {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
     pub principal: Principal,
-    /// When the bearer token expires.
+    /// The expiry time of the bearer token, if the login used one.
     pub expires_ms: Option<i64>,
     /// The stored key that the password was checked against.
     stored_key: Option<(ScramMechanism, SecretBytes)>,
@@ -80,7 +81,8 @@ impl Login {
 /// [`AuthError::client_message`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
-    /// The name is not kept, because people type passwords in its place.
+    /// The user does not exist. The name is not kept, because people sometimes type a password as
+    /// their user name.
     #[error("unknown user")]
     UnknownUser,
     #[error("wrong password for {:?}", .0.name())]
@@ -106,13 +108,13 @@ pub enum AuthError {
 }
 
 impl AuthError {
-    /// Kafka's ILLEGAL_SASL_STATE or SASL_AUTHENTICATION_FAILED.
+    /// Returns Kafka's error code: ILLEGAL_SASL_STATE or SASL_AUTHENTICATION_FAILED.
     pub fn code(&self) -> i16 {
         if *self == Self::IllegalState { 34 } else { 58 }
     }
 
-    /// Says the same for an unknown user as for a wrong password, in the words that Kafka's
-    /// clients and their users search for.
+    /// Returns the message for the client. It is the same for an unknown user as for a wrong
+    /// password, and uses the words that Kafka's clients and their users search for.
     pub fn client_message(&self, mechanism: Option<Mechanism>) -> String {
         match (self, mechanism) {
             (Self::UnknownUser | Self::WrongPassword(_), Some(Mechanism::Scram(scram))) => format!(

@@ -51,8 +51,8 @@ pub struct Derivation {
 }
 
 impl Verifier {
-    /// `false_salt_key` should be the same on every node and across restarts, and unknown to peers
-    /// that have not logged in. Otherwise the salts reveal which users exist.
+    /// Creates a verifier. `false_salt_key` should be the same on every node and across restarts,
+    /// and unknown to peers that have not logged in. Otherwise the salts reveal which users exist.
     pub fn new(false_salt_key: &[u8]) -> Arc<Self> {
         Arc::new(Self {
             false_salt_key: false_salt_key.to_vec().into(),
@@ -61,7 +61,7 @@ impl Verifier {
         })
     }
 
-    /// Checks against the user's entry in `plain_users`, or else their SCRAM credential.
+    /// Checks a password against the user's entry in `plain_users`, or else their SCRAM credential.
     pub fn check_password(
         self: &Arc<Self>,
         user: &str,
@@ -107,7 +107,8 @@ impl Verifier {
         })
     }
 
-    /// A credential with a stable salt, which no password matches.
+    /// Returns a stand-in credential for an unknown user. Its salt is stable, and no password
+    /// matches it.
     pub(super) fn false_credential(
         &self,
         user: &str,
@@ -127,8 +128,8 @@ impl Verifier {
         }
     }
 
-    /// The digest covers the stored key, so that a changed credential never matches an old cache
-    /// entry.
+    /// Returns a password's cache key. It covers the stored key, so that a changed credential never
+    /// matches an old cache entry.
     fn digest(&self, password: &Secret, credential: &ScramCredential) -> Vec<u8> {
         let key = ScramMechanism::Sha256.hmac(&self.cache_key, credential.stored_key.expose());
         ScramMechanism::Sha256

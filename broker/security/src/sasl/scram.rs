@@ -10,11 +10,13 @@ use super::{
 use crate::credential::ITERATIONS;
 use crate::{Principal, ScramCredential, ScramMechanism, Secret, SecretBytes};
 
-/// The first message is kept until the second arrives, so it must be small.
+/// The size limit of a SCRAM message. It is small, because the first message stays in memory until
+/// the second arrives.
 const MAX_MESSAGE_LEN: usize = 16 * 1024;
-/// Other servers allow more iterations than Kafka, but none may keep a client busy for minutes.
+/// The highest iteration count that a client accepts. It exceeds Kafka's limit, since other servers
+/// allow more, but keeps a server from occupying the client for minutes.
 const MAX_CLIENT_ITERATIONS: u32 = 1_000_000;
-/// The header `n,,` in base64.
+/// The GS2 header `n,,` (no channel binding, no authorization id) in base64.
 const PLAIN_HEADER: &str = "biws";
 
 /// A server that has sent its first message.
@@ -81,7 +83,8 @@ impl Server {
         let mut fields = signed.split(',');
         let header = field(&mut fields, "c=").ok_or_else(malformed)?;
         let nonce = field(&mut fields, "r=").ok_or_else(malformed)?;
-        // Kafka ignores this field, so clients may omit their authorization id from it.
+        // Also accept a `c=` field without the authorization id. Kafka ignores the field, so
+        // clients may omit the id.
         if header != self.header && header != PLAIN_HEADER {
             return Err(AuthError::Malformed("c= does not repeat the header"));
         }

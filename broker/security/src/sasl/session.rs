@@ -48,7 +48,7 @@ pub enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// Kafka's UNSUPPORTED_SASL_MECHANISM or ILLEGAL_SASL_STATE.
+    /// Returns Kafka's error code: UNSUPPORTED_SASL_MECHANISM or ILLEGAL_SASL_STATE.
     pub fn code(&self) -> i16 {
         match self {
             Self::UnsupportedMechanism(_) => 33,
@@ -62,12 +62,13 @@ impl HandshakeError {
 pub enum Step {
     /// Send these bytes and wait for the next message.
     Challenge(SecretBytes),
-    /// Send these bytes. A lifetime of 0 never ends.
+    /// The login succeeded: send these bytes. A session with a lifetime of 0 never expires.
     Authenticated {
         response: SecretBytes,
         lifetime_ms: i64,
     },
-    /// Send the error, unless tokens are raw. Close if [`Session::has_failed`].
+    /// The login failed. Send the error, unless the client used SaslHandshake v0, which cannot
+    /// carry one. Close the connection if [`Session::has_failed`].
     Failed(AuthError),
     /// Run this off the async runtime and pass its result to [`Session::resume`].
     Derive(Derivation),
@@ -102,7 +103,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// For a listener without SASL, where the certificate or its absence names the principal.
+    /// Creates a session for a listener without SASL, where the principal comes from the
+    /// certificate or is anonymous.
     pub fn without_sasl(principal: Principal) -> Self {
         Self {
             sasl: None,

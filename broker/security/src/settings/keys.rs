@@ -188,7 +188,8 @@ pub fn check_key(key: &str, value: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// A class that is silently skipped could let in peers that it would have refused.
+/// Refuses settings that name an unsupported Java class. Silently skipping such a class could let
+/// in peers that it would have refused.
 pub(super) fn check_classes(get: Lookup<'_>) -> Result<(), ConfigError> {
     CLASSES
         .iter()

@@ -140,7 +140,7 @@ pub(super) fn check_modules(modules: Vec<LoginModule>) -> Result<Vec<LoginModule
 }
 
 fn plain_users(modules: &[LoginModule]) -> BTreeMap<String, Secret> {
-    // Reversed, so that the first module that names a user wins, as in Kafka.
+    // The modules are reversed, so that the first one that names a user wins, as in Kafka.
     modules
         .iter()
         .rev()

@@ -5,7 +5,8 @@ pub type Provider<'a> = &'a dyn Fn(&str, Option<&str>, &str) -> Result<Option<St
 
 /// Replaces each variable once. As in Kafka, one that names no provider stays as it is written.
 ///
-/// Use it only on local files: in a request it would let a peer read the node's files.
+/// Use this only on values from local files. Applied to a value from a request, it would let a peer
+/// read the node's files.
 pub fn substitute(value: &str, provider: Provider<'_>) -> Result<String, String> {
     let mut result = String::new();
     let mut rest = value;

@@ -39,7 +39,7 @@ pub fn tls_options(get: Lookup<'_>) -> Result<TlsOptions, ConfigError> {
             .flat_map(|suites| suites.split(':'))
             .map(str::to_owned)
             .collect(),
-        // An empty value turns the check off; no value leaves it on.
+        // An empty value turns the host name check off. An absent value leaves it on.
         verify_host_name: choice(get, name_check, &[("https", true), ("none", false)])?
             .unwrap_or_else(|| get(name_check).is_none()),
         verify_certificate: choice(get, "enable.ssl.certificate.verification", &booleans)?
@@ -101,7 +101,8 @@ fn source<'k>(get: Lookup<'_>, keys: &[&'k str]) -> Result<Option<(&'k str, Sour
     if !key.ends_with(".location") {
         return Ok(Some((key, Source::Pem(value.into()))));
     }
-    // A path is shown in errors, so a private key must not be taken for one.
+    // Reject PEM text where a path is expected: paths appear in errors, and the text may be a
+    // private key.
     if value.contains("-----BEGIN") {
         return Err(ConfigError::new(
             key,
@@ -123,7 +124,8 @@ fn protocols(get: Lookup<'_>) -> Result<Vec<TlsVersion>, ConfigError> {
         match name.to_ascii_uppercase().as_str() {
             "TLSV1.2" => versions.push(TlsVersion::Tls12),
             "TLSV1.3" => versions.push(TlsVersion::Tls13),
-            // Older files list these too, and Java has disabled them as well.
+            // Older config files list these obsolete versions. They are skipped, as Java has
+            // disabled them too.
             "TLSV1" | "TLSV1.1" | "SSLV3" | "SSLV2HELLO" => {}
             _ => {
                 return Err(ConfigError::new(

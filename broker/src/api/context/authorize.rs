@@ -20,7 +20,7 @@ const NODE_OPERATION: &str = "NODE";
 pub struct Allowed<T = ()>(T);
 
 impl<T> Allowed<T> {
-    /// Extends the proof to a value that is derived from the checked resource.
+    /// Marks `value` as authorized too. It must be derived from the resource that was checked.
     pub fn with<U>(&self, value: U) -> Allowed<U> {
         Allowed(value)
     }
@@ -30,7 +30,8 @@ impl<T> Allowed<T> {
         Allowed(convert(self.0))
     }
 
-    /// Joins proofs. Returns `None` if there are none, since that proves nothing.
+    /// Combines authorized values into one. Returns `None` if there are none, since no permission
+    /// was then checked.
     pub fn all(items: impl IntoIterator<Item = Self>) -> Option<Allowed<Vec<T>>> {
         let items: Vec<T> = items.into_iter().map(|item| item.0).collect();
         (!items.is_empty()).then_some(Allowed(items))

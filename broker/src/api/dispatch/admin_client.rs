@@ -12,7 +12,8 @@ use kuorum_protocol::messages::Request;
 use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
 use tokio::sync::watch;
 
-/// Time for a client that refreshes by itself to do so, and keep its connection.
+/// How long to wait before closing the connection, so that a client that refreshes its metadata by
+/// itself can keep it.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The kind of client, inferred from the requests on its connection.
@@ -66,7 +67,8 @@ impl AdminClient {
         if take(&mut self.refreshed) {
             self.departures.mark_unchanged();
         }
-        // Waits on a clone, so that a cancelled wait leaves the departure unseen.
+        // Wait on a clone of the receiver, so that the broker's departure still counts as new if
+        // this future is cancelled.
         if self.kind != Kind::Admin || self.departures.clone().changed().await.is_err() {
             return pending().await;
         }

@@ -16,7 +16,7 @@ pub(super) enum Login {
     /// The connection is anonymous, and each request's client id tells whether it comes from a
     /// node.
     ByClientId,
-    /// Boxed, so that other connections do not pay for its size.
+    /// The connection uses SASL. The state is boxed, so that other connections stay small.
     Sasl(Box<SaslLogin>),
     /// The connection is closed at its first request, for this reason.
     Rejected(Box<str>),

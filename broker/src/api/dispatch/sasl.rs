@@ -113,14 +113,15 @@ impl SaslLogin {
     /// Completes when the user's credential has been deleted. Cancel-safe.
     pub(super) async fn revoked(&mut self, services: &BrokerServices) {
         while !self.is_revoked(services) {
-            // Waits on a clone, so that the deletion is still unseen when it is checked.
+            // Wait on a clone of the receiver, so that `is_revoked` still sees the change as new.
             if self.deletions.clone().changed().await.is_err() {
                 return pending().await;
             }
         }
     }
 
-    /// Costs one atomic load, unless a credential has been deleted since the last call.
+    /// Whether the user's credential has been deleted. This costs one atomic load, unless some
+    /// credential has been deleted since the last call.
     fn is_revoked(&mut self, services: &BrokerServices) -> bool {
         if !self.deletions.has_changed().unwrap_or(false) {
             return false;
@@ -237,7 +238,8 @@ impl SaslLogin {
                     response.session_lifetime_ms = lifetime_ms;
                     self.record(services, Ok(self.session.principal()));
                     self.has_logged_in = true;
-                    // The credential may have been deleted during the exchange.
+                    // Force a revocation check, because the credential may have been deleted during
+                    // the exchange.
                     self.deletions.mark_changed();
                     break None;
                 }
@@ -251,7 +253,8 @@ impl SaslLogin {
         (response, error)
     }
 
-    /// The delay counts from the request's arrival, so that it hides how long the check took.
+    /// Handles a failed login. The response's delay counts from the request's arrival, so that it
+    /// hides how long the check took.
     fn fail(
         &self,
         services: &BrokerServices,

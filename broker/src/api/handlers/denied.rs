@@ -12,7 +12,8 @@ use kuorum_protocol::messages::{
     list_partition_reassignments as list_reassignments, unregister_broker, update_features,
 };
 
-/// A request of a `Needs::cluster` row.
+/// A request for which the API table checks a cluster permission, and builds the response if that
+/// is denied.
 pub(super) trait Denied: RequestMessage {
     /// Returns the response that fails the request and each of its items, as Kafka's does.
     fn denied(self, error: ErrorCode) -> Self::Response;

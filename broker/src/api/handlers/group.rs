@@ -37,8 +37,8 @@ fn named_group<'a>(
     }
 }
 
-/// Why the group refuses a member of the other protocol, if it does. It is also logged, because
-/// JoinGroup has no error message and librdkafka shows none.
+/// Explains why the group refuses a member that uses the other group protocol, if it does. The
+/// reason is also logged, because JoinGroup has no error message and librdkafka shows none.
 fn explain_protocol_refusal(access: &GroupAccess<'_>) -> Option<String> {
     let group = *access.id;
     let obstacle = access.act(|shard, now, _| shard.migration_obstacle(group, now));
@@ -49,7 +49,7 @@ fn explain_protocol_refusal(access: &GroupAccess<'_>) -> Option<String> {
     ))
 }
 
-/// 0, or the error's number.
+/// Returns the result's error code, or 0 on success.
 fn code<R>(result: &Result<R, ErrorCode>) -> i16 {
     result.as_ref().err().map_or(0, |error| error.code())
 }

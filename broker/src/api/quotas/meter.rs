@@ -74,7 +74,8 @@ impl Meter {
                 Request::CreateTopics(_) => mutations(version >= 6),
                 Request::DeleteTopics(_) => mutations(version >= 5),
                 Request::CreatePartitions(_) => mutations(version >= 3),
-                // A topic that cannot be auto-created is reported as unknown, which clients retry.
+                // Auto-creation may always be refused over quota: the topic is then reported as
+                // unknown, and clients retry.
                 Request::Metadata(_) => mutations(true),
                 _ => None,
             },

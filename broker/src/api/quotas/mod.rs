@@ -25,14 +25,15 @@ use crate::metrics::quotas::Throttles;
 pub use meter::{Meter, timed};
 
 const MAX_BUCKETS: usize = 100_000;
-/// A rate that has been unused for this long has no current sample.
+/// A client's rate is dropped after being unused for this long, since all its samples have expired
+/// by then.
 const IDLE_MS: i64 = 12_000;
 
 /// The recent usage of all clients that have a quota.
 #[derive(Debug)]
 pub struct Quotas {
-    /// Keyed by a hash of the names, whose length clients choose. Each quota has its own table, so
-    /// that one that is full does not affect the others.
+    /// One table of rates per quota, so that a full table does not affect the others. The keys are
+    /// hashes, because clients choose the length of their names.
     rates: [Mutex<Buckets<u64, Rate>>; QuotaKey::ALL.len()],
     hasher: RandomState,
     started: Instant,
@@ -49,8 +50,8 @@ struct Limit {
 }
 
 impl Quotas {
-    /// No throttle time exceeds `max_throttle`. A paused connection is not read, so its socket stays
-    /// open for that long even if the client has left.
+    /// Creates empty usage tables. Throttle times are capped at `max_throttle`, because a paused
+    /// connection is not read, so its socket stays open even if the client has left.
     pub fn new(max_throttle: Duration, metrics: Throttles) -> Self {
         Self {
             rates: QuotaKey::ALL.map(|_| Mutex::new(Buckets::new(MAX_BUCKETS, IDLE_MS))),

@@ -83,7 +83,7 @@ impl Part {
 /// The destination for a partition's marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Destination {
-    /// Its topic was deleted.
+    /// The partition's topic was deleted.
     Gone,
     NoLeader,
     At(BrokerId),

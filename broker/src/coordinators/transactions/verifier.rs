@@ -25,7 +25,7 @@ use crate::coordinators::Coordinators;
 
 const VERSION: i16 = 5;
 
-/// What a leader asks the transaction coordinator to do.
+/// The action that a partition leader requests from the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyMode {
     /// Verify that the client has added the partitions.

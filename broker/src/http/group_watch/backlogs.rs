@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::replicas::hosted::Hosted;
 use kuorum_partition::replica_set;
 
-/// How long one request counts in each log directory.
+/// How long one request may spend counting unread records in each log directory.
 const COUNT_TIME: Duration = Duration::from_millis(200);
 /// How long a request waits for the counts. A disk may be slow, or its threads busy.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -32,7 +32,7 @@ const GENERATION: (usize, Duration) = (100_000, Duration::from_secs(10 * 60));
 /// A partition, its leader epoch, and a committed offset.
 pub(super) type Key = (replica_set::Key, LeaderEpoch, Offset);
 
-/// A count that has not reached `until`.
+/// An unfinished count of unread records, which has not reached the offset `until`.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub hosted: Arc<Hosted>,

@@ -67,7 +67,8 @@ pub(super) struct PartitionOffsets {
     pub start: Offset,
     /// The high watermark.
     pub end: Offset,
-    /// The records from `next` on. Leaders of earlier versions do not count them.
+    /// The unread records from the queried committed offset on. Leaders that run an earlier release
+    /// do not count them.
     #[serde(default)]
     pub unread: Option<Unread>,
     /// The timestamp of the first unread record. `None` if there is none or it is unknown.

@@ -21,7 +21,7 @@ impl ReplicaManager {
             return;
         }
         let (this, image) = (Arc::clone(self), Arc::clone(image));
-        // Creating and truncating logs blocks.
+        // Use a blocking thread, because creating and truncating logs blocks.
         let acted =
             tokio::task::spawn_blocking(move || this.reconcile(&image, delta.as_ref())).await;
         if let Err(panic) = acted {

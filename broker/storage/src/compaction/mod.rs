@@ -375,7 +375,8 @@ impl<D: Dir> Rewriting<D> {
         batch: &BatchView<'_>,
     ) -> Result<Retained, CompactionError> {
         let is_needed = self.round.outcomes.is_needed(batch) || batch.base_offset() >= self.until;
-        // Records of its transaction may lie in a segment that an expiry round does not read.
+        // Keep the marker in an expiry-only round, because records of its transaction may lie in a
+        // segment that the round does not read.
         if is_needed || self.round.is_expiry_only || EndMarker::of(batch).is_none() {
             return Ok(Retained::Unchanged);
         }
@@ -450,7 +451,8 @@ impl<D: Dir> Output<D> {
         batch.set_leader_epoch(epoch);
         if self.run.len() >= RUN_BYTES {
             self.write_run()?;
-            // A single sync of the whole segment would stall the producers that write to this disk.
+            // Sync as the segment grows, because a single sync of all of it would stall the
+            // producers that write to this disk.
             self.segment.log.sync_data()?;
             self.segment.log.evict();
         }
@@ -497,7 +499,7 @@ impl<D: Dir> Output<D> {
 /// Removes the files of a compacted segment that will not be installed.
 pub(crate) fn discard<D: Dir>(dir: &D, base: Offset) {
     for extension in [LOG, INDEX, TIME_INDEX] {
-        // Recovery removes any file that is left.
+        // Ignore errors: recovery removes any file that is left.
         let _ = dir.remove(&format!("{}{CLEANED}", file_name(base, extension)));
     }
 }

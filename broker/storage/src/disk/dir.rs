@@ -28,7 +28,8 @@ const MIN_FREE_DIVISOR: u64 = 16;
 /// The chunk size for non-blocking reads from the page cache.
 const NONBLOCKING_CHUNK: usize = 128 * 1024;
 
-/// `RWF_DONTCACHE`, from Linux 6.14 on.
+/// The `RWF_DONTCACHE` flag (Linux 6.14 and later), which keeps a read's data from staying in the
+/// page cache.
 const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 
 /// The `statfs` type of tmpfs, whose files are all in memory.
@@ -268,7 +269,7 @@ impl Dir for RealDir {
         let mut entries = Vec::new();
         for entry in self.files.retry_on_shortage(|| fs::read_dir(&self.path))? {
             let entry = entry?;
-            // Kuorum never creates names that are not UTF-8.
+            // Skip names that are not UTF-8, since Kuorum never creates them.
             if let Ok(name) = entry.file_name().into_string() {
                 entries.push(Entry {
                     name,

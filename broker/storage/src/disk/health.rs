@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::error::StorageFailure;
 
-/// Operators set log levels by this name, so it does not follow the module's path.
+/// The log target. Operators set log levels by this name, so it does not follow the module's path.
 const LOGGER: &str = "kuorum_storage::log_dirs";
 
 /// Whether a log directory is online. Shared by every log in it.

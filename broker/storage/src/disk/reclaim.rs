@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Operators set log levels by this name, so it does not follow the module's path.
+/// The log target. Operators set log levels by this name, so it does not follow the module's path.
 const LOGGER: &str = "kuorum_storage::reclaim";
 /// Files shrink to multiples of this size. Truncating there drops whole huge pages, and never
 /// zeroes part of one that a socket may still reference.

@@ -19,7 +19,8 @@ use crate::segment::scan::{BatchHeader, Scan, Step};
 
 /// The most segments that one step may scan.
 const MAX_SEGMENTS: usize = 64;
-/// A larger batch is not read merely to learn the timestamp of a record in its middle.
+/// The size of the largest batch that is read merely to learn the timestamp of a record in its
+/// middle.
 const SMALL_BATCH: u64 = 64 * 1024;
 
 /// The records from some offset on, as far as they have been counted.
@@ -37,7 +38,8 @@ struct Origin {
     from: Offset,
     history: u64,
     cleaned: Offset,
-    /// Detects tombstone removal, which changes none of the other fields.
+    /// The size of the compacted data. It reveals tombstone removal, which changes none of the
+    /// other fields.
     compacted_bytes: u64,
 }
 

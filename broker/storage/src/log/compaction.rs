@@ -207,8 +207,8 @@ impl<D: Dir> Log<D> {
                 .rename(&name(extension, CLEANED), &name(extension, ""))?;
         }
         self.dir.rename(&name(LOG, from), &name(LOG, ""))?;
-        // If a power loss undid this swap but kept a later one that dropped a tombstone, the
-        // deleted key would reappear.
+        // Make the swap durable now. If a power loss undid it but kept a later swap that dropped a
+        // tombstone, the deleted key would reappear.
         self.dir.sync()?;
         let segment = compacted.segment.renamed(&self.dir)?;
         self.segments

@@ -115,7 +115,7 @@ impl<D: Dir> Log<D> {
         let segments = self.segments.from(wanted.from).iter();
         for segment in segments.take_while(|it| it.size > 0 && it.base < wanted.until) {
             planned.push(PlannedSegment::new(segment, wanted.from)?);
-            // Only batches with records count for a segment's timestamp.
+            // A segment with a timestamp holds a record, since empty batches do not set one.
             let ends_gap = segment.base >= wanted.from && segment.max_timestamp.is_some();
             if ends_gap || !wanted.omits_empty {
                 break;

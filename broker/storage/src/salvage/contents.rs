@@ -20,9 +20,9 @@ use super::{Item, ItemId};
 use crate::disk::dir::{Dir, DirFile};
 use crate::segment::scan::{BatchHeader, Scan, Step};
 
-/// The minimum distance between marks, in bytes.
+/// The minimum distance between sparse index entries ([`Mark`]), in bytes.
 const STRIDE: u64 = 256 * 1024;
-/// The approximate maximum number of marks.
+/// The approximate maximum number of sparse index entries per item.
 const MARKS: u64 = 1_000;
 
 /// A summary of an item's contents.

@@ -66,7 +66,7 @@ fn read(entry: &RawEntry) -> Option<EndedTransaction> {
     is_sound.then_some(aborted)
 }
 
-/// One file, with at least one entry.
+/// One aborted transaction index file, with at least one entry.
 #[derive(Debug)]
 struct IndexFile<F> {
     base: Offset,

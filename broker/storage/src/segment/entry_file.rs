@@ -13,7 +13,7 @@ const PENDING_ENTRIES: usize = 64;
 /// Below this many candidates a search reads them all at once.
 const SEARCH_BLOCK: u64 = 64;
 
-/// Entries of `N` bytes.
+/// A file of fixed-size entries of `N` bytes each.
 #[derive(Debug)]
 pub(crate) struct EntryFile<F, const N: usize> {
     file: Arc<F>,

@@ -75,7 +75,7 @@ pub(super) fn header_at<F: DirFile>(
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) base: Offset,
-    /// The offset after its last record.
+    /// The offset after the segment's last record.
     pub(crate) next: Offset,
     /// Bytes of the log file that hold batches.
     pub(crate) size: u64,

@@ -18,7 +18,8 @@ impl Horizon {
         if !batch.has_delete_horizon() || batch.is_control() || self.has_passed(horizon) {
             return;
         }
-        // A batch keeps its horizon after its tombstones are gone.
+        // Look for an actual tombstone, because a batch keeps its delete horizon after its
+        // tombstones are gone.
         let mut has_tombstone = false;
         let looked = for_each_record(batch, |_, record| has_tombstone |= record.value.is_none());
         if looked.is_ok() && has_tombstone {

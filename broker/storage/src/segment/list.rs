@@ -16,7 +16,7 @@ pub(crate) struct Segments<D: Dir> {
 }
 
 impl<D: Dir> Segments<D> {
-    /// `list` must not be empty.
+    /// Creates the segment list. `list` must not be empty.
     pub(crate) fn new(mut list: Vec<Segment<D>>) -> Self {
         assert!(!list.is_empty(), "a log has an active segment");
         list.shrink_to_fit();

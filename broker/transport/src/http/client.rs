@@ -268,8 +268,9 @@ impl Connection for Box<dyn Socket> {
 struct Dialer {
     connect_timeout: Duration,
     tls: Option<tls::Connector>,
-    /// At most one cancelled handshake per address. Without this, a caller whose deadline covers a
-    /// request but not a handshake, such as Raft's heartbeat on a slow link, would never connect.
+    /// Handshakes whose callers gave up, at most one per address, for the next attempt to resume.
+    /// Without them, a caller whose deadline covers a request but not a handshake, such as Raft's
+    /// heartbeat on a slow link, would never connect.
     suspended: Arc<Mutex<HashMap<String, Handshake>>>,
 }
 
@@ -279,7 +280,7 @@ struct Handshake {
     deadline: Instant,
 }
 
-/// Suspends its handshake if it is dropped before that has ended.
+/// A guard that saves an unfinished handshake when dropped, so that the next attempt can resume it.
 struct SuspendOnDrop<'a> {
     dialer: &'a Dialer,
     address: &'a str,

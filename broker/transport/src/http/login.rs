@@ -25,8 +25,8 @@ use crate::audit::AuditLog;
 use crate::jwks::KeySets;
 use crate::{Clock, Peer};
 
-/// Key derivation takes milliseconds of CPU, and any client can trigger it. Running one at a time
-/// leaves the other cores to the node.
+/// The limit on concurrent key derivations. Each takes milliseconds of CPU and any client can
+/// trigger one, so running one at a time leaves the other cores to the node.
 const MAX_DERIVATIONS: usize = 1;
 /// How long a login may wait for its turn to derive a key.
 const DERIVATION_WAIT: Duration = Duration::from_secs(5);
@@ -42,7 +42,7 @@ pub struct LoginOptions {
     pub failed_login_delay: Duration,
 }
 
-/// What a client sends to prove who it is.
+/// The proof of identity that a client sends.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Credential {
     Password { user: String, password: Secret },
@@ -105,7 +105,8 @@ impl Authenticator {
     pub fn new(options: LoginOptions, key_sets: KeySets, audit: AuditLog, clock: Clock) -> Self {
         Self {
             options,
-            // HTTP never shows a salt, so the key need not be the same on every node.
+            // The key for unknown users' salts can be random per node, because HTTP never shows a
+            // salt.
             verifier: Verifier::new(&random::<32>()),
             derivations: Arc::new(Semaphore::new(MAX_DERIVATIONS)),
             key_sets,

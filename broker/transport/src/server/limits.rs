@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// After a quiet period, this much of the rate may be used at once.
+/// After a quiet period, the connections permitted in this much time may be accepted at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// Connection limits that may span listeners. Clones share their counts.
@@ -30,7 +30,7 @@ struct State {
 #[derive(Debug, Default)]
 struct Rate {
     interval: Duration,
-    /// When the connections so far would have been accepted at exactly the permitted rate.
+    /// The time up to which the rate is used up. Each connection moves it forward by `interval`.
     paid_until: Option<Instant>,
 }
 

@@ -29,12 +29,13 @@ struct Inner {
     large: Lane,
 }
 
-/// The frames of one size class, which wait while the budget's usage is at `limit`.
+/// The admission state for frames of one size class. They wait while the budget's usage is at least
+/// `limit`.
 #[derive(Debug)]
 struct Lane {
     limit: usize,
     available: Notify,
-    /// The right to exceed the limit. It has one permit, granted in order of arrival.
+    /// Lets one frame at a time exceed the limit, in order of arrival.
     overdraft: Arc<Semaphore>,
 }
 

@@ -62,9 +62,11 @@ pub trait Service: Send + Sync + 'static {
 /// Limits that depend on the state of one session. The default imposes none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SessionLimits {
-    /// The server's `login_timeout` and `login_memory` apply until this is first false.
+    /// Whether the session has yet to log in. The server's `login_timeout` and `login_memory` apply
+    /// until this first becomes false.
     pub awaiting_login: bool,
-    /// The server's `node_memory` applies instead of `memory`.
+    /// Whether the peer is a node, whose requests count against the server's `node_memory` instead
+    /// of `memory`.
     pub is_node: bool,
     /// A lower limit than the server's `max_request_bytes`.
     pub max_frame_bytes: Option<usize>,

@@ -116,7 +116,7 @@ async fn throttled<F: Future>(permits: &Semaphore, future: F) -> F::Output {
             return output;
         }
         drop(permit);
-        // The future has registered this task's waker, so suspend until that is used.
+        // Suspend until this task is woken. The poll above registered its waker with `future`.
         let mut is_woken = false;
         poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
             true => Poll::Ready(()),

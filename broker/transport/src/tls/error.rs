@@ -120,7 +120,8 @@ fn certificate_problem(error: &CertificateError) -> String {
             expected.to_str(),
             presented.join(", ")
         ),
-        // Rustls has no variants for these, and does not export the type that it wraps.
+        // Match on the debug text, because rustls has no variants for these errors and does not
+        // export the type that it wraps.
         CertificateError::Other(other) => match format!("{other:?}") {
             text if text.contains("UnsupportedCertVersion") => VERSION_1.to_owned(),
             text if text.contains("CaUsedAsEndEntity") => IS_AUTHORITY.to_owned(),

@@ -97,7 +97,8 @@ fn read_directory(path: &Path) -> Result<Vec<File>, TlsError> {
     let mut paths =
         list().map_err(|error| TlsError::new(format!("trust store {}", path.display()), error))?;
     paths.sort();
-    // Such directories often hold private keys too, which this process may not read.
+    // Skip files that cannot be read: a directory of certificates often holds private keys too,
+    // which this process may not read.
     let files = paths.iter().filter(|path| path.is_file());
     Ok(files
         .flat_map(|path| read_file("trust store", path))

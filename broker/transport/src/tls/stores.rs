@@ -31,9 +31,9 @@ static SYSTEM_ROOTS: LazyLock<Vec<CertificateDer<'static>>> =
 /// The state of the stores, for health checks and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// When this side's certificate, or the first of its issuers, expires.
+    /// The earliest expiry time among this side's certificate and its issuers.
     pub earliest_expiry: Option<SystemTime>,
-    /// Why the files on disk are not the ones in use.
+    /// The error from the last reload, if it failed. The previous files then stay in use.
     pub reload_error: Option<String>,
 }
 
@@ -46,10 +46,11 @@ struct Inner {
     options: TlsOptions,
     side: Side,
     provider: Arc<CryptoProvider>,
-    /// The files that were last parsed, whether or not they were valid. Held during a reload.
+    /// The files that were last parsed, whether or not they were valid. The lock is held during a
+    /// reload.
     last_read: Mutex<Option<Files>>,
     state: Mutex<(Arc<Loaded>, Option<TlsError>)>,
-    /// Dropping this stops the thread.
+    /// Dropping this sender stops the thread that rereads the files.
     _stop: mpsc::Sender<Infallible>,
 }
 

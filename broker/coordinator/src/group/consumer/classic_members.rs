@@ -125,7 +125,8 @@ impl Consumer {
         if holder.is_none() && !is_member && self.len() >= settings.max_size {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
-        // The classic members need a common protocol for when the group is classic again.
+        // The classic members need a common protocol, in case the group is converted back to
+        // classic.
         let is_common = |protocol: &Protocol| {
             let members = self.table.members.values();
             let mut classic = members.filter_map(|member| member.classic.as_ref());

@@ -87,7 +87,8 @@ impl Consumer {
         let is_settled = classic.state() == State::Stable && is_fully_assigned(classic, topics);
         draft.put(ConsumerRecord::Epoch(Some(GroupEpoch {
             epoch: generation,
-            // A mismatch makes the heartbeat that follows raise the epoch, and only once.
+            // For an unfinished rebalance, store a wrong fingerprint on purpose. The mismatch makes
+            // the next heartbeat raise the epoch once.
             topics: fingerprint(draft.table, topics) ^ i64::from(!is_settled),
         })));
         draft.put(ConsumerRecord::TargetEpoch(Some(TargetEpoch {
@@ -104,8 +105,9 @@ impl Consumer {
         Ok((this, records))
     }
 
-    /// The classic group with these members and its record, if all of them are classic. A classic
-    /// group has one generation, so this waits until they share an epoch and revoke nothing.
+    /// Converts this group to a classic group and its record, if all members are classic. A classic
+    /// group has one generation, so this returns `None` until they share an epoch and have nothing
+    /// to revoke.
     pub(crate) fn to_classic<T>(
         &self,
         group: &str,

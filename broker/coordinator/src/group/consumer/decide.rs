@@ -126,7 +126,8 @@ fn admit(
         let current = draft.table.current.get(&holder);
         let is_away = current.is_some_and(|current| current.epoch == STATIC_LEAVE_EPOCH);
         match heartbeat.epoch {
-            // A static classic member never announces that it stops.
+            // A static classic member can be replaced at any time, because it never announces that
+            // it is leaving.
             JOIN_EPOCH if is_away || draft.table.classic(&holder).is_some() => {
                 take_over(draft, &holder, id);
                 return Ok(());
@@ -350,7 +351,8 @@ pub(super) fn leave(
         let away = Current {
             epoch: STATIC_LEAVE_EPOCH,
             previous_epoch: current.epoch,
-            // The member that replaces it starts at epoch 0 and inherits the partitions.
+            // Reset the assignment epochs, because the member that replaces this one starts at
+            // epoch 0 and inherits its partitions.
             assignment_epochs: flatten(&current.assigned)
                 .map(|at| (at, JOIN_EPOCH))
                 .collect(),

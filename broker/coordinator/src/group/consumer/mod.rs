@@ -81,7 +81,8 @@ pub struct HeartbeatResponse {
 #[derive(Clone, Copy, Debug)]
 struct Timers {
     last: Monotonic,
-    /// When the member was asked to revoke partitions or, if classic, to rejoin or sync.
+    /// The time at which the member was asked to revoke partitions or, if classic, to rejoin or
+    /// sync.
     requested_at: Option<Monotonic>,
     /// The latest connection on which the member committed offsets.
     commit_connection: u64,
@@ -312,8 +313,8 @@ impl Consumer {
         now: Now,
         settings: &ConsumerSettings,
     ) -> Result<(HeartbeatResponse, Changes), ErrorCode> {
-        // Only these heartbeats refresh regexes, since only their `topics` hide what the client may
-        // not describe.
+        // Only ConsumerGroupHeartbeat refreshes regex subscriptions, since only its `topics` leaves
+        // out what the client may not describe.
         let look_up = now.monotonic.since(self.looked_up) >= REGEX_REFRESH_INTERVAL;
         let decided = self.decide(now, |draft| match heartbeat.epoch {
             LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave(draft, heartbeat, topics, now),
@@ -533,7 +534,7 @@ impl Member<'_> {
         let named: Vec<_> = assigned
             .filter_map(|(id, partitions)| Some((topics.name(*id)?, partitions)))
             .collect();
-        // Topic names always fit.
+        // Encoding cannot fail, because topic names always fit in a protocol string.
         subscription::assignment(version, &named).unwrap_or_default()
     }
 }

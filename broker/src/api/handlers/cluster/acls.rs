@@ -23,7 +23,7 @@ use kuorum_protocol::messages::describe_acls::{
 use crate::api::context::{ClusterAccess, Context};
 use crate::api::handlers::forward;
 
-/// The forwarding timeout, since the requests have none.
+/// The forwarding timeout, since CreateAcls and DeleteAcls have no timeout field.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a response waits for the local image to show the change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -193,7 +193,8 @@ async fn change<T: Clone, R>(
             all.all(|(item, result)| is_applied(image, item, result))
         };
         if !cx.metadata.wait_until(all_applied, APPLY_TIMEOUT).await {
-            // Both requests are idempotent, so the client can safely retry.
+            // Report a timeout for every item. CreateAcls and DeleteAcls are idempotent, so the
+            // client can safely retry.
             results.clear();
             let message = "the change is committed, but this broker does not enforce it yet";
             failure = Refusal::new(ErrorCode::RequestTimedOut, message).into();

@@ -57,8 +57,8 @@ fn build_response(
                 max_version: feature.max_level,
             })
             .collect(),
-        // The metadata offset works as an epoch: it only grows, and every feature change is a
-        // record.
+        // The metadata offset serves as the features epoch: it only grows, and every feature change
+        // advances it.
         finalized_features_epoch: image.offset().max(0),
         finalized_features: finalized
             .map(|(name, level)| FinalizedFeatureKey {
@@ -71,7 +71,8 @@ fn build_response(
     }
 }
 
-/// Letters and digits, with dots and hyphens between them.
+/// Whether `word` is a valid client software name or version: letters and digits, with dots and
+/// hyphens allowed between them.
 fn is_software_word(word: &str) -> bool {
     let is_plain = |byte: &u8| byte.is_ascii_alphanumeric();
     let bytes = word.as_bytes();

@@ -36,7 +36,7 @@ use kuorum_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandsh
 use crate::api::context::{ClusterAccess, Context};
 use crate::api::handlers::forward;
 
-/// AlterUserScramCredentials has no timeout field.
+/// The forwarding timeout, since AlterUserScramCredentials has no timeout field.
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The error for every token request. Kafka checks for a login before it checks whether tokens are
@@ -104,7 +104,7 @@ pub async fn create_token(
     }
 }
 
-/// Returns an error.
+/// Returns an error, because delegation tokens are not supported.
 pub async fn renew_token(
     cx: &Context,
     _request: RenewDelegationTokenRequest,
@@ -117,7 +117,7 @@ pub async fn renew_token(
     }
 }
 
-/// Returns an error.
+/// Returns an error, because delegation tokens are not supported.
 pub async fn expire_token(
     cx: &Context,
     _request: ExpireDelegationTokenRequest,
@@ -130,7 +130,7 @@ pub async fn expire_token(
     }
 }
 
-/// Returns an error.
+/// Returns an error, because delegation tokens are not supported.
 pub async fn describe_tokens(
     cx: &Context,
     _request: DescribeDelegationTokenRequest,

@@ -17,7 +17,7 @@ use kuorum_protocol::messages::describe_client_quotas::{
 use crate::api::context::ClusterAccess;
 use crate::api::handlers::forward;
 
-/// How long to try the controllers. The request has no timeout of its own.
+/// The forwarding timeout, since AlterClientQuotas has no timeout field.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Lists the quotas of the entities that match the filter.

@@ -20,7 +20,8 @@ use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 
-/// The requests carry no timeout; Kafka's clients wait this long by default.
+/// The forwarding timeout. Config requests have no timeout field, so this is the default timeout of
+/// Kafka's clients.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the response waits for the local image to show the change.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -89,7 +90,8 @@ pub async fn change<W: Clone>(
         .collect()
 }
 
-/// Kafka reports a bad setting of a broker as INVALID_REQUEST, and of others as INVALID_CONFIG.
+/// Adjusts the error code to the resource type. Kafka reports a bad broker setting as
+/// INVALID_REQUEST, and any other bad setting as INVALID_CONFIG.
 fn for_kind(kind: i8, mut outcome: Outcome) -> Outcome {
     let is_invalid = matches!(
         ErrorCode::from(outcome.error),

@@ -198,7 +198,8 @@ fn values(
 
 fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
     let is_sensitive = value.key.is_sensitive();
-    // Kafka names a topic key's default only if its first broker key has one.
+    // As in Kafka, a topic config lists a built-in default among its synonyms only if that is the
+    // default of its first broker-level synonym.
     let first = value.key.synonyms.first().map(|synonym| synonym.name);
     let synonyms = value.synonyms.iter().filter(|synonym| {
         value.key.scope != Scope::Topic
@@ -237,7 +238,7 @@ pub struct TopicValue {
     pub source: i8,
 }
 
-/// Every key of a topic that has `overrides`, whether the image shows the topic yet or not.
+/// Returns all configs of a topic with these `overrides`. The topic need not be in the image yet.
 pub fn topic_values(
     image: &MetadataImage,
     topic: &str,

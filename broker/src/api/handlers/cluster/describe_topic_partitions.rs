@@ -104,7 +104,8 @@ fn has_valid_cursor(request: &DescribeTopicPartitionsRequest) -> bool {
     })
 }
 
-/// The topics to look at, by name, from the cursor on. No topics named means all of them.
+/// Returns the names of the topics to describe, from the cursor on. A request that names no topics
+/// selects all of them.
 fn wanted<'a>(
     image: &'a MetadataImage,
     request: &DescribeTopicPartitionsRequest,

@@ -102,7 +102,8 @@ fn read(resource: &AlterConfigsResource) -> Result<Wanted, Outcome> {
                 config.config_operation
             ))
         })?;
-        // INVALID_CONFIG even for a broker, whose other refusals become INVALID_REQUEST.
+        // Kafka returns INVALID_CONFIG here, although it reports other bad broker settings as
+        // INVALID_REQUEST.
         if resource.resource_type == resource_type::BROKER
             && matches!(kind, ConfigOpKind::Append | ConfigOpKind::Subtract)
             && !cluster_key(&config.name).is_some_and(|key| key.kind.is_list())

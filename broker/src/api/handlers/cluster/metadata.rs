@@ -227,7 +227,8 @@ impl MetadataQuery {
             Some(topics) => Wanted::These(
                 topics
                     .iter()
-                    // The controller would refuse to create a topic that is named twice.
+                    // Drop duplicates, because the controller refuses to create a topic that is
+                    // named twice.
                     .filter(|topic| seen.insert((&topic.name, topic.topic_id)))
                     .map(|topic| {
                         let id = TopicId(topic.topic_id);
@@ -379,7 +380,7 @@ impl MetadataQuery {
                 seen.leader = BrokerId::NONE.0;
             }
             let error = match seen.error {
-                // Older clients do not know the code.
+                // Clients before version 6 do not know LISTENER_NOT_FOUND.
                 ErrorCode::ListenerNotFound if version < 6 => ErrorCode::LeaderNotAvailable,
                 error => error,
             };

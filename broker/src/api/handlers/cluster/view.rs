@@ -52,7 +52,7 @@ pub fn nodes_in_service(image: &MetadataImage, listener: &str) -> Vec<Node> {
 pub struct Responder {
     /// The responding broker, unless it is fenced.
     pub me: Option<BrokerId>,
-    /// Brokers that it has just lost contact with, which may not be fenced yet.
+    /// Brokers that the responding broker has just lost contact with. They may not be fenced yet.
     pub lost: Vec<BrokerId>,
     /// A random number for choosing among candidates.
     pub draw: u64,
@@ -133,12 +133,13 @@ fn has_failed_disk(partition: &PartitionImage, broker: &BrokerImage) -> bool {
     directory.is_some_and(|directory| !broker.directories.contains(&directory))
 }
 
-/// Broker ids as the wire carries them.
+/// Converts broker ids to the integers of the wire format.
 pub fn numbers(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|broker| broker.0).collect()
 }
 
-/// A topic's name as Kafka allows it: 1 to 249 of `[a-zA-Z0-9._-]`, and neither `.` nor `..`.
+/// Whether Kafka allows this topic name: 1 to 249 characters of `[a-zA-Z0-9._-]`, and neither `.`
+/// nor `..`.
 pub fn is_valid_topic_name(name: &str) -> bool {
     !name.is_empty()
         && name.len() <= 249

@@ -17,7 +17,7 @@ use crate::api::handlers::forward;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
-/// From this version on several keys may be asked for.
+/// From this version on, a request may contain several keys.
 const BATCHED_SINCE: i16 = 4;
 /// How long the response waits for the topic to be created.
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -28,7 +28,8 @@ pub async fn heartbeat(
         };
         match access.act(beat) {
             Ok(result) => result,
-            // The member's session restarts once the groups are loaded.
+            // Report success while the groups are loading. The member's session restarts once they
+            // are loaded.
             Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
             Err(error) => Err(error),
         }

@@ -17,7 +17,7 @@ const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
 /// From this version on, a leader can be told to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 
-/// Joins, and waits for the others.
+/// Adds the member to its group, and waits until the other members have joined.
 pub async fn join_group(
     cx: &Context,
     request: JoinGroupRequest,
@@ -29,7 +29,8 @@ pub async fn join_group(
         Err(error) => return build_response(Err(error), String::new(), version),
     };
     let outcome = ask(cx, &access, request, version).await;
-    // Kafka's refusal repeats the member id unless it comes from a group of KIP-848.
+    // As in Kafka, an error response echoes the member id unless the group uses the consumer
+    // protocol (KIP-848).
     if outcome
         .as_ref()
         .is_err_and(|error| *error != ErrorCode::InvalidSessionTimeout)
@@ -102,7 +103,7 @@ fn build_response(outcome: Outcome, asked_as: String, version: i16) -> JoinGroup
     }
 }
 
-/// Only since version 7 may the protocol be null.
+/// Returns an empty response. The protocol name may be null only from version 7 on.
 fn nothing(version: i16) -> JoinGroupResponse {
     JoinGroupResponse {
         protocol_name: (version < 7).then(String::new),

@@ -10,7 +10,7 @@ use super::named_group;
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 
-/// From this version on several members may be named.
+/// From this version on, a request may name several members.
 const BATCHED_SINCE: i16 = 3;
 
 /// Removes members.

@@ -16,7 +16,8 @@ use crate::api::context::Context;
 const MEMBER_EPOCHS_SINCE: i16 = 9;
 /// From this version on, topics are identified by id.
 pub(super) const TOPIC_IDS_SINCE: i16 = 10;
-/// Leaves the retention to the broker. Versions without the field decode to this too.
+/// The retention value that selects the broker's default. Versions without the field decode to it
+/// too.
 const DEFAULT_RETENTION: i64 = -1;
 
 /// Commits the valid offsets and returns a result per partition.

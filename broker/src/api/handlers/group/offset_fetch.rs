@@ -20,7 +20,7 @@ use super::offset_commit::TOPIC_IDS_SINCE;
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
-/// From this version on several groups may be named.
+/// From this version on, a request may name several groups.
 const BATCHED_SINCE: i16 = 8;
 /// From this version on, the response has a top-level error code.
 const TOP_LEVEL_ERROR_SINCE: i16 = 2;

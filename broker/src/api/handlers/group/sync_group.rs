@@ -32,8 +32,8 @@ pub async fn sync_group(
             };
         }
         Ok(_) => ErrorCode::UnknownServerError,
-        // Java's consumer cannot handle the loading error here. This one makes it rejoin, and
-        // JoinGroup reports the loading.
+        // Java's consumer cannot handle COORDINATOR_LOAD_IN_PROGRESS here. REBALANCE_IN_PROGRESS
+        // makes it rejoin, and JoinGroup then reports that the coordinator is loading.
         Err(ErrorCode::CoordinatorLoadInProgress) => ErrorCode::RebalanceInProgress,
         Err(error) => error,
     };

@@ -90,7 +90,7 @@ fn may_shrink<'a>(
     }
     let policy = image.effective_topic_config(&topic.name).cleanup_policy;
     if policy.compact && !policy.delete {
-        // In a compacted topic this could delete the latest value of a key.
+        // Refuse, because in a compacted topic this could delete the latest value of a key.
         return Err(ErrorCode::PolicyViolation);
     }
     Ok(topic)

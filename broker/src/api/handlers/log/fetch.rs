@@ -239,7 +239,8 @@ async fn read_until(
             share.settle(turn.bytes);
         }
         for ((at, wanted), read) in due.into_iter().zip(turn.reads) {
-            // A parked fetch holds no records.
+            // Keep records only when responding now, so that a waiting fetch holds no memory for
+            // them.
             if turn.wait_until.is_none() || read.is_nothing(wanted) {
                 reads[at] = Some(read);
             }

@@ -78,7 +78,7 @@ pub fn replica(
     index: PartitionIndex,
 ) -> Result<Arc<Hosted>, NotServed> {
     let partition = topic.partition(index).ok_or(NotServed::UnknownPartition)?;
-    // A replica on a hung disk is about to lose leadership.
+    // Treat a replica on a hung disk as absent, because it is about to lose leadership.
     cx.replica(topic.with(topic.id), index)
         .filter(|hosted| !hosted.hangs())
         .ok_or(NotServed::NotHere(LeaderHint {
@@ -93,7 +93,7 @@ pub struct Endpoints {
     nodes: BTreeMap<BrokerId, Endpoint>,
 }
 
-/// Where a broker is reached.
+/// A broker's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub id: BrokerId,

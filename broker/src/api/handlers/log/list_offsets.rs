@@ -125,7 +125,8 @@ fn one(
         (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
     hosted
         .with(|partition, fx| {
-            // A query that can find nothing is still checked for leader and epoch.
+            // Without a query there is no offset to find, but the leader and epoch must still be
+            // checked, so run a placeholder query.
             let checked = query.unwrap_or(OffsetQuery::Earliest);
             let found = partition.list_offset(checked, epoch, reader, fx);
             found.map(|found| query.and(found))

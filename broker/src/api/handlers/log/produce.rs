@@ -132,8 +132,8 @@ struct Settled {
 }
 
 enum State {
-    /// Not appended yet. For a transaction's first batch, holds the check that its coordinator has
-    /// verified.
+    /// The batch is not appended yet. A transaction's first batch comes with the guard from its
+    /// verification by the coordinator.
     ToDo(Bytes, Option<VerificationGuard>),
     /// The transaction coordinator must verify the batch first.
     ToVerify(verification::Unverified),

@@ -37,7 +37,7 @@ pub async fn write_txn_markers(
     request: WriteTxnMarkersRequest,
     _version: i16,
 ) -> Reply<WriteTxnMarkersResponse> {
-    // Alter lets an operator abort a hanging transaction.
+    // Alter on the cluster is accepted too, so that an operator can abort a hanging transaction.
     let allowed = cx.authorize_unless(
         Operation::Alter,
         Operation::ClusterAction,

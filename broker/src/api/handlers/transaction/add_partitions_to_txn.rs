@@ -112,7 +112,8 @@ fn partitions_of(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
     all
 }
 
-/// If one partition cannot be added, none is.
+/// Returns the per-partition errors if the request must be refused. If one partition cannot be
+/// added, none is.
 fn refused(cx: &Context, partitions: &Partitions) -> Option<Verdicts> {
     let image = cx.metadata.image();
     let check = |topic: &str, index: PartitionIndex| {

@@ -42,7 +42,8 @@ pub(super) async fn read_until(
         let Some(until) = turn.wait_until else {
             return session.close(answers);
         };
-        // A parked fetch holds no records.
+        // Drop the records, so that a waiting fetch holds no memory for them. They are read again
+        // afterwards.
         let unsettled: Vec<_> = answers.into_iter().map(|(pending, _)| pending).collect();
         let goes_on = reading.wait(until).await;
         read_again(&unsettled);

@@ -180,7 +180,8 @@ impl FetchError {
                     leader_id: endpoints.add(image, listener, hint).0,
                     leader_epoch: hint.leader_epoch.0,
                 });
-        // A follower that is behind the log start offset needs it to restart its log.
+        // Send the log start offset to a follower that is behind it, so that the follower can
+        // restart its log there.
         let log_start_offset = match self {
             Self::Partition(ReadError::OffsetOutOfRange { log_start, .. })
                 if requester.is_replica() =>

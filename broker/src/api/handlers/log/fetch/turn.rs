@@ -37,8 +37,9 @@ const MAX_READ_ATTEMPTS: usize = 3;
 /// How long results from memory wait for pending disk reads.
 const DISK_READ_LINGER: Duration = Duration::from_millis(5);
 
-/// kafka-go rewinds to offset 1 if a response holds only an empty batch, unless it arrives after the
-/// client's own deadline. That is `max_wait_ms` before it was rounded down to milliseconds.
+/// An extra wait for responses that hold only an empty batch. kafka-go rewinds to offset 1 on such
+/// a response, unless it arrives after the client's own deadline, which slightly exceeds
+/// `max_wait_ms` because that is rounded down.
 const EMPTY_BATCH_DELAY: Duration = Duration::from_millis(5);
 
 /// The result of reading one partition.
@@ -154,7 +155,7 @@ impl<'a> Reading<'a> {
             requester.is_replica() && now < self.began + METADATA_LAG_WAIT && read.is_early()
         };
         let is_urgent = all().any(|(read, wanted)| self.is_urgent(read, wanted) && !is_early(read));
-        // Waiting would not add to a read that was cut short.
+        // A read that stopped at a size limit or a segment's end would not grow by waiting.
         let is_cut_short = || all().any(|(read, wanted)| read.is_cut_short(wanted));
         let is_enough =
             bytes >= self.limits.min_bytes || (bytes > 0 && withheld.is_none() && is_cut_short());
@@ -176,14 +177,16 @@ impl<'a> Reading<'a> {
 
     /// Whether `read` must be returned without waiting.
     pub(super) fn is_urgent(&self, read: &Read, wanted: &Wanted) -> bool {
-        // The follower's own consumers wait for its high watermark.
+        // Send a new high watermark at once, because consumers that read from the follower wait for
+        // it.
         let is_awaited = self.cx.config.follower_reads
             && matches!(read, Read::Found(it) if it.high_watermark.0 > wanted.high_watermark);
         read.is_urgent()
             || (self.requester.is_replica() && (is_awaited || read.has_deleted_more(wanted)))
     }
 
-    /// Waits for a change, or until that time. `None` if a newer fetch has superseded this one.
+    /// Waits for a partition to change, or until `until`. Returns `None` if a newer fetch has
+    /// superseded this one.
     pub(super) async fn wait(&self, until: Instant) -> Option<()> {
         tokio::select! {
             biased;
@@ -363,7 +366,7 @@ impl From<ReadOutcome> for Read {
 }
 
 impl Read {
-    /// The bytes of its records.
+    /// Returns the size of the records that were read, in bytes.
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Found(outcome) => outcome.size(),
