@@ -248,7 +248,7 @@ impl Value for Duration {
 impl Value for bool {
     const EXPECTED: &'static str = "true or false";
     fn parse(text: &str) -> Option<Self> {
-        // Python and others write True.
+        // Ignore case, because Python and other languages write `True`.
         text.to_ascii_lowercase().parse().ok()
     }
     fn show(&self) -> String {

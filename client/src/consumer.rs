@@ -238,7 +238,8 @@ impl Consumer {
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
         let assigned = self.get(partition)?;
         let paused = assigned.paused;
-        // An offset can refer to a recreated topic only if the application knows of the recreation.
+        // Keep the old topic id until the application has been told that the topic was recreated.
+        // Until then, its offsets refer to the old topic.
         let topic_id = match assigned.recreation_reported {
             true => TopicId::ZERO,
             false => assigned.topic_id,

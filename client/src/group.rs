@@ -595,7 +595,7 @@ impl GroupConsumer {
             number
         };
         self.shared.wake.notify_one();
-        // The background task enforces the same deadline.
+        // This timeout is only a safeguard, because the background task enforces `deadline` itself.
         let _ = tokio::time::timeout_at(deadline + LEAVE_TIMEOUT, &mut self.background).await;
         let Some(number) = number else { return Ok(()) };
         let outcome = self.shared.membership.lock().outcome(number);

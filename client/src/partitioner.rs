@@ -105,8 +105,8 @@ pub fn share_of_keys_that_move(from: i32, to: i32) -> f64 {
     if from <= 0 || to <= 0 || from == to {
         return 0.0;
     }
-    // A key stays if its hash has the same remainder for both counts. The pattern repeats every
-    // lcm.
+    // A key keeps its partition if its hash has the same remainder for both counts. The remainders
+    // repeat with a period of the counts' least common multiple (lcm).
     let (from, to) = (i64::from(from), i64::from(to));
     let gcd = {
         let (mut a, mut b) = (from, to);
@@ -155,7 +155,7 @@ mod tests {
                 assert_eq!(murmur2(key).wrapping_abs() % partitions, by_abs);
             }
         }
-        // An empty key is a key.
+        // An empty key is hashed like any other key.
         assert_eq!(partition_for_key(b"", 7), place(murmur2(b""), 7));
     }
 

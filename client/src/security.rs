@@ -64,7 +64,8 @@ pub(crate) struct Dialer {
     network: Arc<dyn Dialing>,
     settings: SecuritySettings,
     clock: Clock,
-    /// Set up for the first connection, because reading the stores blocks.
+    /// The TLS and SASL state. It is set up at the first connection, because reading the key and
+    /// trust stores blocks.
     secured: OnceCell<Secured>,
 }
 
@@ -94,8 +95,8 @@ impl Dialer {
         let prepare = async {
             let secured = self.secured.get_or_try_init(|| self.secure()).await?;
             if let Some(tokens) = &secured.tokens {
-                // Fetch the token before the login, where an outage of the token endpoint would
-                // count as a rejection.
+                // Fetch the token now, because during the login an outage of the token endpoint
+                // would count as a rejection.
                 tokens.get().await?;
             }
             Ok::<_, ClientError>(secured)
@@ -106,7 +107,8 @@ impl Dialer {
         let dial = || secured.network.dial(address, Some(client_id), deadline);
         let mut result = dial().await;
         if self.is_cut_handshake(&result) && self.speaks_plaintext(address, deadline).await {
-            // A listener that takes both TLS and plaintext may just have restarted.
+            // Try once more before reporting a plaintext listener: one that accepts both TLS and
+            // plaintext may have been restarting.
             result = dial().await;
             if self.is_cut_handshake(&result) {
                 return Err(ClientError::Authentication(format!(

@@ -59,7 +59,7 @@ const RECORDS: i64 = 10;
 struct MockState {
     port: u16,
     generation: i32,
-    /// Fetches get a response of another API.
+    /// Whether the mock responds to fetches with the response of another API.
     is_confused: bool,
     /// The member's assignments in the next generations. The last assignment repeats.
     shares: VecDeque<Vec<i32>>,

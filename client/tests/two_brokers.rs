@@ -70,7 +70,7 @@ struct Cluster {
     leader: i32,
     epoch: i32,
     script: VecDeque<Action>,
-    /// How many producers have got an id.
+    /// The number of producer ids that were allocated.
     producers: i64,
     /// The broker id and base sequence of every Produce request.
     produced: Vec<(i32, i32)>,

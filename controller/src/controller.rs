@@ -35,7 +35,7 @@ use crate::tls::Certificates;
 /// Connection limit of the quorum listener, sized for several connections from each controller and
 /// broker.
 const RPC_CONNECTIONS: usize = 2_048;
-/// Connections to the admin listener.
+/// Connection limit of the admin listener.
 const ADMIN_CONNECTIONS: usize = 512;
 /// Timeout for connecting to another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -59,7 +59,8 @@ pub enum StartError {
     Listen {
         key: &'static str,
         address: ListenAddress,
-        // Not a `source`, because the message includes it and error chains would print it twice.
+        // This field is not the error's `source`, because the message already includes it and error
+        // chains would print it twice.
         cause: io::Error,
     },
     #[error(

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 /// A client counts as waiting for this long after its last attempt.
 const WAITING: Duration = Duration::from_secs(5 * 60);
 
-/// Each topic with its health code and what fails without it.
+/// Each coordinator topic, with its health code and the functionality that fails without it.
 const TOPICS: [(&str, &str, &str); 2] = [
     (
         CONSUMER_OFFSETS,

@@ -33,7 +33,7 @@ const CONTACT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The reconnect delay suggested to clients, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
-/// The permits for [`frames`].
+/// Creates the semaphore that limits the number of open event streams. See [`frames`].
 pub fn streams() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(STREAMS))
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 const EXPIRY: Duration = Duration::from_secs(15);
 const MAX_BROKERS: usize = 1_024;
 
-/// When each such broker last sent a request.
+/// The brokers whose logs belong to another quorum, each with the time of its last request.
 #[derive(Debug, Default)]
 pub struct ForeignBrokers(Mutex<BTreeMap<BrokerId, Monotonic>>);
 

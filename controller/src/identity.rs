@@ -180,7 +180,8 @@ fn read(dir: &RealDir) -> Result<Option<Identity>, IdentityError> {
         reason: reason.to_owned(),
     };
     let Some(bytes) = bytes else {
-        // Formatting would give an existing vote and log a directory id that no voter knows.
+        // Do not treat a directory with Raft state as unformatted. Formatting would give its vote
+        // and log a new directory id that no voter knows.
         return match quorum::has_state(dir) {
             Ok(false) => Ok(None),
             Ok(true) => Err(damaged(

@@ -40,7 +40,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 /// This version addresses topics by id, so records cannot go to a recreated topic of the same name.
 const PRODUCE_VERSION: i16 = 13;
 const CLIENT_ID: &str = "kuorum-salvage-replay";
-/// `acks=all`.
+/// The wire value of `acks=all`.
 const ACKS: i16 = -1;
 
 /// The name that a replay is kept under, and the topic it goes into.
@@ -106,8 +106,8 @@ impl Replays {
         }
     }
 
-    /// Starts the replay of an item into `target` that is kept under `name`, or joins the one that
-    /// runs.
+    /// Starts the replay stored under `name` for the topic `target`, or joins it if it is already
+    /// running.
     ///
     /// # Errors
     /// If too many run.

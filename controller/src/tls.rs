@@ -5,18 +5,18 @@ use kuorum_metadata::rpc::security::{CertificateReport, SecurityReport};
 use kuorum_security::TlsOptions;
 use kuorum_transport::tls::{Acceptor, Connector, Stores, TlsError};
 
-/// Everything that TLS needs. `None` means plaintext.
+/// The controller's TLS acceptors and connectors. A field that is `None` means plaintext.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    /// For `controller.listener`.
+    /// The acceptor for `controller.listener`.
     pub controller: Option<Acceptor>,
-    /// For `admin.listener`.
+    /// The acceptor for `admin.listener`.
     pub admin: Option<Acceptor>,
-    /// For connections to other controllers.
+    /// The connector for other controllers.
     pub to_controllers: Option<Connector>,
-    /// For connections to the brokers' inter-broker listener.
+    /// The connector for the brokers' inter-broker listener.
     pub to_brokers: Option<Connector>,
-    /// For connections to the brokers' `http.listener`.
+    /// The connector for the brokers' `http.listener`.
     pub to_broker_http: Option<Connector>,
 }
 

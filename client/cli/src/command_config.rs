@@ -100,7 +100,8 @@ fn properties(file: &[u8]) -> Result<RawConfig, String> {
 
 fn client_config(raw: &RawConfig) -> Result<ClientConfig, ConfigError> {
     let mut client = ClientConfig::default();
-    // The addresses are checked when they are used, since an option may replace them.
+    // Skip the bootstrap addresses. They are validated on use, because a command-line option may
+    // replace them.
     for (key, value) in raw
         .iter()
         .filter(|(key, _)| ![BOOTSTRAP, BROKER_LIST].contains(key))

@@ -120,7 +120,8 @@ impl Consume {
                 let message = "-p, --offset and --from-time cannot be used with a group; `kuorum groups reset` changes its offsets";
                 return Err(Failure::usage(message));
             }
-            // Applies only to partitions without a committed offset.
+            // `auto.offset.reset` makes `--from-end` apply only to partitions without a committed
+            // offset.
             if self.from_end {
                 config.set("auto.offset.reset", "latest")?;
             }

@@ -297,7 +297,7 @@ async fn follow(
 #[derive(Debug, Default)]
 struct MergeBuffer {
     lines: Lines,
-    /// When the buffered lines must be shown.
+    /// The time by which the buffered lines must be shown.
     due: Option<Instant>,
 }
 
@@ -374,7 +374,7 @@ fn frame(text: &str) -> Frame {
                 frame.data.push_str(value);
             }
             "id" => frame.id = value.parse().ok(),
-            // A comment, or `retry`.
+            // Ignore other lines, such as comments and the `retry` field.
             _ => {}
         }
     }

@@ -94,7 +94,7 @@ fn is_denied(code: ErrorCode) -> bool {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let exit = match &error {
-            // These errors were retried until the deadline.
+            // These error codes are returned only after retries have reached the deadline.
             ClientError::Refused {
                 code:
                     ErrorCode::OffsetNotAvailable
@@ -170,7 +170,7 @@ impl From<ProduceError> for Failure {
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        // Properties of Kafka's console tools, which are options here.
+        // These properties of Kafka's console tools are command-line options in `kuorum`.
         let of_console = ["parse.key", "print.key", "key.separator"];
         let hint = match &error {
             ConfigError::Unknown { name, .. } if of_console.contains(&name.as_str()) => {

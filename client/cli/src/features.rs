@@ -88,7 +88,8 @@ async fn upgrade(
         .await
 }
 
-/// The requested levels, or else the highest, without those that are in force already.
+/// Returns the feature levels to set: those requested or, if none are, the highest supported.
+/// Levels that are already in force are omitted.
 fn changes(
     current: &api::Features,
     requested: Vec<(String, i16)>,

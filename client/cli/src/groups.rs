@@ -100,7 +100,7 @@ fn stuck(why: &str) -> String {
     format!("stuck: {why}")
 }
 
-/// `2 members`.
+/// Formats a member count, such as `2 members`.
 fn members_of(count: usize) -> String {
     counted(count as u64, "member", "members")
 }

@@ -237,7 +237,7 @@ fn main() -> ExitCode {
         Err(mut error) => {
             let tip = tip(&error);
             if tip.is_some() {
-                // Clap's own suggestion would be misleading.
+                // The tip replaces clap's own suggestion, which would be misleading.
                 error.remove(ContextKind::Suggested);
                 error.remove(ContextKind::SuggestedArg);
             }

@@ -64,8 +64,8 @@ pub(crate) async fn stdout_closed() {
 
 /// Completes when the pipe's read end is closed. Never completes for a regular file.
 async fn reader_gone(written_to: &impl AsFd) {
-    // The unchecked constructor keeps the descriptor blocking. A regular file cannot be polled, but
-    // has no reader to lose either.
+    // `from_owned_fd_unchecked` is used because it leaves the descriptor in blocking mode. A
+    // regular file cannot be polled, but it has no reader that could go away.
     let end = written_to.as_fd().try_clone_to_owned();
     if let Ok(end) = end.and_then(Sender::from_owned_fd_unchecked)
         && end.ready(Interest::ERROR).await.is_ok()
@@ -127,7 +127,7 @@ pub(crate) fn shortened(name: &str) -> String {
     begins.chain(['…']).chain(ends.iter().copied()).collect()
 }
 
-/// `1 record`, `2 records`.
+/// Formats a count with its noun, such as `1 record` or `2 records`.
 pub(crate) fn counted(count: impl Into<u64>, one: &str, many: &str) -> String {
     match count.into() {
         1 => format!("1 {one}"),
@@ -135,7 +135,7 @@ pub(crate) fn counted(count: impl Into<u64>, one: &str, many: &str) -> String {
     }
 }
 
-/// `1,2,3`, or `-` for none.
+/// Formats items as `1,2,3`, or as `-` if there are none.
 pub(crate) fn list<T: ToString>(items: &[T]) -> String {
     match items {
         [] => "-".to_owned(),

@@ -35,7 +35,7 @@ const READ_AHEAD: usize = 1024;
 const MAX_IN_FLIGHT: usize = 100_000;
 /// How many failures are reported individually.
 const MAX_REPORTED_FAILURES: u64 = 10;
-/// A longer line is refused instead of filling the memory.
+/// The maximum length of an input line in bytes. Longer lines are rejected to bound memory use.
 const MAX_LINE: u64 = 100 * 1024 * 1024;
 /// Time limit for counting the remaining input after sending has stopped.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -401,7 +401,7 @@ fn refuses_all(error: &ProduceError) -> bool {
     !matches!(error, ProduceError::RecordTooLarge { .. })
 }
 
-/// Counts the remaining input lines, for at most `COUNTING`.
+/// Counts the remaining input lines, for at most `COUNT_TIMEOUT`.
 async fn count_rest(lines: &mut mpsc::Receiver<Result<Bytes, String>>) -> u64 {
     let mut count = 0;
     let counting = async {
@@ -409,7 +409,7 @@ async fn count_rest(lines: &mut mpsc::Receiver<Result<Bytes, String>>) -> u64 {
             count += 1;
         }
     };
-    // Interactive or endless input would never finish.
+    // The timeout is needed because interactive or endless input never ends.
     let _ = tokio::time::timeout(COUNT_TIMEOUT, counting).await;
     count
 }

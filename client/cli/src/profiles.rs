@@ -89,7 +89,8 @@ impl Target {
     /// Chooses by `--profile`, the environment and the profile file.
     pub(crate) fn find(option: Option<&str>) -> Result<Self, Failure> {
         let mut target = Self::choose(option, variable, || load(path().as_deref()))?;
-        // With `--profile`, the environment may hold the login for another cluster.
+        // Ignore the environment variable if `--profile` is given, because it may hold the login
+        // for another cluster.
         if let (None, Some(path)) = (option, variable("KUORUM_COMMAND_CONFIG")) {
             target.settings.command_config = Some(path.into());
         }
@@ -251,8 +252,8 @@ fn read_profiles(name: &str, table: &Table, profiles: &mut Profiles, problems: &
     }
 }
 
-/// `kuorum profiles`. It lists them even if the chosen one is missing, because that error points
-/// here.
+/// Runs `kuorum profiles`. The profiles are listed even if the selected one does not exist, because
+/// the error for a missing profile recommends this command.
 pub(crate) fn list(global: &Global) -> Result<(), Failure> {
     let path = path();
     let profiles = load(path.as_deref())?;

@@ -372,7 +372,7 @@ fn show(
     Ok(())
 }
 
-/// `payments:0=4,5,6`.
+/// Parses a partition's target replicas, written as `payments:0=4,5,6`.
 fn assignment(text: &str) -> Result<PartitionAssignment, String> {
     let parsed = text.split_once('=').and_then(|(partition, replicas)| {
         let (topic, partition) = partition.rsplit_once(':')?;

@@ -110,7 +110,7 @@ fn path_of(id: &str) -> String {
     format!("/salvage/{}", percent_encoded(id))
 }
 
-/// `broker 1`, `brokers 1 and 2`, `brokers 1, 2 and 3`; `no broker`.
+/// Formats broker ids as `broker 1`, `brokers 1 and 2`, `brokers 1, 2 and 3` or `no broker`.
 fn named(brokers: &[i32]) -> String {
     match brokers {
         [] => "no broker".to_owned(),

@@ -102,7 +102,7 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
                 role.to_owned(),
                 voter.address.clone(),
                 or_dash(voter.log_end_offset),
-                // An unreachable voter's lag is stale.
+                // Hide the lag of an unreachable voter, because it is stale.
                 or_dash(voter.lag.filter(|_| !silent)),
             ]
         }),

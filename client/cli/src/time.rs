@@ -66,7 +66,7 @@ pub(crate) fn span(ms: u64) -> String {
 fn to_the_second(ms: i64) -> String {
     match Timestamp::from_millisecond(ms) {
         Ok(time) => time.strftime("%Y-%m-%dT%H:%M:%S").to_string(),
-        // A producer may set any timestamp, also one after the year 9999.
+        // Fall back to Unix seconds, because a producer may set a timestamp beyond the year 9999.
         Err(_) => ms.div_euclid(1_000).to_string(),
     }
 }
@@ -94,14 +94,14 @@ fn milliseconds(text: &str) -> Option<i64> {
     i64::from(number).checked_mul(unit_ms)
 }
 
-/// `2026-01-31`, with or without a time, a fraction of a second and a zone.
+/// Parses a date such as `2026-01-31`, optionally with a time, a fraction of a second and a zone.
 fn date_and_time(text: &str) -> Option<i64> {
     // Jiff does not accept a space before the offset, which `date` and Git print.
     let text = text
         .replace(" +", "+")
         .replace(" -", "-")
         .replace(" Z", "Z");
-    // Nor does it accept a month, day or hour with one digit.
+    // Add leading zeros, because Jiff does not accept a month, day or hour with one digit.
     let mut padded = String::new();
     let end = text.find(['.', ',', '+']).unwrap_or(text.len());
     for (index, part) in text[..end]

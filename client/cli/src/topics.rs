@@ -122,7 +122,7 @@ fn partitions_of(count: usize) -> String {
     counted(count as u64, "partition", "partitions")
 }
 
-/// `3 replicas`, or `2–3 replicas` where partitions differ.
+/// Formats the replica count as `3 replicas`, or as `2–3 replicas` if the partitions differ.
 fn replicas_of(topic: &Topic) -> String {
     match (topic.fewest_replicas, topic.most_replicas) {
         (Some(fewest), Some(most)) => format!("{fewest}–{most} replicas"),

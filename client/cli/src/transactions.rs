@@ -173,7 +173,8 @@ impl List {
     }
 }
 
-/// `transfers-1  Ongoing for 12 s, at most 60 s  producer 4000, epoch 3  coordinator 1`
+/// Formats the heading, such as `transfers-1  Ongoing for 12 s, at most 60 s`, followed by the
+/// producer and the coordinator.
 fn title(item: &Transaction) -> String {
     let open = match item.open_ms {
         Some(ms) => format!(" for {}, at most {}", span(ms), span(item.timeout_ms)),
@@ -268,7 +269,8 @@ impl Abort {
                 )
             }
             (None, Some(topic)) => {
-                // Clap requires both together with `--topic`.
+                // The defaults are never used, because clap requires the partition and the start
+                // offset together with `--topic`.
                 let (partition, start) = (
                     self.partition.unwrap_or_default(),
                     self.start_offset.unwrap_or_default(),

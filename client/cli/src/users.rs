@@ -130,7 +130,8 @@ impl Credentials {
         }
         let password = self.password()?;
         let mechanism = self.mechanism.as_deref().map(str::to_uppercase);
-        // The caller's own mechanism is known to be enabled on the brokers.
+        // Default to the caller's own SCRAM mechanism, because it is known to be enabled on the
+        // brokers.
         let default_mechanism = match &global.config.security.sasl {
             Some(ClientSasl::Scram { mechanism, .. }) => *mechanism,
             _ => ScramMechanism::Sha512,
@@ -140,7 +141,8 @@ impl Credentials {
             password: &password,
             mechanism: mechanism.as_deref().unwrap_or(default_mechanism.name()),
         };
-        // The files are prepared first, so that a generated password cannot get lost.
+        // Write the client files before setting the password, so that a failed write cannot lose a
+        // generated password.
         let stage = |directory| ClientFiles::stage(directory, &login, global, !is_new);
         let files = self.write_config.as_deref().map(stage).transpose()?;
         let request = SetPassword {
@@ -148,7 +150,7 @@ impl Credentials {
             mechanism,
             iterations: self.iterations,
         };
-        // The time at the prompt does not count against the timeout.
+        // Create a new client, so that time spent at the prompt does not count against the timeout.
         let user: User = Admin::new(global)?
             .send(Method::PUT, &path(name), &request)
             .await?;

@@ -33,7 +33,7 @@ pub(crate) async fn for_brokers<T>(cluster: &Cluster, work: impl Future<Output =
     work.await
 }
 
-/// `trying a:1, b:1 … (refused); set the brokers' addresses with --bootstrap-server or KUORUM_BOOTSTRAP`.
+/// Formats the progress note: the addresses being tried, why they fail, and how to set others.
 fn trying(silent: &BTreeMap<String, String>) -> String {
     let addresses: Vec<&str> = silent.keys().map(String::as_str).collect();
     let mut reasons: Vec<&str> = silent.values().map(String::as_str).collect();

@@ -52,7 +52,7 @@ impl Cluster {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    /// The exit code and the findings.
+    /// Runs `kuorum doctor`, and returns its exit code and findings.
     fn doctor(&self) -> (Option<i32>, Vec<Value>) {
         let output = self.command("doctor").output().unwrap();
         let report: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -126,7 +126,7 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
         ("limits", 15),
         ("disks", 3),
     ] {
-        // This machine's disk may really be full.
+        // Accept any result of the disk check, because the test machine's disk may really be full.
         let passed =
             |one: &&Value| one["level"] == "ok" || (check == "disks" && one["level"] != "skipped");
         let found = findings
@@ -145,8 +145,8 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
     let mut notes = BufReader::new(bench.stderr.take().unwrap()).lines();
     assert!(notes.any(|note| note.unwrap().contains("kill a leader now")));
     cluster.must("kill broker 3");
-    // This returns once every partition has a leader again. The first benchmark did not write these
-    // records.
+    // This second benchmark returns once every partition has a leader again. Its records do not
+    // count towards the first one.
     cluster.run("bench produce -t t --rate 10 --duration 1s");
     let interrupt = format!("kill -INT {}", bench.id());
     Command::new("sh")

@@ -40,7 +40,8 @@ impl Brokers {
         Ok(config)
     }
 
-    /// A static member: after a crash its successor need not wait for the session to end.
+    /// Returns the config of a static member, whose successor after a crash need not wait for the
+    /// session to end.
     pub fn member_config(&self, group: &str, instance: &str) -> Result<ConsumerConfig> {
         Ok(ConsumerConfig::new(&self.0)?
             .with("group.id", group)?
@@ -83,7 +84,8 @@ impl Brokers {
         Ok(ends)
     }
 
-    /// With `acks=1` a record is acknowledged before consumers may see it.
+    /// Waits until consumers can read `record`, which with `acks=1` may be after its
+    /// acknowledgement.
     pub async fn wait_until_readable(&self, record: &RecordMetadata) -> Result {
         let deadline = Instant::now() + TIMEOUT;
         let partition = TopicPartition::new(&*record.topic, record.partition);

@@ -53,7 +53,7 @@ impl Proxy {
         self.answers.lock().clear();
     }
 
-    /// How each Produce request has ended since `spoil_next`.
+    /// Returns the outcome of each Produce request since `spoil_next` was called.
     pub fn answers(&self) -> String {
         self.answers.lock().join(", ")
     }

@@ -16,7 +16,7 @@ use crate::error::ClientError;
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     until: Mutex<Option<Instant>>,
-    /// Tokio's mutex is fair, so requests pass it in the order in which they arrived.
+    /// Keeps throttled requests in arrival order, since tokio's mutex is fair.
     queue: tokio::sync::Mutex<()>,
 }
 
@@ -57,7 +57,8 @@ impl Throttle {
                 waited: begin.elapsed(),
                 last: "the broker throttles this client, which exceeds its quota".to_owned(),
             })?;
-        // The first poll queues the request on the connection.
+        // Poll the call once before releasing the lock, because the first poll queues the request
+        // on the connection.
         let mut call = pin!(call);
         let first = poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await;
         drop(turn);

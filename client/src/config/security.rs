@@ -117,7 +117,8 @@ impl fmt::Debug for SecuritySettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut map = f.debug_map();
         for (name, value) in &self.values {
-            // A URL or an extension may carry a credential, and any setting may be given a key.
+            // Also hide OAUTHBEARER settings, whose URLs and extensions may carry credentials, and
+            // any value that contains PEM text, which may be a private key.
             let is_hidden = is_secret_key(name)
                 || name.starts_with("sasl.oauthbearer.")
                 || value.expose().contains("-----BEGIN");

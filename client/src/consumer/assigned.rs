@@ -20,7 +20,8 @@ pub(super) struct Assigned {
     pub(super) former_topic_id: Option<TopicId>,
     /// Whether `TopicRecreated` has been reported to the application.
     pub(super) recreation_reported: bool,
-    /// Responses to requests from an older generation are ignored.
+    /// The generation of this partition's state. Responses to requests sent in an older generation
+    /// are ignored.
     pub(super) generation: u64,
     /// The broker and the send time of the in-flight request.
     pub(super) in_flight: Option<(i32, Instant)>,

@@ -232,7 +232,7 @@ impl Consumer {
                 }
                 false
             }
-            // The broker is behind this client and will catch up.
+            // The broker's state is older than this client's. Retry later, when it has caught up.
             ErrorCode::UnknownLeaderEpoch | ErrorCode::OffsetNotAvailable => {
                 assigned.retry_at = retry_at;
                 false

@@ -234,7 +234,7 @@ impl Consumer {
                 .ok()
                 .and_then(|response| listed_offset(response, &partition));
             match reply {
-                // No record is that recent, so start at the end.
+                // No record is at or after the requested timestamp, so start at the end of the log.
                 Some((-1, ErrorCode::None)) => {
                     assigned.fetch_position = FetchPosition::Unknown(StartAt::End)
                 }

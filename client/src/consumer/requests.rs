@@ -78,7 +78,8 @@ impl Consumer {
                 continue;
             }
             if assigned.is_replaced(view.topic_id(&partition.topic)) {
-                // The metadata may come from a lagging broker.
+                // The topic id differs from the assigned one. That metadata may come from a lagging
+                // broker, so a group member refreshes it.
                 wants_metadata |= self.keeps_topic_ids;
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);
@@ -181,7 +182,7 @@ impl Consumer {
         match joined.map_err(JoinError::try_into_panic) {
             Ok(event) => self.on_event(event),
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            // The runtime is shutting down.
+            // The task was cancelled, which means that the runtime is shutting down.
             Err(Err(_)) => {}
         }
     }

@@ -94,7 +94,8 @@ impl DedupError {
         #[cfg(any(feature = "postgres", feature = "sqlite"))]
         let error = match error.downcast::<sqlx::Error>() {
             Ok(error) => match Self::from(*error) {
-                // The effect's statement is at fault, not the store.
+                // An unclassified SQL error comes from the effect's own statement, so do not report
+                // it as a store failure.
                 Self::Store(error) => error,
                 known => return known,
             },

@@ -51,7 +51,8 @@ sql_store! {
                     || ': there is no table kuorum_store in the search path;'
                     || ' open the store once with a role that may create tables';
             END $$",
-        // A restored schema has the tables, but no row in kuorum_store.
+        // Check whether the tables exist, because a restored schema has them but no row in
+        // `kuorum_store`.
         tables: "
             DO $$ BEGIN IF to_regclass('kuorum_events') IS NULL THEN
             CREATE TABLE kuorum_events (

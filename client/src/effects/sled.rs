@@ -156,7 +156,8 @@ impl SledStore {
     fn write(&self, transaction: SledTransaction) -> Result<(), DedupError> {
         let SledTransaction { changes, turn, .. } = transaction;
         self.db.apply(changes)?;
-        // The next transaction can begin already, because it cannot be synced before this one.
+        // Release the lock before syncing. This is safe because the next transaction cannot become
+        // durable before this one.
         drop(turn);
         Ok(self.db.sync()?)
     }

@@ -17,8 +17,9 @@ pub(super) fn ids(events: &[(EventId, Source)]) -> Vec<String> {
     ids
 }
 
-/// Returns the `group_id` under which a group's topic ids are saved, each as two rows of
-/// `kuorum_positions`. A typical application role could not create a separate table for them.
+/// Returns the `group_id` under which a group's topic ids are saved. Each id is stored as two rows
+/// of `kuorum_positions`, because a typical application role lacks the privilege to create a
+/// separate table.
 pub(super) fn topic_ids_of(group: &str) -> String {
     format!("{group}\u{1f}topic-ids")
 }

@@ -93,8 +93,8 @@ struct Heartbeat {
 struct Watched {
     counts: Counts,
     next_check: Monotonic,
-    /// Whether some partitions await a second rebalance. Their old owner normally triggers it, but
-    /// if that is a static member that restarts first, the leader must.
+    /// Whether some partitions await a second rebalance. Their old owner normally triggers that
+    /// rebalance, but the leader must do so if the owner is a static member that restarts first.
     is_partial: bool,
     /// Whether a static leader rejoined without assigning, and must still check that all partitions
     /// are assigned.

@@ -54,7 +54,7 @@ enum Phase {
 enum Beat {
     Stay,
     Leave,
-    /// The member has lost its partitions since sending it, so the response is ignored.
+    /// The member has lost its partitions since it sent the heartbeat, so the response is ignored.
     Outdated,
 }
 
@@ -88,7 +88,7 @@ impl Retry {
 #[derive(Debug)]
 pub(super) struct Incremental {
     settings: Settings,
-    /// `group.remote.assignor`
+    /// The value of `group.remote.assignor`, if it is set.
     assignor: Option<String>,
     topics: BTreeSet<String>,
     names: TopicNames,

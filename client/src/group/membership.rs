@@ -61,7 +61,7 @@ pub(super) enum GroupRequest {
     OffsetFetch(OffsetFetchRequest),
     Heartbeat(HeartbeatRequest),
     Commit(OffsetCommitRequest),
-    /// The response is ignored if the member is leaving only until the next poll.
+    /// A LeaveGroup request. Its response is ignored if the member will rejoin at the next poll.
     Leave(LeaveGroupRequest),
     ConsumerHeartbeat(ConsumerGroupHeartbeatRequest),
     /// A metadata request for the current ids of these topics.
@@ -176,7 +176,8 @@ pub(super) trait Membership: Debug + Send {
             .all(|partition| self.holdings().held.contains(partition))
         {
             true => Ok(self.holdings_mut().commits.want(positions)),
-            // Another member may already have consumed further.
+            // Refuse to commit partitions that this member no longer holds, because another member
+            // may already have consumed further.
             false => Err(ErrorCode::UnknownMemberId),
         }
     }

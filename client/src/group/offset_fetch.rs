@@ -47,7 +47,8 @@ pub(super) fn request(group: &str, requested: &BTreeSet<TopicPartition>) -> Offs
             topics: Some(several.collect()),
             ..OffsetFetchRequestGroup::default()
         }],
-        // Otherwise a member could start before the offsets that a transaction is just committing.
+        // Wait for pending transactional commits, or the member could start before the offsets that
+        // a transaction is committing.
         require_stable: true,
     }
 }

@@ -46,7 +46,7 @@ pub(super) struct Feed {
     _workers: JoinSet<()>,
     shared: Arc<Shared>,
     consumer: GroupConsumer,
-    /// The number and the offsets of the in-flight commit.
+    /// The sequence number and the offsets of the in-flight commit.
     commit: Option<(u64, BTreeMap<TopicPartition, i64>)>,
     next_commit: Instant,
     lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,

@@ -159,7 +159,7 @@ pub(crate) struct Drained {
 /// The broker's acknowledgement of a batch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ack {
-    /// The offset of its first record, or −1.
+    /// The offset of the batch's first record, or −1 if it is unknown.
     pub(crate) base_offset: i64,
     /// The log append time, or −1 if the records keep their own timestamps.
     pub(crate) log_append_time: i64,
@@ -202,7 +202,8 @@ enum Content {
 struct Batch<T> {
     /// Identifies the batch and orders it within its partition.
     batch_id: u64,
-    /// The batch owns the values from `batch_id` up to `batch_id + span`, for splitting.
+    /// The number of ids, starting at `batch_id`, that are reserved for the parts of this batch if
+    /// it is split.
     span: u64,
     content: Content,
     records: Vec<(T, Timestamp)>,
@@ -477,7 +478,7 @@ pub(crate) struct Core<T> {
     requests: HashMap<u64, i32>,
     /// Rotates the queue that is drained first, for fairness.
     turn: usize,
-    /// Partitions have to be added to the transaction before anything is sent to them.
+    /// Whether partitions must be added to the transaction before their batches are sent.
     adds_first: bool,
     fenced: Option<ProduceError>,
 }
@@ -874,7 +875,7 @@ impl<T> Core<T> {
             } => {
                 let in_doubt = batch.in_doubt || !proves_absence(code);
                 if !in_doubt && !queue.has_younger(batch.batch_id) {
-                    // The sequence was not used, so the next batch reuses it.
+                    // This batch was not written, so the next batch reuses its sequence number.
                     queue.next_sequence = batch.sequence.unwrap_or(queue.next_sequence);
                 }
                 let error = ProduceError::Refused {

@@ -46,7 +46,8 @@ pub(super) struct Token {
 #[derive(Debug)]
 struct Receipt {
     batch_id: Key,
-    /// Grown on first access to a slot, so that `send` never takes this lock.
+    /// The records' results. The vector grows on the first access to a slot, so that `send` never
+    /// takes this lock.
     slots: Mutex<Vec<Slot>>,
 }
 

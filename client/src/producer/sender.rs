@@ -186,7 +186,8 @@ impl Sender {
                     waiting_since = waiting_since.or(Some(Instant::now()));
                 }
                 Some(ConnectionState::Broken { until }) => {
-                    // A new leader may be elected well before the next reconnect attempt.
+                    // Refresh the metadata, because a new leader may be elected well before the
+                    // next reconnect attempt.
                     self.refresh_wanted = true;
                     wake_at = wake_at.min(*until);
                 }
@@ -339,7 +340,8 @@ impl Sender {
         self.refresh_wanted = true;
         if error.is_access_denied() {
             self.next_metadata = Instant::now() + self.shared.config.client.retry_backoff_max;
-            // Partitions with a leader may still be served by a connection that is already open.
+            // Fail only the partitions without a known leader. The others may still be served by a
+            // connection that is already open.
             self.fail_denied(|key| {
                 let leader = view.leader(&key.topic, key.partition);
                 leader.is_none().then(|| error.clone())

@@ -23,7 +23,7 @@ const REFRESH_WAIT: Duration = Duration::from_millis(500);
 /// How long getting a token may take.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where tokens come from.
+/// The source of OAUTHBEARER tokens.
 #[derive(Debug)]
 pub(super) enum Source {
     Provider(TokenProvider),

@@ -123,7 +123,8 @@ impl Bank {
         }
     }
 
-    /// One write, so that the lines of two instances do not mix.
+    /// Appends a transfer's number to the journal in one write, so that the lines of two instances
+    /// do not mix.
     fn note(&self, number: i64) -> Result {
         Ok((&self.journal).write_all(format!("{number}\n").as_bytes())?)
     }

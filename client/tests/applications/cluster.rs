@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::support::{Brokers, TIMEOUT};
 
-/// Where cargo puts programs and examples.
+/// Returns the directory in which cargo puts programs and examples.
 pub fn built() -> PathBuf {
     let test = std::env::current_exe().unwrap();
     test.ancestors().nth(2).unwrap().to_owned()
@@ -22,7 +22,8 @@ pub async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     }
 }
 
-/// Three nodes, run by `deploy/cluster.sh`. `KUORUM_TEST_BIN_DIR` names other programs to test.
+/// A three-node cluster, run by `deploy/cluster.sh`. Set `KUORUM_TEST_BIN_DIR` to test the programs
+/// of another directory.
 pub struct Cluster {
     folder: TempDir,
     port_base: u16,

@@ -120,7 +120,8 @@ async fn nothing_is_lost_reordered_or_booked_twice() -> Result {
             instance.kill().await?;
         }
     }
-    // One instance stays dead, and its partitions move. Fencing it saves the transaction timeout.
+    // Instance `a` stays dead, and its partitions move to `b`. Fence `a`, so that the test need not
+    // wait for its transaction to time out.
     let _survivor = start(folder, &brokers, "b");
     TransactionalProducer::new(brokers.producer_config(&[("transactional.id", "a")])?).await?;
     wait_until_handled(folder, TOTAL).await;

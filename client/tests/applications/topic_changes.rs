@@ -183,7 +183,8 @@ async fn without_a_reset_policy_it_fails(topic: Topic) {
     expect("bcde", async || consumer.poll(POLL).await).await;
 }
 
-/// With `auto.offset.reset=latest`, the default.
+/// Checks that a group member follows changes to its topic with the default
+/// `auto.offset.reset=latest`.
 async fn a_member_follows(topic: Topic, protocol: &str) {
     let mut member = topic.member(&[
         ("group.protocol", protocol),
@@ -220,7 +221,7 @@ async fn a_member_follows(topic: Topic, protocol: &str) {
     expect("x", async || member.poll(POLL).await).await;
 }
 
-/// Every record fails, and all have one key.
+/// In this scenario the handler fails for every record, and all records have the same key.
 async fn dead_letters_are_new_records_and_hide_none(topic: Topic) {
     let begin = millis(SystemTime::now());
     topic.brokers.create("letters", 1).await.unwrap();

@@ -12,7 +12,7 @@ pub const CRASH: &str = "KUORUM_TEST_CRASH";
 const RETENTION: Duration = Duration::from_secs(3600);
 const MINUTE: i64 = 60_000;
 
-/// What an effect writes through.
+/// The store's transaction type, which effects write to.
 type Through<B> = <<B as Bed>::Store as DedupStore>::Transaction;
 
 /// A database for one test, with a table of words.

@@ -80,7 +80,8 @@ impl Server {
     }
 
     fn run(&self, program: &str, arguments: &[&str]) {
-        // The server would keep a pipe open.
+        // Send the output to a file, because the server would keep a pipe open and block the
+        // reader.
         let said = fs::File::create(self.place().join("said")).unwrap();
         let mut command = self.command(program);
         command

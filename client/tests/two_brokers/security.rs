@@ -44,7 +44,7 @@ const ALICE: (&str, &str) = ("sasl.username", "alice");
 const RIGHT: (&str, &str) = ("sasl.password", PASSWORD);
 const WRONG: (&str, &str) = ("sasl.password", "not-the-secret");
 
-/// What the brokers' listener requires.
+/// The security that the brokers' listener requires.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Listener {
     Plaintext,

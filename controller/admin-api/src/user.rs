@@ -49,7 +49,7 @@ impl fmt::Debug for Password {
 
 impl<'de> Deserialize<'de> for Password {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // The default error would quote a password that was sent as a number.
+        // Replace serde's error, because it would quote a password that was sent as a number.
         let text = String::deserialize(deserializer);
         text.map(Self)
             .map_err(|_| Error::custom("expected a string"))

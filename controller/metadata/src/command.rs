@@ -83,7 +83,8 @@ pub struct QuotaClient {
     /// The principal's name, without its type.
     pub user: String,
     pub client_id: String,
-    /// Whether the client understands THROTTLING_QUOTA_EXCEEDED. Others are only throttled.
+    /// Whether the client understands THROTTLING_QUOTA_EXCEEDED. A client that does not is
+    /// throttled instead of refused.
     pub strict: bool,
 }
 
@@ -109,7 +110,7 @@ impl Outcome {
         Self::default()
     }
 
-    /// Whether it succeeded.
+    /// Whether the item succeeded.
     pub fn is_ok(&self) -> bool {
         self.error == 0
     }
@@ -139,7 +140,7 @@ pub struct UpdateFeatures {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureUpdate {
     pub feature: String,
-    /// The level wanted.
+    /// The requested feature level.
     pub level: i16,
     /// Whether this is a downgrade.
     pub downgrade: bool,
@@ -162,7 +163,7 @@ pub struct NewTopic {
     pub replication_factor: i16,
     /// The replicas of each partition, if the client wants to choose; empty otherwise.
     pub assignments: Vec<(PartitionIndex, Vec<BrokerId>)>,
-    /// Overrides. `None` asks for the default.
+    /// The topic's config overrides. A value of `None` selects the default.
     pub configs: Vec<(String, Option<String>)>,
 }
 
@@ -172,9 +173,9 @@ pub struct CreateTopicResult {
     /// Zero if the creation failed or was only validated.
     pub topic_id: TopicId,
     pub outcome: Outcome,
-    /// −1 when it failed.
+    /// The topic's partition count, or −1 if the creation failed.
     pub num_partitions: i32,
-    /// −1 when it failed.
+    /// The topic's replication factor, or −1 if the creation failed.
     pub replication_factor: i16,
     /// The topic's initial config overrides.
     pub configs: BTreeMap<String, String>,
@@ -240,20 +241,20 @@ pub struct AlterConfigsResource {
 pub struct ConfigOp {
     pub name: String,
     pub kind: ConfigOpKind,
-    /// What to set, append or subtract; `None` with Delete.
+    /// The value to set, append or subtract. `None` for a delete operation.
     pub value: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConfigOpKind {
-    /// 0 on the wire.
+    /// Sets the value. Its wire code is 0.
     Set,
-    /// 1 on the wire: back to the default.
+    /// Resets the value to its default. Its wire code is 1.
     Delete,
-    /// 2 on the wire, lists only.
+    /// Appends items to a list value. Its wire code is 2.
     Append,
-    /// 3 on the wire, lists only.
+    /// Removes items from a list value. Its wire code is 3.
     Subtract,
 }
 
@@ -299,9 +300,9 @@ pub struct ElectLeaders {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ElectionType {
-    /// 0 on the wire: give leadership back to the first replica of the assignment.
+    /// Gives leadership back to the first replica of the assignment. Its wire code is 0.
     Preferred,
-    /// 1 on the wire: if the partition has no leader, elect one that may lack records.
+    /// Elects a replica that may lack records, if the partition has no leader. Its wire code is 1.
     Unclean,
 }
 
@@ -377,8 +378,8 @@ pub enum ScramAction {
     Delete {
         mechanism: ScramMechanism,
     },
-    /// The receiving node found the change invalid. It is forwarded all the same, because it also
-    /// fails any other change to that user in the request.
+    /// A change that the receiving node found invalid. It is still forwarded, because it must fail
+    /// every other change to the same user in the request.
     Invalid(Outcome),
 }
 

@@ -25,7 +25,7 @@ pub struct MetadataDelta {
     pub leader_causes: BTreeMap<(TopicId, PartitionIndex), String>,
     /// Brokers that registered, changed state or were unregistered.
     pub brokers_changed: BTreeSet<BrokerId>,
-    /// Resources of which a configuration value was set or removed.
+    /// The resources that had a config value set or removed.
     pub configs_changed: BTreeSet<ConfigResource>,
     /// Whether a feature level was finalized.
     pub features_changed: bool,

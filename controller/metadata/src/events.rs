@@ -75,7 +75,7 @@ pub struct Event {
     /// The event's broker, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker: Option<BrokerId>,
-    /// Why it happened.
+    /// The cause of the event.
     pub cause: String,
     /// The client that requested the change, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]

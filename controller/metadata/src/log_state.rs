@@ -33,7 +33,8 @@ impl LogState {
         matches!(self, Self::Intact | Self::New | Self::Unreadable)
     }
 
-    /// Whether electing this replica would make all others truncate their entire logs.
+    /// Whether the replica's log is new or started empty. Electing such a replica could make the
+    /// others truncate their entire logs.
     #[must_use]
     pub fn has_nothing(self) -> bool {
         matches!(self, Self::New | Self::Empty)

@@ -7,12 +7,12 @@ use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, QuorumId, TopicId};
 
 use crate::image::MetadataImage;
 
-/// What to do about a broker whose logs belong to another quorum.
+/// The advice shown to an operator when a broker's logs belong to another quorum.
 pub const FOREIGN_QUORUM_ADVICE: &str = "Nothing was deleted. To keep the data, stop the \
     controllers and start them on their original metadata.log.dir. To start over without it, stop \
     the broker, move the contents of its log.dirs elsewhere and format them again";
 
-/// What a broker's log directories say about the quorum that they belong to.
+/// The quorum that owns a broker's log directories, according to the directories themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// The directories record this quorum.
@@ -21,7 +21,7 @@ pub enum Owner {
     Unrecorded {
         broker: BrokerId,
         directories: Vec<DirectoryId>,
-        /// The topics of the logs in them.
+        /// The ids of the topics that have logs in the broker's directories.
         topics: Vec<TopicId>,
     },
 }

@@ -16,7 +16,8 @@ pub const USER: &str = "user";
 pub const CLIENT_ID: &str = "client-id";
 pub const IP: &str = "ip";
 
-/// Whom a quota applies to. A name of `None` is the default entity of its type.
+/// The user, client or IP address that a quota applies to. A name of `None` is the default entity
+/// of its type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QuotaEntity {
@@ -245,7 +246,7 @@ pub struct QuotaFilter {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum NameFilter {
-    /// `None` is the default entity.
+    /// Matches exactly this name. `None` matches the default entity.
     Exact(Option<String>),
     Any,
 }

@@ -38,7 +38,7 @@ pub struct RecordBatch {
     /// The decision time by that controller's clock, or `NONE` if unknown. For display only:
     /// controller clocks may differ, so a later batch can have an earlier time.
     pub decided_at: Timestamp,
-    /// What was decided, in order.
+    /// The records, in the order in which they are applied.
     pub records: Vec<MetadataRecord>,
 }
 
@@ -90,7 +90,7 @@ fn unknown_time() -> Timestamp {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type")]
 pub enum MetadataRecord {
-    /// Finalizes a feature's level; record 0 sets `metadata.version`.
+    /// Finalizes a feature's level. A new cluster's log starts with one for `metadata.version`.
     FeatureLevel { name: String, level: i16 },
     /// Activates a controller. This is the only record accepted under a new epoch.
     ControllerEpoch {
@@ -188,7 +188,8 @@ pub enum MetadataRecord {
     /// Sets the random key from which brokers derive the salts that they show for unknown users, so
     /// that a peer cannot tell which users exist. It is written once, after the first credential.
     ScramSaltKey {
-        /// `kuorum dump-log` masks the field of this name.
+        /// The key is serialized as `credential`, because `kuorum dump-log` masks fields of that
+        /// name.
         #[serde(rename = "credential", with = "exposed")]
         key: Secret,
     },
@@ -203,7 +204,7 @@ pub enum MetadataRecord {
         actor: Actor,
         /// The number of the decision's records, not counting informational ones.
         count: usize,
-        /// The index of the first of them in the entry. Set by [`finish_entry`].
+        /// The index of the decision's first record in the entry. Set by [`finish_entry`].
         first: Option<usize>,
     },
     /// Retention deleted records on a partition's leader. Informational only.
@@ -294,7 +295,7 @@ impl fmt::Display for Actor {
 pub struct UserCredential {
     pub user: String,
     pub mechanism: ScramMechanism,
-    /// `kuorum dump-log` masks the field of this name.
+    /// Do not rename this field: `kuorum dump-log` masks it by its name.
     #[serde(with = "kuorum_security::credential::stored")]
     pub credential: ScramCredential,
 }
@@ -316,7 +317,7 @@ mod exposed {
 /// A consumer group began a new generation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRebalance {
-    /// When, by the broker's clock.
+    /// The time of the rebalance, by the broker's clock.
     pub at: Timestamp,
     /// The topic id of `__consumer_offsets`.
     pub topic_id: TopicId,
@@ -333,7 +334,7 @@ pub struct GroupRebalance {
 /// rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencedProducer {
-    /// When, by the broker's clock.
+    /// The time at which the producer was fenced, by the broker's clock.
     pub at: Timestamp,
     /// The topic id of `__transaction_state`.
     pub topic_id: TopicId,
@@ -350,12 +351,12 @@ pub struct FencedProducer {
 /// The records that one retention pass deleted from one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedRecords {
-    /// When, by the broker's clock.
+    /// The time of the deletion, by the broker's clock.
     pub at: Timestamp,
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub first_offset: Offset,
-    /// Exclusive.
+    /// The offset after the last deleted record.
     pub end_offset: Offset,
     pub bytes: u64,
     pub reason: DeletionReason,
@@ -367,11 +368,11 @@ pub struct DeletedRecords {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeletionReason {
-    /// They are older than `retention.ms`.
+    /// The records are older than `retention.ms`.
     Time,
     /// The log is larger than `retention.bytes`.
     Size,
-    /// They are below the log start offset.
+    /// The records are below the log start offset.
     StartMoved,
 }
 
@@ -379,9 +380,9 @@ pub enum DeletionReason {
 /// leader epoch identify a record uniquely.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvageHistory {
-    /// Exclusive.
+    /// The offset after the item's last record.
     pub end_offset: Offset,
-    /// Each leader epoch and its first offset, rising.
+    /// Each leader epoch with its first offset, in ascending order.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
@@ -407,7 +408,7 @@ impl SalvageHistory {
     }
 }
 
-/// What a configuration value belongs to.
+/// The resource that a config value belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConfigResource {
@@ -445,7 +446,7 @@ pub struct RegisterBroker {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker_epoch: Option<BrokerEpoch>,
     pub listeners: Vec<Listener>,
-    /// Where the broker serves `/livez`, `/readyz`, `/metrics`: host:port.
+    /// The `host:port` at which the broker serves `/livez`, `/readyz` and `/metrics`.
     pub http: String,
     pub rack: Option<String>,
     /// Online log directories.
@@ -461,7 +462,7 @@ pub struct RegisterBroker {
     /// The maximum number of replicas, or `None` for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_limit: Option<u32>,
-    /// The highest level of each feature that it understands.
+    /// The highest level of each feature that the broker supports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub features: BTreeMap<String, i16>,
 }
@@ -482,7 +483,7 @@ pub struct BrokerEvent {
     /// Sequence number within one broker incarnation, starting at 1. A number not above the last
     /// one marks a duplicate.
     pub number: u64,
-    /// When it happened, by the broker's clock.
+    /// The time of the event, by the broker's clock.
     pub at: Timestamp,
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
@@ -522,9 +523,9 @@ pub enum BrokerEventKind {
         /// The item's id.
         item: String,
         first_offset: Offset,
-        /// Exclusive.
+        /// The offset after the item's last record.
         end_offset: Offset,
-        /// Bytes of its batches.
+        /// The size of the item's batches, in bytes.
         bytes: u64,
         /// Whether the item holds all truncated records.
         complete: bool,
@@ -559,7 +560,7 @@ pub enum LeaderRecoveryState {
 pub struct PartitionRecord {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
-    /// In assignment order; the first is the preferred leader.
+    /// The replicas in assignment order. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
     /// The directory of each replica, in the order of `replicas`; zero while the broker has not
     /// chosen.

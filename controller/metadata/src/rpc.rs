@@ -226,7 +226,7 @@ pub struct AllocateProducerIdsReply {
 pub struct QuorumReply {
     /// The active controller.
     pub leader: u64,
-    /// The term it was elected in.
+    /// The Raft term in which the active controller was elected.
     pub term: u64,
     /// The end offset of the committed log.
     pub high_watermark: i64,
@@ -238,9 +238,9 @@ pub struct QuorumReply {
 pub struct QuorumVoter {
     pub id: u64,
     pub directory_id: DirectoryId,
-    /// Its `controller.listener`: `host:port`.
+    /// The voter's `controller.listener`, as `host:port`.
     pub address: String,
-    /// −1 if unknown.
+    /// The voter's log end offset, or −1 if it is unknown.
     pub log_end_offset: i64,
     /// When the voter was last caught up with the leader, or `NONE` if unknown.
     pub caught_up_at: Timestamp,
@@ -250,7 +250,7 @@ pub struct QuorumVoter {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumObserver {
     pub id: BrokerId,
-    /// As of its last heartbeat; −1 before the first.
+    /// The broker's position in the metadata log as of its last heartbeat, or −1 before the first.
     pub log_end_offset: i64,
     /// The time of the broker's last contact.
     pub heard_at: Timestamp,
@@ -286,7 +286,7 @@ pub struct ReportEventsRequest {
 pub struct ReportedEvent {
     /// Sequence number, starting at 1 and incremented for each event this process reports.
     pub number: u64,
-    /// When it happened, by the broker's clock.
+    /// The time of the event, by the broker's clock.
     pub at: Timestamp,
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
@@ -309,7 +309,8 @@ pub enum FeedLine {
         offset: i64,
         records: Vec<MetadataRecord>,
     },
-    /// Nothing new; the log is committed up to here. Sent at least every second.
+    /// There are no new entries, and the log is committed up to `offset`. Sent at least every
+    /// second.
     Idle { offset: i64 },
 }
 

@@ -30,7 +30,7 @@ pub enum SnapshotError {
     /// The file does not start with the snapshot magic.
     #[error("this is not a metadata snapshot")]
     NotASnapshot,
-    /// A newer version wrote it.
+    /// The snapshot was written in a newer format.
     #[error("the metadata snapshot has format {0}, this build reads {FORMAT}: install a newer one")]
     NewerFormat(u16),
     /// The file's length differs from the declared length.
@@ -41,10 +41,10 @@ pub enum SnapshotError {
         /// The actual length.
         found: u64,
     },
-    /// Its checksum does not match.
+    /// The snapshot's checksum does not match its content.
     #[error("the metadata snapshot is damaged: its checksum does not match")]
     Damaged,
-    /// It declares more than is allowed.
+    /// The snapshot's declared size exceeds the limit.
     #[error("the metadata snapshot declares {0} bytes of records, more than {LIMIT}")]
     TooLarge(u64),
     /// The checksum matches, but the content cannot be decoded.

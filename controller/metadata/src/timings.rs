@@ -17,7 +17,7 @@ pub(crate) fn default_session(heartbeat_interval: Duration) -> Duration {
 pub struct Timings {
     /// `broker.session.timeout.ms`, if it is set.
     pub session_timeout: Option<Duration>,
-    /// `broker.disconnect.grace.ms`
+    /// The value of `broker.disconnect.grace.ms`.
     pub disconnect_grace: Duration,
 }
 

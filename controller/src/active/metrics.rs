@@ -56,7 +56,7 @@ impl Elections {
 
 impl Default for ActiveMetrics {
     fn default() -> Self {
-        // 100 µs to 53 s.
+        // The 13 buckets range from 100 µs to 53 s.
         let times = || Histogram::new(exponential_buckets(0.0001, 3.0, 13));
         Self {
             elections: Counter::default(),

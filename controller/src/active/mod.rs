@@ -68,7 +68,8 @@ struct Inner {
     timings: Timings,
     /// The topic and cluster configs from this controller's file, recorded on activation.
     file: BTreeMap<String, String>,
-    /// Recorded if this controller founds the quorum.
+    /// The users from `format --add-scram`. They are written to the metadata log if this controller
+    /// founds the quorum.
     initial_users: Vec<UserCredential>,
     state: Mutex<Option<ActiveState>>,
     /// Notified whenever a session stream ends.

@@ -57,7 +57,7 @@ impl Active {
                         tracing::info!(partitions, "reassignments completed");
                     }
                 }
-                // No request is waiting for this decision.
+                // Drop the receiver, because no request is waiting for this decision.
                 drop(state.record(decision.records));
             }
             if let Some(record) = control::security::missing_salt_key(&state.projected, kuorum_security::nonce) {

@@ -22,7 +22,7 @@ const MAX_IN_FLIGHT: usize = 2;
 /// How long a request waits for its records to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What was decided, after its records have been applied.
+/// A decision whose records have been applied.
 #[derive(Debug)]
 pub(super) struct Decided<R> {
     pub response: R,

@@ -86,7 +86,8 @@ pub(super) async fn delete(
         }
         parse_filter(filter)
     })?;
-    // Decide on the current image first, so that a request that is too large deletes nothing.
+    // Try the deletion on the current image first, so that a request that exceeds the limit deletes
+    // nothing.
     let mut results = security::delete_acls(&admin.quorum.image(), &filters).response;
     if !request.dry_run && results.iter().all(|result| result.outcome.is_ok()) {
         let CommandReply::DeleteAcls(decided) = admin.decide(Command::DeleteAcls(filters)).await?

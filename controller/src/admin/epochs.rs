@@ -215,7 +215,7 @@ mod tests {
         }
     }
 
-    /// `epoch: leader [start,end) since cause`, a `!` for unclean.
+    /// Formats an epoch as `epoch: leader [start,end) since cause`, with `!` if it is unclean.
     fn line(epoch: &Epoch) -> String {
         let shown = |number: Option<i64>| number.map_or("-".to_owned(), |n| n.to_string());
         format!(
@@ -312,7 +312,8 @@ mod tests {
             let lines: Vec<String> = found.iter().map(line).collect();
             assert_eq!(lines, expected, "{what}");
         }
-        // Another topic's events, and a topic that was smaller when it was created.
+        // Events of another topic are ignored, and so is a topic's creation for a partition that
+        // was added later.
         let found = epochs(topic(2), 0, &partition(0, Some(1)), story.iter(), None);
         assert_eq!(found.len(), 1);
         let found = epochs(topic(1), 1, &partition(0, Some(1)), story.iter(), None);

@@ -113,7 +113,8 @@ pub(super) async fn reset(
         access.require(Operation::Read, Resource::topic(&chosen.topic))?;
     }
     if reset.topics.is_none() && access.is_restricted(Operation::Read, ResourceType::Topic) {
-        // Only the coordinator knows which topics the reset would affect.
+        // Do a dry run to learn which topics to authorize, because only the coordinator knows which
+        // ones the reset would affect.
         let preview = ResetOffsets {
             dry_run: true,
             ..reset.clone()

@@ -48,8 +48,9 @@ pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Ne
             .flat_map(|tls| tls.stores().names()),
     );
     let policy = Policy {
-        // Browsers add remembered passwords and certificates by themselves, so another service on
-        // this machine must not be able to send requests from its pages.
+        // With authentication, accept only the configured origins. Browsers send saved passwords
+        // and certificates automatically, so a page from another service on this machine could
+        // otherwise act as the user.
         origins: if is_open { names.clone() } else { allowed },
         names,
         any_host: is_exposed && config.admin_allowed_hosts.is_empty(),
@@ -65,7 +66,8 @@ pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Ne
     }
 }
 
-/// Middleware for forwarded requests. On an open cluster, a web page could reach them too.
+/// Middleware that checks the `Host` and `Origin` of forwarded requests, because on an open cluster
+/// a web page could reach those routes too.
 pub(super) async fn check_relayed(
     State(admin): State<Admin>,
     request: Request,
@@ -118,7 +120,8 @@ fn own_names(admin: &Admin) -> Vec<String> {
         .and_then(|voter| parse(&voter.address));
     let addresses = configured.map(|voter| &voter.address).chain(&recorded);
     let addresses = addresses.chain([&config.controller_listener]);
-    // Browsers treat 0.0.0.0 as this machine, but no node is reached under that address.
+    // Exclude wildcard addresses: browsers treat 0.0.0.0 as this machine, and no node is reached
+    // under that address.
     let addresses = addresses.filter(|address| !address.is_unspecified());
     addresses.map(|address| address.host.clone()).collect()
 }

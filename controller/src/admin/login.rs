@@ -184,7 +184,8 @@ pub(super) fn reject(admin: &Admin, error: &LoginError) -> Response {
     let detail = error.client_message();
     let problem = match error {
         LoginError::Overloaded => ApiError::kafka(ErrorCode::ThrottlingQuotaExceeded, detail),
-        // Without metadata every SCRAM user is unknown, which says nothing about the password.
+        // A controller without metadata knows no SCRAM users, so the rejection does not mean that
+        // the password is wrong.
         LoginError::Rejected(_) if admin.quorum.published().applied_end() == 0 => {
             let detail = "cannot verify the credentials: this controller has no metadata yet";
             ApiError::no_controller(None, detail)

@@ -43,12 +43,13 @@ fn register_gauge(registry: &mut Registry, name: &str, help: &str, value: impl I
     }
 }
 
-/// The process is alive.
+/// Serves the liveness check, which succeeds whenever the process responds.
 pub(super) async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// The controller knows a leader and has applied nearly everything it has.
+/// Serves the readiness check, which succeeds if the controller knows a leader and has applied
+/// nearly all of its log.
 pub(super) async fn readyz(
     State(admin): State<Admin>,
     Query(query): Query<ReadyQuery>,

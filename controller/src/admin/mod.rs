@@ -81,7 +81,7 @@ const BODY_BYTES: usize = 1024 * 1024;
 /// How long one request may take.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// What the handlers need.
+/// The state shared by the admin API's handlers.
 #[derive(Clone, Debug)]
 pub struct Admin {
     pub active: Active,
@@ -148,7 +148,8 @@ pub fn relayed(admin: Admin) -> Router {
 macro_rules! paths {
     ($($method:ident $path:literal $module:ident::$handler:ident, $permission:expr;)+) => {
         fn routes(admin: &Admin) -> Router<Admin> {
-            // Layered per route, so that a wrong method is reported before any other error.
+            // Add the middleware to each route rather than to the router, so that a wrong method is
+            // reported before any other error.
             Router::new()$(.route($path, {
                 let route = Route { method: stringify!($method), path: $path, permission: $permission };
                 $method($module::$handler)

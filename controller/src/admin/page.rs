@@ -50,7 +50,7 @@ pub(super) fn filtered(name: &str, filter: Option<impl Debug>) -> String {
     }
 }
 
-/// The topic, and perhaps the partition, that a list is filtered by.
+/// Returns the topic and the optional partition by which a list is filtered.
 pub(super) fn partition_filter(
     query: &PlaceQuery,
 ) -> Result<Option<(&str, Option<i32>)>, ApiError> {

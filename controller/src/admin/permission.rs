@@ -20,23 +20,23 @@ use super::login::Caller;
 use super::problem::{ApiError, ProblemCode};
 use super::{Admin, salvage};
 
-/// What a caller needs for a route.
+/// The permission that a caller needs for a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Permission {
-    /// Nothing, not even a login.
+    /// No login is required.
     Public,
-    /// Any login.
+    /// Any authenticated caller is allowed.
     Authenticated,
     Cluster(Operation),
-    /// The operation on the path's `{topic}`.
+    /// Requires the operation on the path's `{topic}`.
     Topic(Operation),
-    /// The operation on the cluster or on the path's `{topic}`.
+    /// Requires the operation on the cluster or on the path's `{topic}`.
     ClusterOrTopic(Operation),
-    /// The operation on the path's `{group}`.
+    /// Requires the operation on the path's `{group}`.
     Group(Operation),
-    /// The operation on the path's `{id}`.
+    /// Requires the operation on the transactional id in the path's `{id}`.
     TransactionalId(Operation),
-    /// The operation on the topic of the salvaged item in the path's `{id}`.
+    /// Requires the operation on the topic of the salvaged item in the path's `{id}`.
     Salvage(Operation),
     /// Any login. The handler leaves out the items for which the caller lacks this permission.
     Filtered(&'static str),
@@ -110,7 +110,8 @@ pub(super) async fn check(
         Permission::Salvage(operation) => {
             let id = parameter(&mut head, "id").await?;
             let topic = salvage::topic_of(&admin, &access.image, &id).await;
-            // Only a caller with rights on every topic learns that an id has no topic.
+            // If the item has no known topic, require the right on all topics, so that other
+            // callers cannot learn which ids exist.
             let topic = Resource::topic(topic.as_deref().unwrap_or(WILDCARD));
             access.require_as(operation, topic, "the topic of this item")?;
         }

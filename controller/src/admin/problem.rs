@@ -27,7 +27,7 @@ macro_rules! problem_codes {
         }
 
         impl ProblemCode {
-            /// Its code and its HTTP status.
+            /// Returns the problem's code and HTTP status.
             fn code_and_status(self) -> (&'static str, StatusCode) {
                 match self {
                     $(Self::$variant => ($code, StatusCode::$status),)+
@@ -35,7 +35,8 @@ macro_rules! problem_codes {
             }
         }
 
-        /// Code, status and meaning, for the page that lists them.
+        /// Each problem's code, HTTP status and meaning, for the documentation page that lists
+        /// them.
         #[cfg(test)]
         const PROBLEM_CODES: &[(&str, StatusCode, &str)] = &[$(($code, StatusCode::$status, $meaning),)+];
     };
@@ -102,8 +103,8 @@ impl ApiError {
         let mut refused = Self::with(status, name_of(code), detail);
         let details = &mut *refused.0;
         details.kafka = Some(code);
-        // Kafka treats both as retriable, but here a missing topic is final and a timed-out request
-        // may have succeeded.
+        // Kafka treats a missing topic and a timeout as retriable. Here a missing topic is final,
+        // and a timed-out request may have succeeded.
         let is_final = matches!(status, StatusCode::NOT_FOUND | StatusCode::GATEWAY_TIMEOUT);
         details.retriable = code.is_retriable() && !is_final;
         if matches!(

@@ -123,7 +123,7 @@ pub(super) async fn to_active(
 
 /// Why the active controller did not respond.
 struct ForwardError {
-    /// Whether the request may have reached it.
+    /// Whether the request may have reached the active controller.
     was_sent: bool,
     why: String,
 }

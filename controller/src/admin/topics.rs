@@ -248,7 +248,8 @@ fn keys_moved(before: i32, after: i32) -> f64 {
     while b > 0.0 {
         (a, b) = (b, a % b);
     }
-    // before / lcm = gcd / after.
+    // `a` is now the greatest common divisor. The share of keys that stay is `before / lcm`, which
+    // equals `gcd / after`.
     1.0 - a / f64::from(after)
 }
 

@@ -209,7 +209,7 @@ pub(super) async fn producers(
     }))
 }
 
-/// The topic, if it has that partition.
+/// Returns the topic `name`, or an error if it does not exist or has no partition `index`.
 fn topic_with<'a>(
     image: &'a MetadataImage,
     name: &str,

@@ -27,11 +27,11 @@ pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 /// An entity whose name maps to a partition of an internal topic. That partition's leader is its
 /// coordinator.
 pub trait Coordinated: DeserializeOwned {
-    /// The topic.
+    /// The internal topic that stores these entities.
     const TOPIC: &str;
     /// The broker endpoint that lists these entities.
     const LIST_PATH: &str;
-    /// The broker endpoint that describes one of them.
+    /// The broker endpoint that describes one entity.
     const DESCRIBE_PATH: &str;
     /// The name of the entity type in error messages.
     const KIND: &str;
@@ -51,7 +51,7 @@ pub trait Coordinated: DeserializeOwned {
 /// The merged responses of the coordinators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Merged<T> {
-    /// By name.
+    /// The entities, by name.
     pub items: BTreeMap<String, T>,
     /// The brokers that did not respond to this controller or to a coordinator.
     pub unreachable: BTreeSet<BrokerId>,
@@ -304,7 +304,7 @@ mod tests {
                 &[3],
                 &[2],
             ),
-            // A group that has moved.
+            // Group `a` has moved to another coordinator, so both brokers report it.
             (
                 [
                     Some((&[("a", 4)], &[0, 1], &[])),

@@ -49,7 +49,7 @@ pub struct SalvageSurvey {
     pub unreachable: BTreeSet<BrokerId>,
 }
 
-/// Which records an item holds.
+/// Returns the offsets and leader epochs that identify an item's records.
 pub fn history_of(item: &SalvageItem) -> SalvageHistory {
     let epochs = item.epochs.iter();
     SalvageHistory {

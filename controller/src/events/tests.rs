@@ -108,7 +108,7 @@ async fn a_reader_sees_every_event_once_and_goes_on_elsewhere() {
     assert_eq!(offsets(&chunk), [3]);
     let last: i64 = chunk.lines().next().unwrap()[4..].parse().unwrap();
 
-    // Another controller applies the same entries, and for now fewer of them.
+    // The stream resumes on another controller, which has applied fewer of the same entries so far.
     there.happen(3);
     let mut frames = there.read(last, None);
     next(&mut frames).await;

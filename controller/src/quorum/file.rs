@@ -10,7 +10,7 @@ use kuorum_storage::{Dir, write_atomically};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What a file holds and in which format.
+/// The name and format of one kind of quorum file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Kind {
     /// The file's name.
@@ -21,19 +21,19 @@ pub(crate) struct Kind {
     pub version: u16,
 }
 
-/// The last vote given.
+/// The file with this member's last vote.
 pub(crate) const VOTE: Kind = Kind {
     name: "vote",
     magic: "KUORUM-VOTE",
     version: 1,
 };
-/// The last entry that was removed from the beginning of the log.
+/// The file with the id of the last entry that was purged from the start of the log.
 pub(crate) const PURGED: Kind = Kind {
     name: "purged",
     magic: "KUORUM-PURGED",
     version: 1,
 };
-/// The log index below which all entries are known to have been fsynced.
+/// The file with the log index below which all entries are known to have been fsynced.
 pub(crate) const DURABLE: Kind = Kind {
     name: "durable-end",
     magic: "KUORUM-DURABLE-END",
@@ -45,13 +45,13 @@ pub(crate) const DAMAGE: Kind = Kind {
     magic: "KUORUM-DAMAGE",
     version: 1,
 };
-/// The users that `format --add-scram` has stored.
+/// The file with the users that `format --add-scram` has stored.
 pub(crate) const INITIAL_USERS: Kind = Kind {
     name: "initial-users",
     magic: "KUORUM-INITIAL-USERS",
     version: 1,
 };
-/// The last snapshot.
+/// The file with the latest snapshot.
 pub(crate) const SNAPSHOT: Kind = Kind {
     name: "snapshot",
     magic: "KUORUM-SNAPSHOT",

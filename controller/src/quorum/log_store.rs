@@ -64,7 +64,7 @@ pub fn has_state<D: Dir>(dir: &D) -> io::Result<bool> {
         .any(|entry| names.contains(&&*entry.name)))
 }
 
-/// What an entry's record holds.
+/// A Raft entry as it is stored in the value of a log record.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 struct Stored {
@@ -107,7 +107,7 @@ enum Jobs {
 }
 
 impl Jobs {
-    /// `false` if the writer has ended.
+    /// Queues a job for the writer. Returns `false` if the writer has stopped.
     fn send(&self, job: Job) -> bool {
         match self {
             Self::Thread(jobs) => jobs.send(job).is_ok(),
@@ -126,7 +126,7 @@ struct State<D: Dir> {
     tail: Tail,
 }
 
-/// One write, in the order of the calls.
+/// A write for the log writer, which runs jobs in the order in which they were queued.
 enum Job {
     Append {
         batches: Vec<(Entry, Vec<u8>)>,
@@ -230,7 +230,8 @@ impl<D: Dir> LogStore<D> {
             );
         }
         if log.end_offset() < start {
-            // A snapshot had been installed over a log that was behind it.
+            // The log ends before the purge point, because a snapshot was installed but the log was
+            // not reset yet.
             log.reset_to(start).map_err(io::Error::other)?;
         } else if log.start_offset() < start {
             log.advance_start(start).map_err(io::Error::other)?;
@@ -493,7 +494,7 @@ fn write_and_notify<D: Dir>(
         Ok(()) => Ok(()),
         Err(error) => Err(copy_of(error)),
     };
-    // The receiver is in RaftCore. If that has stopped, the result is not needed.
+    // Ignore a send error: it means that RaftCore has stopped and no longer needs the result.
     let _ = written.send(told);
     result
 }
@@ -619,8 +620,8 @@ fn purge<D: Dir>(dir: &D, state: &Mutex<State<D>>, upto: LogId) -> io::Result<()
     Ok(())
 }
 
-/// One entry as one record batch; the partition leader epoch stays 0, for the value holds the full
-/// log id.
+/// Encodes an entry as a record batch. The batch's partition leader epoch stays 0, because the
+/// record's value holds the full log id.
 fn encode(entry: &Entry, now: Timestamp) -> io::Result<Vec<u8>> {
     let value = serde_json::to_vec(&Stored {
         log_id: entry.log_id,
@@ -758,7 +759,7 @@ impl<D: Dir> RaftLogReader<TypeConfig> for LogStore<D> {
             Bound::Excluded(&index) => index,
             Bound::Unbounded => u64::MAX,
         };
-        // The tail may stop short of its budget; without one it returns the whole range.
+        // Pass no size limit, because this method must return the whole range.
         Ok(self
             .entries(from, until, usize::MAX)
             .map_err(|e| StorageIOError::read_logs(&e))?)

@@ -201,7 +201,7 @@ impl fmt::Debug for Quorum {
 
 struct Inner {
     raft: Raft,
-    /// Raft's own threads, if it has some.
+    /// The runtime of Raft's dedicated threads, or `None` if Raft runs on the caller's runtime.
     runtime: Option<Runtime>,
     identity: Identity,
     network: Network,

@@ -9,14 +9,14 @@ use std::time::Duration;
 use super::QuorumConfig;
 use super::types::{ControllerId, LogId};
 
-/// What a member knows of the quorum.
+/// The state of one member that decides its pre-votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct View {
     /// Time since this member last heard from, or voted for, the member it supports.
     pub silent: Duration,
-    /// Whether that member is an elected leader rather than a candidate.
+    /// Whether the member that this one supports is an elected leader rather than a candidate.
     pub elected: bool,
-    /// The last entry of its log.
+    /// The id of the last entry in this member's log.
     pub last_log_id: Option<LogId>,
 }
 

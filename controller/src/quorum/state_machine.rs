@@ -38,7 +38,7 @@ const EVENT_BYTES: usize = 16 * 1024 * 1024;
 #[derive(Debug)]
 pub struct Published {
     image: ArcSwap<MetadataImage>,
-    /// The offset after the last applied entry, blank ones counted.
+    /// The offset after the last applied entry, including Raft's blank entries.
     applied_end: watch::Sender<i64>,
     recent: Mutex<Recent>,
     /// The events derived from the applied entries.
@@ -54,10 +54,10 @@ pub struct Published {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotInfo {
     pub bytes: u64,
-    /// The offset after the last entry in it.
+    /// The offset after the snapshot's last entry.
     pub end: i64,
-    /// When the last batch in it was decided; `None` for one that was made before this process
-    /// began, or elsewhere.
+    /// The decision time of the snapshot's last batch. `None` if the snapshot was made by another
+    /// controller or before this process started.
     pub as_of: Option<Timestamp>,
 }
 
@@ -98,7 +98,8 @@ impl Published {
         }
     }
 
-    /// When the last applied batch was decided; `None` before the first since the start.
+    /// Returns the decision time of the last applied batch, or `None` if none was applied since
+    /// startup.
     pub fn last_decided_at(&self) -> Option<Timestamp> {
         let at = self.last_decided_at.load(Ordering::Relaxed);
         (at > 0).then_some(Timestamp(at))
@@ -142,7 +143,8 @@ impl Published {
         let recent = self.recent.lock();
         let end = self.applied_end();
         if from > end {
-            // The reader previously followed a controller that is ahead of this one.
+            // The reader is ahead, because it previously followed another controller. There is
+            // nothing to send yet.
             return Next::Entries(Vec::new(), end);
         }
         if from < recent.from {
@@ -216,7 +218,7 @@ pub struct StateMachine<D: Dir> {
     last_applied: Option<LogId>,
     membership: StoredMembership,
     published: Arc<Published>,
-    /// Shared with the builder of the next snapshot.
+    /// The stored snapshot, shared with the builder of the next one.
     snapshots: Arc<SnapshotStore>,
     supervisor: Supervisor,
     max_events: usize,

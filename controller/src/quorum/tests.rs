@@ -212,7 +212,7 @@ async fn a_purge_beyond_the_end_begins_the_log_anew() {
         .blocking_append([blank(1, 0), blank(1, 1)])
         .await
         .unwrap();
-    // A snapshot was installed that holds everything up to 9.
+    // Purge as if a snapshot up to index 9 had been installed.
     store.purge(id(2, 9)).await.unwrap();
     store.blocking_append([blank(2, 10)]).await.unwrap();
     drop(store);

@@ -9,7 +9,8 @@ use kuorum_metadata::control::features::ControllerFeatures;
 
 use super::{ControllerId, ControllerInfo, Quorum};
 
-/// Both attempts together must end before a broker gives up on a forwarded request.
+/// Timeout of one attempt to fetch a voter's features. Two attempts must fit in the time that a
+/// broker waits for a forwarded request.
 const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The result of probing a voter's address.
@@ -17,7 +18,7 @@ const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
 pub enum Probe {
     /// The expected voter responded.
     Voter(ControllerInfo),
-    /// Another controller, described for an operator.
+    /// A different controller responded. The text describes it for an operator.
     Other(String),
     /// No answer in time.
     Unreachable,

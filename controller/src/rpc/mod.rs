@@ -49,7 +49,7 @@ const RAFT_BODY_BYTES: usize = 64 * 1024 * 1024;
 /// How long one request may take, streams excepted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the handlers need.
+/// The state shared by the RPC handlers.
 #[derive(Clone, Debug)]
 pub struct Rpc {
     pub active: Active,

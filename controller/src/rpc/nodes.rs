@@ -18,7 +18,7 @@ use kuorum_transport::{Instant, LogLimiter, Peer};
 
 use super::refuse;
 
-/// Decides which peers are nodes.
+/// Decides whether a peer is a broker or controller of this cluster.
 #[derive(Debug)]
 pub struct NodeCheck {
     principals: BTreeSet<Principal>,
@@ -38,7 +38,7 @@ impl NodeCheck {
         }
     }
 
-    /// Puts the check in front of every route.
+    /// Wraps every route of `router` in the check that the peer is a node.
     pub fn protect(self, router: Router) -> Router {
         router.layer(middleware::from_fn_with_state(Arc::new(self), admit))
     }
@@ -71,7 +71,8 @@ async fn admit(
     request: Request,
     next: Next,
 ) -> Response {
-    // Only browsers send `Origin`, and a web page must not reach an open listener through one.
+    // Reject requests with `Origin`, which only browsers send, so that a web page cannot reach an
+    // open listener.
     let admitted = match request.headers().contains_key(header::ORIGIN) {
         true => Err("requests from web pages are not accepted".to_owned()),
         false => check.check_peer(&peer),

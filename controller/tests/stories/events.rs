@@ -346,7 +346,7 @@ async fn a_partitions_epochs_and_what_is_refused() {
     );
     assert_eq!(epochs.items[1].event_id, Some(changed.id));
     assert_eq!(epochs.items[1].since_ms, Some(changed.at_ms));
-    // These brokers serve no HTTP.
+    // The leader is reported as unreachable, because this test's brokers serve no HTTP.
     assert_eq!(epochs.unreachable_brokers, [3 - leader]);
     assert_eq!(epochs.items[0].start_offset, None);
 

@@ -190,7 +190,7 @@ async fn open_listeners_and_audit_mode_are_only_notes() {
         ("authorizer.mode", "audit"),
     ];
     let mut cluster = Cluster::format(3, &extra);
-    // Only the report reads this address. The socket stays on loopback.
+    // Make the security report see a non-loopback address. The socket itself stays on loopback.
     cluster.configs.get_mut(&2).unwrap().controller.address.host = "node-2.example".to_owned();
     for id in 1..=3 {
         cluster.start_one(id).await;

@@ -20,7 +20,8 @@ use serde_json::{Value, json};
 use crate::admin::send;
 use crate::support::{CLUSTER, Cluster};
 
-/// The producers of two hanging transactions, and one whose transaction is open as it should be.
+/// Producer ids. `LOST` and `LOST_TOO` have hanging transactions, and `BUSY` has a healthy open
+/// one.
 const LOST: i64 = 4_000;
 const BUSY: i64 = 4_001;
 const LOST_TOO: i64 = 4_002;

@@ -58,7 +58,8 @@ fn parse_operation(text: &str) -> Result<Operation, String> {
     text.parse::<Operation>().map_err(|refusal| refusal.message)
 }
 
-/// Each value, or a single `None` if there are none.
+/// Wraps each value in `Some`. Without values, returns a single `None`, which matches any value in
+/// a filter.
 fn or_any<T>(values: impl IntoIterator<Item = T>) -> Vec<Option<T>> {
     let mut values: Vec<_> = values.into_iter().map(Some).collect();
     if values.is_empty() {
@@ -160,7 +161,8 @@ impl Selection {
     }
 
     pub(super) fn acls(&self) -> Result<Vec<Acl>, Failure> {
-        // Kafka accepts such rules, but they match nothing that their author meant.
+        // Reject names such as `orders*`. Kafka accepts them, but treats the `*` as a literal
+        // character.
         let is_glob = |name: &str| name.ends_with('*') && (self.prefix || name != WILDCARD);
         if let Some((_, name)) = self.resources().find(|(_, name)| is_glob(name)) {
             return Err(Failure::usage(format!(

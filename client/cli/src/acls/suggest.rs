@@ -52,7 +52,7 @@ struct Suggestion {
     resource_name: String,
     operations: BTreeSet<Operation>,
     command: Option<String>,
-    /// Why there is no command.
+    /// The reason why no command is suggested, if `command` is `None`.
     skipped: Option<&'static str>,
 }
 
@@ -195,7 +195,8 @@ impl Denial {
             ResourceType::Cluster => "--cluster".to_owned(),
             _ => return Err("the resource type is not supported"),
         };
-        // `--user` removes one such prefix, so a name that starts with it needs another.
+        // `--user` strips one leading `User:`, so a name that itself starts with `User:` must be
+        // given as the full principal.
         let user = if user.starts_with("User:") {
             self.principal.as_str()
         } else {

@@ -25,7 +25,7 @@ pub(crate) struct Http {
     config: Arc<CommandConfig>,
     timeout: Duration,
     plaintext: OnceCell<Client>,
-    /// Built for the first `https:` address, because it reads the stores.
+    /// The HTTPS client. It is built on first use, because that reads the key and trust stores.
     encrypted: OnceCell<Client>,
     token: OnceCell<Option<Secret>>,
 }
@@ -101,7 +101,8 @@ impl Http {
                 .map_err(|error| Failure::usage(format!("cannot set up TLS: {error}")))?;
             builder.tls_backend_preconfigured(connector.client_config())
         } else {
-            // reqwest panics without a provider. An error here means that one is installed already.
+            // reqwest panics without a rustls crypto provider, so install one. The installation
+            // fails only if a provider is already installed.
             #[allow(
                 deprecated,
                 reason = "ring is the only provider that this project builds"

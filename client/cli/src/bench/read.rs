@@ -157,7 +157,8 @@ impl Reader {
                     .position(partition)
                     .is_ok_and(|at| at >= Some(*end))
             };
-            // A fetch for finished partitions alone would wait at the broker and hold up the rest.
+            // Pause the finished partitions, because a fetch for them alone would wait at the
+            // broker and delay the others.
             for (partition, _) in ends.extract_if(.., reached).collect::<Vec<_>>() {
                 self.consumer.pause(&partition, true)?;
             }

@@ -48,7 +48,7 @@ pub(super) struct Percentiles {
 #[derive(Debug, Serialize)]
 pub(super) struct ReadBack {
     pub(super) records: u64,
-    /// Acknowledged and not read.
+    /// The number of records that were acknowledged but never read back.
     pub(super) missing: u64,
     pub(super) duplicates: u64,
 }

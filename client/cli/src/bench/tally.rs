@@ -7,7 +7,8 @@ use hdrhistogram::Histogram;
 
 use super::report::{Percentiles, Produced, ReadBack, Throughput};
 
-/// A value begins with the id of its run and its number in the run.
+/// The size in bytes of the prefix of each value, which holds the run id and the record's sequence
+/// number.
 pub(super) const STAMP: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
@@ -110,7 +111,7 @@ pub(super) struct Stall {
     pub(super) longest: Duration,
     pub(super) began: Duration,
     last_acknowledged: Duration,
-    /// A record that fails does not end the stall.
+    /// The start of the current stall, if there is one. A failed record does not end a stall.
     open_since: Option<Duration>,
 }
 

@@ -45,7 +45,7 @@ impl WaitReason {
         }
     }
 
-    /// Explains why there is nothing to read. `trouble` is the latest error, if any.
+    /// Explains why the member has nothing to read. `trouble` is the latest error, if any.
     fn why(self, trouble: Option<&str>) -> String {
         match (self, trouble) {
             (Self::ForPartition, _) => "all partitions are assigned to other members".to_owned(),
@@ -76,7 +76,7 @@ enum End {
     StdoutClosed,
 }
 
-/// What one command has read.
+/// The reading progress of one `consume` command.
 struct Progress {
     left: u64,
     /// The next offset to print in each partition of the last poll, or `None` if the whole poll was

@@ -11,7 +11,8 @@ use kuorum_client::{Consumer, ConsumerConfig, OffsetReset, StartAt, TopicPartiti
 use super::{POLL_TIMEOUT, names};
 use crate::failure::{Failure, STATUS_HINT};
 
-/// The smallest window: one more round trip costs more than reading this many records.
+/// The size of the first search window, in offsets. A smaller one would not pay, because a round
+/// trip costs more than reading this many records.
 const FIRST_WINDOW: i64 = 64;
 
 /// The search in one partition.
@@ -65,14 +66,15 @@ impl Search {
     }
 }
 
-/// For each partition the offset of the `count`th record before its end.
+/// Returns, for each partition, the offset of the `count`th record before its end.
 pub(super) async fn starts(
     mut config: ConsumerConfig,
     ends: &BTreeMap<TopicPartition, i64>,
     count: u64,
     timeout: Duration,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
-    // A fetch at the end of one window must not delay the next.
+    // Keep the fetch wait short, so that a fetch waiting at the end of the log does not delay the
+    // next search window.
     config.own.fetch_max_wait = Duration::from_millis(10);
     config.own.auto_offset_reset = OffsetReset::Earliest;
     let mut consumer = Consumer::new(config);

@@ -98,7 +98,7 @@ pub(super) async fn probe(
 /// firewall or a wrong address.
 async fn accepts_and_ignores(address: &str) -> bool {
     const TIMEOUT: Duration = Duration::from_secs(1);
-    /// ApiVersions, version 0, without a client id.
+    /// An encoded ApiVersions request, version 0, without a client id.
     const REQUEST: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
     let address = address.to_owned();
     let probe = move || {

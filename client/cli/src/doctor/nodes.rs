@@ -82,7 +82,8 @@ pub(super) async fn probe(
                 break;
             }
         }
-        // Clients do not need this port, so a firewall may rightly block it.
+        // Report an unreachable HTTP port as skipped: clients do not need it, so a firewall may
+        // rightly block it.
         skipped(subject, &why.unwrap_or_default())
     });
     findings.extend(join_all(probes).await.into_iter().flatten());

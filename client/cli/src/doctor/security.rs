@@ -25,7 +25,7 @@ pub(super) async fn probe(admin: &Admin) -> Vec<Finding> {
 }
 
 fn findings(session: &Session, report: &AuditReport) -> Vec<Finding> {
-    // Local clients of a cluster without any security are what its owner intends.
+    // On a cluster without any security, clients on loopback are intended and are not reported.
     let is_open = session.authorizer == "off" && session.mechanism == "none";
     let is_loopback = |text: &str| text.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let mut clients = BTreeMap::new();

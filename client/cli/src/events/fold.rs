@@ -93,7 +93,7 @@ pub(super) fn folded(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     lines
 }
 
-/// A line for each of these events.
+/// Returns one line per event, without merging.
 pub(super) fn each(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     let lines = events.into_iter().map(|event| Line::new(event, None));
     lines.collect()
@@ -176,7 +176,7 @@ mod tests {
             event(8, 1, ("payments", 1), "isr_shrunk", &shrunk([2, 3, 1])),
             event(9, 900, (INTERNAL, 0), "isr_expanded", &grown),
             event(10, 9_000, (INTERNAL, 1), "isr_expanded", &grown),
-            // Again, and much later.
+            // One event repeats a partition, and the last one comes much later.
             event(11, 9_100, (INTERNAL, 1), "isr_expanded", &grown),
             event(12, 30_000, (INTERNAL, 2), "isr_expanded", &grown),
         ];

@@ -34,7 +34,7 @@ pub(super) struct Reading {
 /// How many offsets of a log are left to read, if that is known.
 fn left(log: &Range<i64>, committed: Option<i64>) -> Option<i64> {
     match committed {
-        // The consumer's reset position is unknown.
+        // The committed offset is past the end, so the consumer will reset to an unknown position.
         Some(committed) if committed > log.end => None,
         Some(committed) => Some(log.end - committed.max(log.start)),
         // Without a committed offset, the consumer may start anywhere.
@@ -111,7 +111,8 @@ pub(super) struct Description {
 }
 
 impl Description {
-    /// `billing  Stable  2 members (range)  12 records to read  coordinator 1`
+    /// Formats the heading, such as `billing  Stable  2 members (range)  12 records to read`,
+    /// followed by the coordinator.
     pub(super) fn title(&self) -> String {
         let protocol = match self.protocol.as_str() {
             "" => String::new(),

@@ -42,7 +42,7 @@ async fn fetch(global: &Global) -> Result<(Admin, String), Failure> {
     Ok((admin, quorum.cluster_id))
 }
 
-/// All groups by name.
+/// Fetches all groups from the admin API, by name.
 pub(super) async fn all(global: &Global) -> Result<Found<BTreeMap<String, Group>>, Failure> {
     let (admin, cluster_id) = fetch(global).await?;
     let mut found = BTreeMap::new();
@@ -61,7 +61,7 @@ pub(super) async fn all(global: &Global) -> Result<Found<BTreeMap<String, Group>
     }
 }
 
-/// One group.
+/// Fetches one group from the admin API.
 pub(super) async fn one(global: &Global, group: &str) -> Result<Found<GroupDetail>, Failure> {
     let (admin, cluster_id) = fetch(global).await?;
     let path = format!("/groups/{}", percent_encoded(group));

@@ -333,7 +333,8 @@ mod tests {
     #[test]
     fn offsets_are_clamped_to_the_log() {
         let rows = [
-            // (to, committed, new, whether something is said of it); the log has records 10 to 99
+            // (target, committed offset, new offset, expected remark). The log has offsets 10 to
+            // 99.
             (ResetTarget::Earliest, Some(50), Some(10), None),
             (ResetTarget::Latest, None, Some(100), None),
             (ResetTarget::Offset(70), Some(50), Some(70), None),
@@ -362,7 +363,7 @@ mod tests {
                 None,
                 Some("no committed offset"),
             ),
-            // Retention went on, or an unclean election took the end away.
+            // The committed offset is outside the log, as after retention or an unclean election.
             (ResetTarget::Shift(0), Some(4), Some(10), Some("before")),
             (ResetTarget::Shift(0), Some(200), Some(100), Some("past")),
         ];

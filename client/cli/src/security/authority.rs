@@ -24,7 +24,7 @@ const HOSTS_COMMENT: &str = "# Hosts:";
 /// A machine that gets a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
-    /// The name of its directory.
+    /// The name of the node's output directory.
     pub(super) name: String,
     /// The node's host names and addresses other than `name`.
     hosts: Vec<String>,
@@ -83,7 +83,7 @@ fn host(text: &str) -> Result<String, String> {
 }
 
 pub(super) struct Authority {
-    /// Its certificate, or a trust store that contains it.
+    /// The authority's certificate, or a trust store that contains it.
     pub(super) pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -98,7 +98,8 @@ impl Authority {
         })
     }
 
-    /// Returns `None` unless `pem` has a certificate that [`Self::generate`] made for this key.
+    /// Loads an existing authority. Returns `None` unless `pem` has a certificate that
+    /// [`Self::generate`] made for this key.
     pub(super) fn open(pem: String, key: &str) -> Option<Self> {
         let key = KeyPair::from_pem(key).ok()?;
         let is_pair = certificates(&pem).any(|(_, der)| is_certificate_of(&der, &key));

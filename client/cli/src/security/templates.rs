@@ -37,21 +37,21 @@ super.users=User:{ADMIN}
     )
 }
 
-/// The first user.
+/// The cluster's first user, with a generated password.
 pub(super) struct Administrator {
     password: Secret,
 }
 
 impl Administrator {
     pub(super) fn generate() -> Self {
-        // A leading dash would look like an option on a command line.
+        // Remove punctuation, because a leading dash would look like an option on a command line.
         let password = kuorum_security::nonce().replace(['-', '_'], "");
         Self {
             password: password.into(),
         }
     }
 
-    /// One argument of `--add-scram` per line.
+    /// Returns this user's `--add-scram` arguments, one per line.
     pub(super) fn add_scram(&self) -> String {
         let lines = ScramMechanism::ALL.map(|mechanism| {
             let salt = random_salt();

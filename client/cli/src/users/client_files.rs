@@ -22,7 +22,8 @@ pub(super) struct Login<'a> {
     pub(super) mechanism: &'a str,
 }
 
-/// Files under temporary names, and their final paths. They are deleted if they are dropped.
+/// Client config files under temporary names, each with its final path. Dropping this value deletes
+/// the temporary files.
 #[derive(Debug)]
 pub(super) struct ClientFiles(Vec<(NamedTempFile, PathBuf)>);
 
@@ -66,7 +67,7 @@ impl ClientFiles {
         Ok(Self(files))
     }
 
-    /// Gives the files their final names, and returns those.
+    /// Renames the files to their final paths, and returns those paths.
     pub(super) fn commit(self) -> Result<Vec<PathBuf>, Failure> {
         let persist = |(file, path): (NamedTempFile, PathBuf)| match file.persist(&path) {
             Ok(_) => Ok(path),
@@ -83,7 +84,8 @@ fn cannot_write(path: &Path, error: &io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 
-/// The absolute path of the caller's trust store, if it is PEM, which both clients can read.
+/// Returns the absolute path of the caller's trust store if it is a PEM file, the format that both
+/// the Java client and librdkafka can read.
 fn pem_file(security: &ClientSecurity) -> Option<String> {
     let Source::File(path) = &security.tls.trust_store.as_ref()?.source else {
         return None;
@@ -93,7 +95,7 @@ fn pem_file(security: &ClientSecurity) -> Option<String> {
     path.into_os_string().into_string().ok()
 }
 
-/// Returns the text of Java's file and of librdkafka's.
+/// Returns the contents of the config files for the Java client and for librdkafka.
 fn render(
     login: &Login<'_>,
     bootstrap: Option<&str>,

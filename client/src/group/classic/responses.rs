@@ -267,8 +267,8 @@ impl Classic {
             decode_assignment(&response.assignment).map_err(|error| error.to_string())?;
         let revoking: BTreeSet<_> = self.holdings.held.difference(&assigned).cloned().collect();
         if !revoking.is_empty() {
-            // Added partitions arrive with the next rebalance, which starts once these are
-            // released.
+            // Release the revoked partitions first. The rebalance that follows delivers any added
+            // partitions.
             self.release(now, revoking);
             return Ok(());
         }
@@ -314,7 +314,8 @@ impl Classic {
         result: Result<HeartbeatResponse, String>,
     ) {
         self.heartbeat.in_flight = false;
-        // While JoinGroup is in flight, its response decides the member's state.
+        // Ignore heartbeat results while JoinGroup is in flight, because the JoinGroup response
+        // decides the member's state.
         let is_joining = matches!(self.phase, Phase::Joining) && self.requested;
         let is_current = ticket.turn == self.turn && !is_joining;
         let code = result.map(|response| ErrorCode::from(response.error_code));
@@ -375,7 +376,8 @@ impl Classic {
             Reaction::Refused if code != ErrorCode::FencedInstanceId => {
                 return self.holdings.commits.refuse(code);
             }
-            // The pending JoinGroup response will bring the new generation.
+            // Retry the commit, because the pending JoinGroup response will bring the new
+            // generation.
             Reaction::LeftBehind if self.closing.is_some() => self.holdings.commits.again(),
             Reaction::LeftBehind | Reaction::Forgotten | Reaction::Refused if is_leaving => {
                 return self.holdings.commits.refuse(code);

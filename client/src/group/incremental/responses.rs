@@ -55,7 +55,7 @@ impl Incremental {
         let response = result.inspect_err(|_| self.beat_now())?;
         let code = ErrorCode::from(response.error_code);
         let is_fenced = matches!(code, ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId)
-            // Kafka returns this to a former member of a deleted group.
+            // Kafka returns `GROUP_ID_NOT_FOUND` to a former member of a deleted group.
             || (code == ErrorCode::GroupIdNotFound && self.epoch > JOIN);
         match beat {
             None | Some(Beat::Outdated) => return Ok(()),
@@ -103,8 +103,8 @@ impl Incremental {
                 })
                 .collect();
             if !self.assigned.is_subset(&assigned) {
-                // A removed partition may come back with newer offsets than the in-flight lookup
-                // returns.
+                // Abandon the in-flight offset lookup. A removed partition may be assigned again
+                // later, with newer offsets than that lookup returns.
                 self.lookup = None;
             }
             self.assigned = assigned;

@@ -71,7 +71,7 @@ struct World {
     plan: Plan<()>,
     logs: Vec<Log>,
     working: Vec<Option<Job<()>>>,
-    /// How many of ten records fail.
+    /// How many out of every ten records fail, on average.
     failures: u64,
 }
 

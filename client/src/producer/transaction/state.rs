@@ -81,7 +81,7 @@ enum CommitResult {
 enum RequestKind {
     InitProducerId,
     Partitions(BTreeSet<Key>),
-    /// AddOffsetsToTxn.
+    /// An AddOffsetsToTxn request, which adds a consumer group to the transaction.
     Group,
     Offsets,
     End {

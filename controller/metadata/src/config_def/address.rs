@@ -54,9 +54,9 @@ impl std::fmt::Display for ListenAddress {
 /// One controller of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Its `node.id`.
+    /// The controller's `node.id`.
     pub id: u64,
-    /// Its `controller.listener`.
+    /// The controller's `controller.listener`.
     pub address: ListenAddress,
 }
 

@@ -28,11 +28,11 @@ pub enum Scope {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
     Boolean,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short {
         min: i64,
     },
-    /// 32 bits.
+    /// A 32-bit integer.
     Int {
         min: i64,
     },
@@ -43,7 +43,7 @@ pub enum Kind {
         max: i64,
         or: Option<i64>,
     },
-    /// 64 bits.
+    /// A 64-bit integer.
     Long {
         min: i64,
     },
@@ -115,7 +115,8 @@ pub enum KeyDefault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: &'static str,
-    /// 1, or the milliseconds of a minute or an hour.
+    /// The multiplier to the topic key's unit: 1 for the same unit, or the number of milliseconds
+    /// in a minute or an hour.
     pub factor: i64,
 }
 
@@ -150,7 +151,7 @@ pub(super) const fn is(name: &'static str) -> Synonym {
     Synonym { name, factor: 1 }
 }
 
-/// The default of limits that are off.
+/// The largest 64-bit integer, used as the default of limits that are disabled.
 pub(super) const LONG_MAX: &str = "9223372036854775807";
 pub(super) const INT_MAX: &str = "2147483647";
 
@@ -185,7 +186,8 @@ impl ConfigKey {
         }
     }
 
-    /// Lets a broker key be changed without a restart. Its users must read it from the image.
+    /// Lets a broker key be changed without a restart. Code that uses the key must read it from the
+    /// metadata image.
     pub(super) const fn dynamic(self) -> Self {
         Self {
             scope: Scope::BrokerLive,

@@ -121,7 +121,8 @@ pub(super) enum Role {
 #[derive(Debug)]
 pub(super) struct Endpoint {
     name: String,
-    /// The name in the protocol map and in prefixes.
+    /// The listener's name as written in `listener.security.protocol.map` and in
+    /// `listener.name.<name>.` prefixes.
     configured_name: String,
     address: ListenAddress,
     role: Role,

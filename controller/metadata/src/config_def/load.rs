@@ -166,7 +166,8 @@ fn unknown(raw: &RawConfig, name: &str) -> ConfigError {
         file_key(name).is_some_and(ConfigKey::is_sensitive)
     });
     match raw.line(name) {
-        // A multi-line key or JAAS entry without backslashes reads as keys, which must stay secret.
+        // Report only the line number. A multi-line private key or JAAS entry without trailing
+        // backslashes is parsed as setting names, so the name may be part of a secret.
         Some(line) if has_secrets && suggestion.is_none() && !name.contains('.') => ConfigError {
             key: None,
             message: format!(

@@ -9,7 +9,7 @@ use kuorum_security::Secret;
 
 use super::error::{ConfigError, ConfigErrors};
 
-/// Stands for bytes that are not UTF-8.
+/// The character that replaces bytes that are not valid UTF-8.
 const UNREADABLE: char = char::REPLACEMENT_CHARACTER;
 
 const INVALID_ESCAPE: &str = r"invalid \u escape; write a literal backslash as \\";

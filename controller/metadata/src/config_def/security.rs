@@ -34,11 +34,11 @@ choice!(AuthorizerMode { "enforce" => Enforce, "audit" => Audit });
 /// The TLS options for connecting to other nodes. `None` means plaintext.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeTls {
-    /// For `controller.listener`.
+    /// The options for connecting to a controller's `controller.listener`.
     pub controllers: Option<TlsOptions>,
-    /// For the inter-broker listener.
+    /// The options for connecting to a broker's inter-broker listener.
     pub brokers: Option<TlsOptions>,
-    /// For a broker's `http.listener`.
+    /// The options for connecting to a broker's `http.listener`.
     pub broker_http: Option<TlsOptions>,
 }
 
@@ -100,7 +100,8 @@ settings! {
 
 impl FromValue for BTreeSet<Principal> {
     fn from_value(name: &str, text: &str) -> Result<Self, String> {
-        // A subject contains commas, so a comma-separated list would pass for one long principal.
+        // Reject commas as separators. Certificate subjects contain commas, so such a list would be
+        // read as one long principal.
         if text.replace(' ', "").contains(",User:") {
             return Err(format!("{name}: separate principals with `;`, not `,`"));
         }
@@ -130,7 +131,8 @@ impl NodeTls {
             let found = candidates
                 .map(|listener| Prefixed::new(values, listener).dial_options())
                 .find(|options| options.key_store.is_some());
-            // An earlier problem may be the reason why the key store is missing.
+            // Report a missing key store only if there is no earlier problem, which may have caused
+            // it.
             if found.is_none() && values.problems.is_empty() {
                 let key = "ssl.keystore.location";
                 let message =

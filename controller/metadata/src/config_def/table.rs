@@ -129,7 +129,7 @@ impl FromValue for u64 {
 }
 
 impl FromValue for Duration {
-    /// The key's name gives the unit.
+    /// Parses a duration in the unit that the key's name ends with, such as `ms`.
     fn from_value(name: &str, text: &str) -> Result<Self, String> {
         let count: u64 = parse(name, text)?;
         match name.rsplit('.').next() {
@@ -158,7 +158,8 @@ impl FromValue for Vec<String> {
 
 impl FromValue for Vec<PathBuf> {
     fn from_value(name: &str, text: &str) -> Result<Self, String> {
-        // A bracket would become part of a relative path, and the data would be stored there.
+        // Reject `[a,b]`, because the bracket would become part of a relative path and data would
+        // be stored there.
         if text.starts_with('[') {
             return Err(format!(
                 "{name} must be a comma-separated list of directories, without brackets"

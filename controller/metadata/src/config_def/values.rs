@@ -16,7 +16,7 @@ use super::table::FromValue;
 pub(super) struct Values {
     /// The values that the file sets.
     explicit: BTreeMap<String, Secret>,
-    /// The same values for DescribeConfigs, with secrets replaced by empty strings.
+    /// The values that the file sets, for DescribeConfigs, with secrets replaced by empty strings.
     pub given: BTreeMap<String, String>,
     pub defaults: BTreeMap<&'static str, &'static str>,
     /// The content of each `sasl.jaas.file`, by its key.

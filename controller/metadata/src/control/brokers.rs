@@ -177,8 +177,8 @@ fn revoke_roles(
             change.unfilled = Some([&partition.unfilled[..], &[id]].concat());
         }
         if !intact && elected.leader.is_none() {
-            // Shows the operator which replicas were complete. The most recently removed one comes
-            // last.
+            // `last_known_elr` shows the operator which replicas used to be complete. The most
+            // recently removed one comes last.
             let mut last_known = partition.last_known_elr.clone();
             last_known.retain(|member| *member != id);
             last_known.push(id);
@@ -206,12 +206,12 @@ fn state_by_directory(
 ) -> LogState {
     let is_back = |directory: &DirectoryId| request.directories.contains(directory);
     match (partition.directory(request.broker_id), known) {
-        // The replica never held any data.
+        // A replica whose directory is `LOST` never held any data, so it has lost none.
         (Some(DirectoryId::LOST), _) => LogState::Intact,
         (Some(directory), _) if is_back(&directory) => LogState::Intact,
         (Some(_), _) if request.some_offline => LogState::Unreadable,
-        // The broker reports missing logs itself. This one may have been moved to another
-        // directory.
+        // The recorded directory is gone, but the log may have been moved to another one. If the
+        // log is missing, the broker reports that itself.
         (Some(_), _) => LogState::Behind,
         (None, Some(known)) if known.directories.iter().all(is_back) => LogState::Intact,
         (None, _) => LogState::Empty,

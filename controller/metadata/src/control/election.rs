@@ -50,7 +50,7 @@ pub enum Policy {
 /// The settings that govern a partition's leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ElectionConfig {
-    /// What to do when no member of ISR ∪ ELR can lead.
+    /// The policy that applies when no member of the ISR or the ELR can lead.
     pub policy: Policy,
     /// `min.insync.replicas`, but never more than there are replicas.
     pub min_isr: usize,
@@ -66,15 +66,15 @@ impl ElectionConfig {
     }
 }
 
-/// What an election decided.
+/// The result of a leader election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Elected {
     /// `None` if no replica is eligible.
     pub leader: Option<BrokerId>,
-    /// The ISR under that leader.
+    /// The ISR after the election.
     pub isr: Vec<BrokerId>,
-    /// The ELR under that leader.
+    /// The ELR after the election.
     pub elr: Vec<BrokerId>,
     /// Whether the leader may lack records.
     pub unclean: bool,
@@ -370,7 +370,8 @@ pub fn reconcile_partition(
             Eligibility::Active | Eligibility::Draining
         )
     });
-    // The minimum ISR may have been lowered, or the partition may have fewer replicas now.
+    // A non-empty ELR must be cleared once the ISR meets the minimum. That can happen without an
+    // ISR change, if the minimum was lowered or the partition has fewer replicas.
     let elr_stays = partition.elr.is_empty()
         || partition.isr.len() < effective_min_isr(image, topic, partition);
     if leader_stays && members_stay && elr_stays {

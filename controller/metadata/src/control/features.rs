@@ -26,7 +26,7 @@ pub struct Feature {
 
 /// Every feature of this build.
 pub const FEATURES: [Feature; 3] = [
-    // Kafka's 4.0-IV3.
+    // Level 25 is Kafka's metadata version 4.0-IV3.
     Feature {
         name: METADATA_VERSION,
         min_level: 25,
@@ -39,7 +39,7 @@ pub const FEATURES: [Feature; 3] = [
         min_level: 0,
         max_level: 2,
     },
-    // An upgraded cluster stays at 0 until an operator raises it.
+    // An upgraded cluster stays at level 0 of this feature until an operator raises it.
     Feature {
         name: KUORUM_VERSION,
         min_level: 0,

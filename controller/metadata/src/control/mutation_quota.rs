@@ -20,7 +20,8 @@ const IDLE_MS: i64 = 3_600_000;
 /// The usage of all clients. It is soft state: a new active controller starts with full buckets.
 #[derive(Debug)]
 pub struct MutationQuotas {
-    /// Keyed by a hash of the names, whose length clients choose.
+    /// The token buckets, keyed by a hash of the user and client id, because clients could make
+    /// those names arbitrarily long.
     buckets: Buckets<u64, TokenBucket>,
     hasher: RandomState,
 }
@@ -129,7 +130,8 @@ fn only(command: &Command, admitted: &[bool]) -> Command {
     command
 }
 
-/// Puts the results of the admitted topics into `all`, and refuses its other successes.
+/// Copies the results of the admitted topics from `decided` into `all`. Other topics that would
+/// have succeeded get `refusal`.
 fn merge(all: &mut CommandReply, decided: CommandReply, admitted: &[bool], refusal: &Outcome) {
     fn each<T>(all: &mut [T], decided: Vec<T>, admitted: &[bool], refuse: impl Fn(&mut T)) {
         let mut decided = decided.into_iter();

@@ -240,7 +240,7 @@ impl Placer {
     }
 }
 
-/// Whether these brokers can each carry one more replica.
+/// Checks that each of these brokers has capacity for one more replica.
 pub(super) fn check_capacity(image: &MetadataImage, added: &[BrokerId]) -> Result<(), Refusal> {
     let told = |broker: &BrokerImage| {
         let holds = image.load(broker.id).replicas;

@@ -53,7 +53,8 @@ pub fn reserve(
     }
     let name = match into_target().next() {
         None => item.to_owned(),
-        // Other records were salvaged under the same id.
+        // Different records were already replayed under the same item id, so add the last leader
+        // epoch to make the name unique.
         Some(_) => format!("{item}.{}", history.last_epoch()),
     };
     let topic = image.topic_by_id(target).ok_or_else(|| {

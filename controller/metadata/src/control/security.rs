@@ -68,7 +68,8 @@ pub fn delete_acls(
     filters: &[AclFilter],
 ) -> Decision<Vec<DeleteAclsResult>> {
     let mut removed = BTreeSet::new();
-    // An ACL counts once per filter that matches it, because the reply is stored in the log too.
+    // Count an ACL once per matching filter, because the reply lists it that often and is stored in
+    // the log too.
     let mut listed = 0;
     let mut delete = |filter: &AclFilter| -> Result<Vec<AclBinding>, Refusal> {
         check_request(image, filters.len())?;

@@ -90,7 +90,7 @@ fn isr_difference(before: &PartitionImage, after: &PartitionImage, kinds: &mut V
         partition_epoch: after.partition_epoch,
     };
     if was == is {
-        // An ISR in another order is the same ISR.
+        // The ISR has the same members, perhaps in another order, so only the ELR can have changed.
         if set(&before.elr) != set(&after.elr) {
             kinds.push(EventKind::ElrChanged {
                 elr: after.elr.clone(),

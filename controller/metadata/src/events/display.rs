@@ -263,7 +263,7 @@ impl EventKind {
     }
 }
 
-/// `1 partition`, `2 partitions`.
+/// Formats a count with its noun, such as `1 partition` or `2 partitions`.
 struct Counted(usize, &'static str, &'static str);
 
 impl fmt::Display for Counted {

@@ -134,7 +134,7 @@ pub enum EventKind {
         epoch: Option<LeaderEpoch>,
         leader_epoch: LeaderEpoch,
         unclean: bool,
-        /// By the broker's clock.
+        /// The time of the truncation, by the broker's clock.
         happened_at_ms: Timestamp,
     },
     /// A follower discarded its log and restarted at a new offset. See
@@ -143,7 +143,7 @@ pub enum EventKind {
         from: Offset,
         to: Offset,
         leader_epoch: LeaderEpoch,
-        /// By the broker's clock.
+        /// The time of the restart, by the broker's clock.
         happened_at_ms: Timestamp,
     },
     /// A replica salvaged the records it had to truncate after an unclean election. See
@@ -154,20 +154,20 @@ pub enum EventKind {
         end_offset: Offset,
         bytes: u64,
         complete: bool,
-        /// By the broker's clock.
+        /// The time at which the records were salvaged, by the broker's clock.
         happened_at_ms: Timestamp,
     },
     /// A replica failed to salvage truncated records. See
     /// [`crate::record::BrokerEventKind::SalvageFailed`].
     SalvageFailed {
-        /// By the broker's clock.
+        /// The time of the failure, by the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// A salvaged item is gone; [`crate::record::BrokerEventKind::SalvageDeleted`].
+    /// A salvaged item was deleted. See [`crate::record::BrokerEventKind::SalvageDeleted`].
     SalvageDeleted {
         item: String,
         records: Option<u64>,
-        /// By the broker's clock.
+        /// The time of the deletion, by the broker's clock.
         happened_at_ms: Timestamp,
     },
     /// Retention deleted records of a partition; [`crate::record::DeletedRecords`].
@@ -178,7 +178,7 @@ pub enum EventKind {
         reason: DeletionReason,
         /// The largest timestamp among the deleted records, if any had one.
         newest_timestamp_ms: Option<Timestamp>,
-        /// By the broker's clock.
+        /// The time of the deletion, by the broker's clock.
         happened_at_ms: Timestamp,
     },
     /// A consumer group began a new generation; [`crate::record::GroupRebalance`].
@@ -196,7 +196,7 @@ pub enum EventKind {
         producer_id: ProducerId,
         producer_epoch: ProducerEpoch,
         timeout_ms: i32,
-        /// By the clock of the broker that coordinates it.
+        /// The time of the abort, by the transaction coordinator's clock.
         happened_at_ms: Timestamp,
     },
     /// A transactional producer lost its id to another one; [`crate::record::FencedProducer`].
@@ -204,7 +204,7 @@ pub enum EventKind {
         transactional_id: String,
         producer_id: ProducerId,
         producer_epoch: ProducerEpoch,
-        /// By the clock of the broker that coordinates it.
+        /// The time at which the producer was fenced, by the transaction coordinator's clock.
         happened_at_ms: Timestamp,
     },
     /// A salvaged item is being replayed into a topic.
@@ -233,11 +233,11 @@ pub enum EventKind {
         value: Option<QuotaValue>,
         previous_value: Option<QuotaValue>,
     },
-    /// One entry had more events than an id can count.
+    /// Events were dropped, because one log entry produced more than event ids can number.
     Gap { missing: usize },
 }
 
-/// The ISR before and after.
+/// The ISR before and after a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IsrChange {
     pub isr: Vec<BrokerId>,
@@ -249,7 +249,7 @@ pub struct IsrChange {
 }
 
 impl EventKind {
-    /// Every kind's name, as in `type`.
+    /// The names of all event kinds, as they appear in the JSON field `type`.
     pub const NAMES: [&str; 41] = [
         "controller_changed",
         "feature_finalized",
@@ -294,7 +294,7 @@ impl EventKind {
         "gap",
     ];
 
-    /// The kind's name, as in `type`.
+    /// Returns the kind's name, as it appears in the JSON field `type`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::ControllerChanged { .. } => "controller_changed",

@@ -216,7 +216,7 @@ impl fmt::Debug for Acls {
 pub struct AuthorizerOptions {
     /// `super.users`: principals such as `User:admin`.
     pub super_users: BTreeSet<String>,
-    /// `allow.everyone.if.no.acl.found`
+    /// The value of `allow.everyone.if.no.acl.found`.
     pub allow_everyone_if_no_acl_found: bool,
 }
 

@@ -42,17 +42,18 @@ pub fn replication_factor_key(topic: &str) -> &'static str {
 /// Where a value comes from. The numbers are those of DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
-    /// 1: the topic's override.
+    /// The topic's override.
     Topic = 1,
-    /// 2: one broker's dynamic value.
+    /// One broker's dynamic value.
     Broker = 2,
-    /// 3: the cluster's dynamic default.
+    /// The cluster's dynamic default.
     ClusterDefault = 3,
-    /// 4: a config file. For cluster-wide settings, the value recorded from the controller's file.
+    /// A config file. For cluster-wide settings, this is the value recorded from the controller's
+    /// file.
     File = 4,
-    /// 5: built in.
+    /// The built-in default.
     BuiltIn = 5,
-    /// 8: the group's override.
+    /// The group's override.
     Group = 8,
 }
 
@@ -63,7 +64,7 @@ pub struct EffectiveValue {
     /// `None` if the setting is unset and falls back to another key.
     pub value: Option<String>,
     pub source: ConfigSource,
-    /// Whether it can only be changed in a file.
+    /// Whether the setting can be changed only in a config file.
     pub read_only: bool,
     /// All values of this setting, in order of precedence.
     pub synonyms: Vec<ConfigSynonym>,

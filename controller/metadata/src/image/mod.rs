@@ -58,10 +58,10 @@ pub struct MetadataImage {
     pub(crate) deleted_topics: Vector<TopicId>,
     pub(crate) configs: OrdMap<ConfigResource, OrdMap<String, String>>,
     pub(crate) producer_ids: Option<ProducerIdsImage>,
-    /// By item and target.
+    /// The salvage replays, by item name and target topic.
     pub(crate) salvage_replays: OrdMap<(String, TopicId), SalvageReplayImage>,
     pub(crate) acls: Acls,
-    /// By user. A user without credentials has no entry.
+    /// The SCRAM credentials, by user. A user without credentials has no entry.
     pub(crate) scram: OrdMap<String, Arc<BTreeMap<ScramMechanism, ScramCredential>>>,
     pub(crate) scram_salt_key: Option<Arc<Secret>>,
     pub(crate) quotas: Quotas,
@@ -72,13 +72,13 @@ pub struct MetadataImage {
 pub struct BrokerImage {
     pub id: BrokerId,
     pub incarnation_id: IncarnationId,
-    /// The offset of its registration.
+    /// The broker epoch, which is the offset of the broker's registration.
     pub epoch: BrokerEpoch,
     pub listeners: Vec<Listener>,
     /// The `host:port` of the broker's health and metrics endpoints.
     pub http: String,
     pub rack: Option<String>,
-    /// Its online log directories.
+    /// The broker's online log directories.
     pub directories: Vec<DirectoryId>,
     /// A fenced broker leads nothing and is in no ISR that has a leader.
     pub fenced: bool,
@@ -107,7 +107,7 @@ pub struct TopicImage {
 /// A partition's state; the fields are those of [`crate::record::PartitionRecord`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
-    /// In assignment order; the first is the preferred leader.
+    /// The replicas in assignment order. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
     /// The directory of each replica, in the order of `replicas`. Zero until the broker reports it.
     pub directories: Vec<DirectoryId>,
@@ -132,9 +132,9 @@ pub struct PartitionImage {
 /// The number of replicas assigned to a broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerLoad {
-    /// Partitions of which it has a replica.
+    /// The number of partitions that have a replica on the broker.
     pub replicas: usize,
-    /// Partitions for which the broker is the preferred leader.
+    /// The number of partitions for which the broker is the preferred leader.
     pub preferred: usize,
 }
 
@@ -143,7 +143,7 @@ pub struct BrokerLoad {
 pub struct ProducerIdsImage {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// Where the next block begins.
+    /// The first producer id of the next block.
     pub next: ProducerId,
 }
 
@@ -166,7 +166,7 @@ pub struct SalvageReplayImage {
     pub replayed: Option<SalvageReplayedImage>,
 }
 
-/// The end of a replay.
+/// The result of a finished salvage replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SalvageReplayedImage {
     pub records: u64,

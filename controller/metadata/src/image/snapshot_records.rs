@@ -184,7 +184,8 @@ impl MetadataImage {
     pub fn digest(&self) -> u64 {
         let mut digest = 0xcbf2_9ce4_8422_2325_u64;
         for record in self.to_records() {
-            // Snapshots of older releases omit deleted topics, so upgraded nodes may differ here.
+            // Skip deleted topics. Snapshots of older releases omit them, so upgraded nodes may
+            // remember different ones.
             if matches!(record, MetadataRecord::RemoveTopic { .. }) {
                 continue;
             }

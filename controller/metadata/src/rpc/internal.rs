@@ -118,9 +118,9 @@ pub struct PartitionReport {
 pub struct SilentTransaction {
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// The offset of its first record in this partition.
+    /// The offset of the transaction's first record in this partition.
     pub start_offset: i64,
-    /// The time since its producer last wrote to this partition.
+    /// The time since the transaction's producer last wrote to this partition.
     pub idle_ms: i64,
 }
 
@@ -229,9 +229,9 @@ pub struct ProducerTransaction {
     pub id: String,
     pub state: String,
     pub timeout_ms: i64,
-    /// How long its transaction has been open, if it is.
+    /// How long the producer's transaction has been open, or `None` if none is open.
     pub open_ms: Option<i64>,
-    /// Whether its transaction is open and includes the queried partition.
+    /// Whether the producer has an open transaction that includes the queried partition.
     #[serde(rename = "holds")]
     pub includes_partition: bool,
 }
@@ -308,7 +308,7 @@ pub struct SegmentQuery {
     pub max_bytes: Option<usize>,
 }
 
-/// Selects records to return as a batch of a producer. Its base sequence is `from`.
+/// Selects salvaged records to return as one producer batch, whose base sequence is `from`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchQuery {
     /// The index of the first record to return.

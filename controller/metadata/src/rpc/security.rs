@@ -55,7 +55,8 @@ pub enum WarningKind {
     CertificateExpiring,
     CertificateNotReloaded,
     AuditMode,
-    /// Only the health check finds this, because it compares the nodes' reports.
+    /// A node has no authorizer although others do. Only the health check reports this, because it
+    /// takes a comparison of the nodes' reports.
     AuthorizerMissing,
 }
 

@@ -84,7 +84,7 @@ struct Leading {
     partition_epoch: PartitionEpoch,
     isr: BTreeSet<BrokerId>,
     elr: Vec<BrokerId>,
-    /// The replicas that are also in the ISR if the pending proposal was accepted.
+    /// The replica that is also in the ISR if the pending proposal was accepted.
     joining: Option<BrokerId>,
     pending: bool,
     start: usize,
@@ -294,7 +294,7 @@ impl History {
             .map(|decision| self.world.commit(decision).partitions.remove(0));
         let leading = self.brokers.get_mut(&id).unwrap().leading.as_mut().unwrap();
         match reply {
-            // INELIGIBLE_REPLICA: certainly not applied.
+            // Error 107 is INELIGIBLE_REPLICA, so the proposal was certainly not applied.
             Some(result) if result.error == 107 => {
                 leading.pending = false;
                 leading.joining = None;

@@ -162,7 +162,7 @@ fn a_broker_with_its_defaults() {
     assert!(config.auto_create_topics_enable);
 }
 
-/// The files that are shipped, with their placeholders filled in.
+/// Loads the shipped config files, with their placeholders filled in.
 #[test]
 fn the_shipped_files_are_valid() {
     let fill = |text: &str| {
@@ -1003,7 +1003,8 @@ fn a_lag_that_is_taken_back_counts_no_more() {
     assert_eq!(stored(&world), "max.compaction.lag.ms=8");
 }
 
-/// What `kafka-configs --help` of Kafka 4.4 lists for topics, with the defaults there.
+/// The rows are the topic settings that Kafka 4.4's `kafka-configs --help` lists, with Kafka's
+/// defaults.
 #[test]
 fn a_topic_has_the_settings_of_kafka() {
     let rows = [
@@ -1066,8 +1067,8 @@ fn a_topic_has_the_settings_of_kafka() {
     }
 }
 
-/// What `kafka-configs --help` of Kafka 4.4 lists for brokers: each can be set live, or is refused
-/// with a reason.
+/// Each broker setting that Kafka 4.4's `kafka-configs --help` lists can be set dynamically, or is
+/// refused with a reason.
 #[test]
 fn a_broker_has_the_live_settings_of_kafka() {
     use ConfigResource::ClusterDefault;
@@ -1153,8 +1154,8 @@ fn what_has_no_effect_says_so_where_it_is_described() {
     assert!(found.key.doc.starts_with("No effect"), "{}", found.key.doc);
 }
 
-/// A broker's own settings that can be changed live: its own value, then the cluster's, then its
-/// file.
+/// A dynamic broker setting takes the broker's own value first, then the cluster default, then the
+/// value in the broker's file.
 #[test]
 fn a_live_setting_wins_over_the_file() {
     let key = "producer.id.expiration.ms";

@@ -29,7 +29,7 @@ fn a_broker_follows_only_the_quorum_that_created_its_logs() {
         directories: vec![directory],
         topics: topics.to_vec(),
     };
-    // The owner; whether it accepts this image, and an empty one.
+    // (owner, whether it accepts this image, whether it accepts an empty image)
     let rows = [
         (recorded, true, false),
         (Owner::Quorum(QuorumId(Uuid::from_u128(404))), false, false),

@@ -248,7 +248,7 @@ fn mutations_are_admitted_until_the_bucket_is_in_debt() {
         Some(1.0),
     );
     let mut quotas = MutationQuotas::default();
-    // Milliseconds passed, user, strict, command, errors, throttle time, topics afterwards.
+    // (elapsed ms, user, strict, command, errors, throttle time, topics afterwards)
     #[rustfmt::skip]
     let rows = [
         (0, "alice", true, "validate a:99", &[0_i16][..], 0, ""),

@@ -588,8 +588,8 @@ fn new_partitions_have_as_many_replicas_as_the_moved_ones_will_have() {
     assert_eq!(world.partition("t", 1).replicas.len(), 2);
 }
 
-/// A cluster of six brokers in `racks` racks (none if 0), and topics of 3 replicas, each partition
-/// placed by the product.
+/// Builds a cluster of six brokers in `racks` racks (none if 0), whose partitions have 3 replicas
+/// each and are placed by the controller.
 fn placed(racks: i32, partitions: i32) -> World {
     let mut world = World::new();
     for broker in 1..=6 {

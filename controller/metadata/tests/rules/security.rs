@@ -179,7 +179,8 @@ fn a_request_changes_at_most_ten_thousand_acls() {
 #[test]
 fn scram_rows() {
     let delete = ScramChange::deletion;
-    // Alice starts with a SCRAM-SHA-256 credential. The changes, their errors, and the users left.
+    // Alice starts with a SCRAM-SHA-256 credential. Each row has the changes, their error codes,
+    // and the remaining users.
     let rows: [(Vec<ScramChange>, &[i16], &str); 10] = [
         (vec![upsertion("bob", 2, 16_384)], &[0], "alice bob"),
         (vec![upsertion("bob", 1, 4095)], &[93], "alice"),

@@ -328,8 +328,8 @@ impl World {
     }
 }
 
-/// The first batch of a controller whose peers all run this version. If the quorum has no id yet,
-/// it gets the controller's.
+/// Builds the activation batch of a controller whose peers all run this version. A quorum without
+/// an id gets one derived from `id`.
 pub fn activate(image: &MetadataImage, id: u64, file: &BTreeMap<String, String>) -> RecordBatch {
     let quorum_id = kuorum_protocol::QuorumId(Uuid::from_u128(id.into()));
     activation::activate(image, id, file, &BTreeMap::new(), quorum_id)

@@ -59,8 +59,8 @@ fn report(
         ),
     ];
     reasons.retain(|reason| reason.count > 0);
-    // A power cut can leave a new log without its topic id. That replica is then fetched again from
-    // the leader.
+    // Logs without a topic id get only a note. A power cut can leave a new log in that state, and
+    // the replica is then fetched again from the leader.
     let unidentified = reason("UNIDENTIFIED_LOGS", paths(false), "", "");
     let note = (unidentified.count > 0).then(|| HealthNote {
         code: unidentified.code,

@@ -249,7 +249,7 @@ fn too_few_brokers_are_a_note_until_a_client_waits() {
     let minute = |minutes: u64| Monotonic::default() + Duration::from_secs(minutes * 60);
     for (topic, key) in rows {
         let demand = Demand::default();
-        // The numbers of reasons and notes.
+        // Counts the health reasons and notes.
         let found = |image: &MetadataImage, minutes| {
             let (reasons, notes) = demand.health(image, minute(minutes));
             let causes = reasons.iter().map(|reason| &reason.cause);

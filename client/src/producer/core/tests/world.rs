@@ -147,7 +147,7 @@ impl World {
         };
         let mut core = Core::new(Settings {
             transactional,
-            // One record, a few, or more than the brokers take.
+            // These sizes hold one record, a few records, or more than the brokers accept.
             batch_size: [90, 120, 200][random.below(3) as usize],
             delivery_timeout,
             retry_backoff: ms(10),
@@ -156,7 +156,7 @@ impl World {
         });
         core.set_producer(ProducerId(1), ProducerEpoch(0));
         if random.chance(30) {
-            // The sequence is about to wrap.
+            // Start near `i32::MAX`, so that the sequence number wraps during the run.
             let queue = core.queues.entry(key()).or_insert_with(Queue::new);
             queue.next_sequence = Sequence(i32::MAX - random.below(20) as i32);
         }
