@@ -6,6 +6,7 @@
 
 pub mod client;
 pub mod login;
+mod pending;
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,6 +30,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::pending::PendingConnections;
 use crate::clock::Clock;
 use crate::log_limiter::LogLimiter;
 use crate::server::Peer;
@@ -47,7 +49,8 @@ const PROBES: [&str; 2] = ["/livez", "/readyz"];
 pub struct ServeOptions {
     /// The listener's name.
     pub listener: Arc<str>,
-    /// Connections beyond this wait in the kernel's backlog.
+    /// Connections beyond this wait in the kernel's backlog. One address may hold half of them
+    /// without having sent a request.
     pub max_connections: usize,
     /// The listener's TLS configuration, or `None` for plaintext.
     pub tls: Option<Acceptor>,
@@ -94,6 +97,7 @@ pub async fn serve_with<L: Accepting>(
 ) {
     let permits = Arc::new(Semaphore::new(options.max_connections));
     let shared = Arc::new(Shared {
+        pending: Arc::new(PendingConnections::new(options.max_connections.div_ceil(2))),
         options,
         // This builds the routes once, instead of for every request.
         router: router.with_state(()),
@@ -107,8 +111,11 @@ pub async fn serve_with<L: Accepting>(
             match listener.accept().await {
                 Ok((stream, address)) => {
                     let shared = Arc::clone(&shared);
+                    let evicted = shared.pending.insert(address.ip(), number);
                     connections.spawn(async move {
-                        serve_connection(&shared, stream, address, number).await;
+                        let serving = serve_connection(&shared, stream, address, number);
+                        evicted.run_until_cancelled(serving).await;
+                        shared.pending.remove(address.ip(), number);
                         drop(permit);
                     });
                 }
@@ -134,6 +141,7 @@ pub async fn serve_with<L: Accepting>(
 struct Shared {
     options: ServeOptions,
     router: Router,
+    pending: Arc<PendingConnections>,
     log_limiter: LogLimiter,
     shutdown: CancellationToken,
 }
@@ -182,7 +190,9 @@ where
         timer: Box::pin(sleep_until(deadline)),
     };
     let router = TowerToHyperService::new(shared.router.clone());
+    let pending = Arc::clone(&shared.pending);
     let service = service_fn(move |mut request: Request<Incoming>| {
+        pending.remove(address.ip(), number);
         *lock(&phase) = Phase::Handling;
         request.extensions_mut().insert(peer.clone());
         let is_allowed = !probes_only || PROBES.contains(&request.uri().path());

@@ -82,3 +82,18 @@ async fn a_connection_beyond_the_limit_waits_until_an_idle_one_is_closed() {
     assert_contains(&get(&mut pipes.connect().await, "/").await, "200 OK");
     assert_eq!(start.elapsed().as_secs(), 60);
 }
+
+#[tokio::test(start_paused = true)]
+async fn silent_connections_of_one_address_cannot_take_all_slots() {
+    let (pipes, start) = (serve(ServeOptions::new("ADMIN", 4)), Instant::now());
+    let mut used = pipes.connect().await;
+    get(&mut used, "/").await;
+    let mut silent = Vec::new();
+    for _ in 0..8 {
+        silent.push(pipes.connect().await);
+    }
+    assert_contains(&get(&mut pipes.connect().await, "/").await, "200 OK");
+    assert!(is_closed(&mut silent[0]).await);
+    assert_contains(&get(&mut used, "/").await, "200 OK");
+    assert_eq!(start.elapsed().as_secs(), 0);
+}
