@@ -75,6 +75,11 @@ impl MetadataCache {
             .send_if_modified(|known| !std::mem::replace(known, true));
     }
 
+    /// Whether the broker has caught up with the metadata log since it started.
+    pub fn has_caught_up(&self) -> bool {
+        *self.caught_up.borrow()
+    }
+
     /// Waits until the broker has caught up with the metadata log for the first time.
     pub async fn caught_up(&self) {
         // The wait cannot fail, because the sender lives as long as this cache.

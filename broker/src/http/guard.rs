@@ -12,7 +12,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use kuorum_metadata::config_def::BrokerConfig;
+use kuorum_metadata::config_def::{AuthorizerMode, BrokerConfig};
 use kuorum_transport::Peer;
 use kuorum_transport::http::login::{Authenticator, LoginError, LoginOptions};
 
@@ -38,16 +38,25 @@ pub(super) fn authenticator(services: &HttpServices) -> Arc<Authenticator> {
 
 /// Middleware that requires a login, and the permission Describe on the cluster. A denial is
 /// audited, so that audit mode finds the scrapers that still need an ACL.
+///
+/// Until the broker has caught up, its metadata may hold a deleted password or lack an ACL, so a
+/// request that depends on either gets 503.
 pub(super) async fn may_describe_cluster(
     State((services, authenticator)): State<(Weak<HttpServices>, Arc<Authenticator>)>,
     Extension(peer): Extension<Peer>,
     request: Request,
     next: Next,
 ) -> Response {
-    let Some(image) = services.upgrade().map(|it| it.metadata.image()) else {
+    let Some((has_caught_up, image, config)) = services.upgrade().map(|it| {
+        let has_caught_up = it.metadata.has_caught_up();
+        (has_caught_up, it.metadata.image(), Arc::clone(&it.config))
+    }) else {
         return shutting_down();
     };
-    let users = |user: &str, mechanism| image.scram_credential(user, mechanism).cloned();
+    let users = |user: &str, mechanism| {
+        let credential = image.scram_credential(user, mechanism);
+        credential.filter(|_| has_caught_up).cloned()
+    };
     let (head, body) = request.into_parts();
     let principal = match authenticator
         .authenticate(&peer, &head.headers, &users)
@@ -58,8 +67,14 @@ pub(super) async fn may_describe_cluster(
             return authenticator.reject(&LoginError::Missing);
         }
         Ok(identity) => identity.principal,
+        Err(LoginError::Rejected(_)) if !has_caught_up => return not_caught_up(),
         Err(error) => return authenticator.reject(&error),
     };
+    let needs_acls = config.security.authorizer == Some(AuthorizerMode::Enforce)
+        && !config.security.super_users.contains(&principal);
+    if needs_acls && !has_caught_up {
+        return not_caught_up();
+    }
     let Some(is_allowed) = services.upgrade().map(|services| {
         let cx = Context::new(
             Arc::clone(&services.broker),
@@ -78,6 +93,12 @@ pub(super) async fn may_describe_cluster(
         return (StatusCode::FORBIDDEN, reason).into_response();
     }
     next.run(Request::from_parts(head, body)).await
+}
+
+fn not_caught_up() -> Response {
+    let reason = "cannot check passwords or ACLs: this broker has not caught up with the metadata \
+                  log since it started\n";
+    (StatusCode::SERVICE_UNAVAILABLE, reason).into_response()
 }
 
 /// Middleware that responds with 403 unless the request comes from a node.
