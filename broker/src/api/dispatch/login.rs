@@ -8,6 +8,9 @@ use crate::api::authenticator::Attempt;
 use crate::api::identity::Identity;
 use crate::api::services::BrokerServices;
 
+/// The frame limit of a rejected connection. Its first request is read only to be refused.
+const REJECTED_MAX_FRAME_BYTES: usize = 64 * 1024;
+
 /// The login state of a connection.
 #[derive(Debug)]
 pub(super) enum Login {
@@ -61,6 +64,7 @@ impl Login {
             Self::Sasl(login) => login.limits(),
             Self::Rejected(_) => SessionLimits {
                 awaiting_login: true,
+                max_frame_bytes: Some(REJECTED_MAX_FRAME_BYTES),
                 ..SessionLimits::default()
             },
         }
