@@ -5,6 +5,8 @@
 //! JavaScript numbers are exact only up to 2^53.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::HttpBody;
 use axum::extract::{Request, State};
@@ -33,12 +35,19 @@ pub(super) struct RequestContext {
     /// The caller's request id, or a generated one. Forwarded requests keep it.
     pub(super) id: String,
     pub(super) int64_as_string: bool,
+    is_authenticated: Arc<AtomicBool>,
 }
 
 impl RequestContext {
     /// Returns the context of the current request.
     pub(super) fn current() -> Self {
         CONTEXT.try_with(Clone::clone).unwrap_or_default()
+    }
+
+    /// Records that the listener has accepted the caller. Only then is a change request logged, so
+    /// that nobody can fill the log without a login. Refused logins are in the audit log.
+    pub(super) fn mark_authenticated() {
+        let _ = CONTEXT.try_with(|it| it.is_authenticated.store(true, Ordering::Relaxed));
     }
 }
 
@@ -57,10 +66,12 @@ pub(super) async fn scope(
     };
     let uri = request.uri().clone();
     let int64_as_string = take_int64(request.uri_mut());
+    let is_authenticated = Arc::new(AtomicBool::new(false));
     let context = RequestContext {
         uri: uri.clone(),
         id: id.clone(),
         int64_as_string: int64_as_string == Some(true),
+        is_authenticated: Arc::clone(&is_authenticated),
     };
     let method = request.method().clone();
     let handle = async {
@@ -71,7 +82,8 @@ pub(super) async fn scope(
         }
     };
     let mut response = CONTEXT.scope(context, handle).await;
-    if method != Method::GET || response.status() == StatusCode::INTERNAL_SERVER_ERROR {
+    let is_change = method != Method::GET && is_authenticated.load(Ordering::Relaxed);
+    if is_change || response.status() == StatusCode::INTERNAL_SERVER_ERROR {
         let (path, status) = (uri.path(), response.status().as_u16());
         tracing::info!(request_id = id, %method, path, status, "handled an admin request");
     }

@@ -20,6 +20,7 @@ use kuorum_transport::http::client::RequestBuilder;
 use kuorum_transport::http::login::{Identity, LoginError};
 use kuorum_transport::{Instant, Peer};
 
+use super::context::RequestContext;
 use super::problem::{ApiError, ProblemCode};
 use super::session_store::Session;
 use super::{Admin, is_public};
@@ -97,6 +98,7 @@ pub(super) async fn authenticate(
             }
         }
     };
+    RequestContext::mark_authenticated();
     head.extensions.insert(Caller {
         identity,
         address: peer.address.ip().to_canonical(),
@@ -121,6 +123,7 @@ pub(super) async fn forwarded(
         let detail = format!("{HEADER_PRINCIPAL} or {HEADER_ADDRESS} is malformed");
         return ApiError::kafka(ErrorCode::InvalidRequest, detail).into_response();
     };
+    RequestContext::mark_authenticated();
     request.extensions_mut().insert(Caller {
         identity: Identity {
             principal,

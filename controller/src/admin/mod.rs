@@ -78,6 +78,8 @@ pub use security::Security;
 
 /// The largest body of an admin request.
 const BODY_BYTES: usize = 1024 * 1024;
+/// The largest body of a request that needs no login.
+const PUBLIC_BODY_BYTES: usize = 16 * 1024;
 /// How long one request may take.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
@@ -152,7 +154,9 @@ macro_rules! paths {
             // reported before any other error.
             Router::new()$(.route($path, {
                 let route = Route { method: stringify!($method), path: $path, permission: $permission };
+                let body_bytes = if route.permission == Public { PUBLIC_BODY_BYTES } else { BODY_BYTES };
                 $method($module::$handler)
+                    .route_layer(DefaultBodyLimit::max(body_bytes))
                     .route_layer(middleware::from_fn(context::reject_ignored_input))
                     .route_layer(middleware::from_fn_with_state((admin.clone(), route), permission::check))
             }))+

@@ -412,3 +412,15 @@ async fn the_relay_of_an_open_cluster_refuses_web_pages() {
     let (_, audit) = send(cluster.client.get(cluster.admin_url(1, "/api/v1/audit"))).await;
     assert_eq!(column(&audit, "principal"), ["User:ANONYMOUS"]);
 }
+
+#[tokio::test]
+async fn only_the_login_route_has_a_small_body_limit() {
+    let api = Api::start(1, "enforce").await;
+    let large = "a".repeat(20_000);
+    let login = api.request("POST /session", &json!({ "token": large }));
+    assert_eq!(send(login).await.0, 413);
+    let (status, _) = api
+        .call("admin", "POST /topics", json!({ "name": large }))
+        .await;
+    assert_ne!(status, 413);
+}
