@@ -136,17 +136,10 @@ impl Active {
         })
     }
 
-    /// Executes an admin command. Returns the reply and the offset of its records, if any.
-    ///
-    /// # Errors
-    /// If this controller is not active, is busy, or cannot reach a majority.
-    pub async fn command(&self, command: Command) -> Result<(CommandReply, Option<i64>), RpcError> {
-        self.command_once(command, None, None).await
-    }
-
-    /// As [`Active::command`]. If a command with this `request_id` has changed something already,
-    /// here or on an earlier active controller, its reply is returned and nothing is decided. The
-    /// events of the change name `actor`.
+    /// Executes an admin command. Returns the reply and the offset of its records, if any. If a
+    /// command with this `request_id` has changed something already, here or on an earlier active
+    /// controller, its reply is returned and nothing is decided. The events of the change name
+    /// `actor`.
     ///
     /// # Errors
     /// If this controller is not active, is busy, or cannot reach a majority.
