@@ -81,7 +81,8 @@ def paths(tokens: list[str], module: Module, children: set[str]) -> Iterator[Mod
 def modules(file: Path, module: Module = ()) -> Iterator[tuple[Module, Path, list[Module]]]:
     """Yields each module below `file` with its file and the paths that it names."""
     tokens = tokens_without_tests(file)
-    children = {b for a, b, c in zip(tokens, tokens[1:], tokens[2:], strict=False) if (a, c) == ("mod", ";")}
+    triples = zip(tokens, tokens[1:], tokens[2:], strict=False)
+    children = {b for a, b, c in triples if (a, c) == ("mod", ";")}
     yield module, file, list(paths(tokens, module, children))
     folder = file.parent if file.stem in ("lib", "main", "mod") else file.with_suffix("")
     for child in sorted(children):
@@ -99,7 +100,9 @@ def imports(root: Path) -> Edges:
         (*module, path[-1]): path
         for module, _, named in found
         for path in named
-        if len(path) > len(module) + 1 and path[: len(module) + 1] in known and path[: len(module)] == module
+        if len(path) > len(module) + 1
+        and path[: len(module) + 1] in known
+        and path[: len(module)] == module
     }
     edges: Edges = {}
     for module, file, named in found:
@@ -143,7 +146,10 @@ def problems(root: Path) -> Iterator[str]:
     rank: dict[Module, int] = {(name,): at + 1 for at, name in enumerate(ORDER.get(crate, []))}
     for (source, target), file in sorted(edges.items()):
         if rank.get(source, 0) < rank.get(target, 0):
-            yield f"{file.relative_to(ROOT)}: {source[0]} may not import {target[0]}, which lies above it"
+            yield (
+                f"{file.relative_to(ROOT)}: {source[0]} may not import {target[0]}, "
+                "which lies above it"
+            )
     loose = [file.name for file in root.parent.glob("*.rs")]
     if root.stem == "lib" and len(loose) > MOST_LOOSE_FILES.get(crate, len(loose)):
         yield f"{crate}/src has more than {MOST_LOOSE_FILES[crate]} files outside its folders"
