@@ -11,10 +11,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use kuorum_protocol::api_key::ApiKey;
+use kuorum_protocol::messages::Request;
 use kuorum_security::Principal;
+use kuorum_transport::Instant;
 
 use crate::api::pending_writes::PendingWrites;
-use crate::api::quotas::Meter;
+use crate::api::quotas::{Meter, Pause};
 use crate::api::services::{BrokerServices, SharedServices};
 use crate::config::INTERNAL;
 
@@ -86,6 +88,24 @@ impl Context {
                 "".into(),
             )
         }
+    }
+
+    /// Starts to count a request against the caller's quotas. Returns `None` for a node, and if no
+    /// quota is set.
+    pub fn start_meter(
+        &self,
+        pause: &Pause,
+        request: (&Request, i16),
+        size: usize,
+        began: Instant,
+    ) -> Option<Arc<Meter>> {
+        let image = self.metadata.image();
+        let client = (
+            self.principal.name(),
+            self.client_id.as_deref().unwrap_or(""),
+        );
+        let applies = !self.is_node && !image.quotas().is_empty();
+        applies.then(|| Meter::start(&self.quotas, &image, client, pause, request, size, began))
     }
 }
 

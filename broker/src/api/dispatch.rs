@@ -24,7 +24,7 @@ use crate::api::context::Context;
 use crate::api::handlers::{self, Row};
 use crate::api::identity::is_node_client_id;
 use crate::api::pending_writes::PendingWrites;
-use crate::api::quotas::{Meter, Pause, timed};
+use crate::api::quotas::{Pause, timed};
 use crate::api::services::BrokerServices;
 use crate::metrics::clients::Counted;
 
@@ -248,7 +248,7 @@ impl Service for Dispatch {
         let mut cx = self.context(session, header.client_id);
         cx.api = Some(row.api);
         if !self.limits(session).awaiting_login {
-            cx.meter = Meter::start(&cx, &session.pause, (&request, version), size, began);
+            cx.meter = cx.start_meter(&session.pause, (&request, version), size, began);
         }
         // Boxed, so that an idle connection does not reserve memory for the largest handler's
         // future.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kuorum_metadata::command::QuotaClient;
+use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::quota::QuotaKey;
 use kuorum_protocol::messages::Request;
 use kuorum_security::quota::Rate;
@@ -13,7 +14,6 @@ use kuorum_transport::Instant;
 use parking_lot::Mutex;
 
 use super::{Limit, Pause, Quotas};
-use crate::api::context::Context;
 
 /// The quotas that apply to one request.
 #[derive(Debug)]
@@ -30,26 +30,19 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Starts to meter a request of `size` bytes whose decoding started at `began`. Returns `None`
-    /// for a node, and if no quota is set.
+    /// Starts to meter a request of `size` bytes whose decoding started at `began`.
     pub fn start(
-        cx: &Context,
+        quotas: &Arc<Quotas>,
+        image: &MetadataImage,
+        (user, client_id): (&str, &str),
         pause: &Pause,
         (request, version): (&Request, i16),
         size: usize,
         began: Instant,
-    ) -> Option<Arc<Self>> {
-        let image = cx.metadata.image();
-        if cx.is_node || image.quotas().is_empty() {
-            return None;
-        }
-        let (user, client_id) = (cx.principal.name(), cx.client_id.as_deref().unwrap_or(""));
+    ) -> Arc<Self> {
         let limit = |key| {
             let quota = image.quotas().client_quota(key, user, client_id)?;
-            Some(
-                cx.quotas
-                    .limit(key, (quota.user, quota.client_id), quota.limit),
-            )
+            Some(quotas.limit(key, (quota.user, quota.client_id), quota.limit))
         };
         let mutations = |strict| {
             limit(QuotaKey::ControllerMutationRate).map(|_| QuotaClient {
@@ -59,7 +52,7 @@ impl Meter {
             })
         };
         let meter = Self {
-            quotas: Arc::clone(&cx.quotas),
+            quotas: Arc::clone(quotas),
             pause: pause.clone(),
             fetched_bytes: match request {
                 Request::Fetch(_) => limit(QuotaKey::ConsumerByteRate),
@@ -92,7 +85,7 @@ impl Meter {
             meter.throttle(limit.key, meter.quotas.update(limit, record));
         }
         meter.record_time();
-        Some(Arc::new(meter))
+        Arc::new(meter)
     }
 
     /// Returns the size limit that the quota puts on a fetch.

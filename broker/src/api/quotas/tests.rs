@@ -18,7 +18,7 @@ use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, T
 use kuorum_transport::{Instant, Outcome, Peer, Service};
 use tokio::time::{advance, pause};
 
-use super::{Meter, Pause, timed};
+use super::{Pause, timed};
 use crate::api::dispatch::{Dispatch, Session};
 use crate::config::{CLIENT, INTERNAL};
 use crate::testing::{TestBroker, Topic, batch, fetch_request};
@@ -239,8 +239,9 @@ async fn fetches_of_any_size_average_to_the_quota() {
     let (cx, request) = (broker.client(), Request::Fetch(FetchRequest::default()));
     for size in [100_000, 1_000_000, 5_000_000, 9_900_000] {
         let (began, mut bytes) = (Instant::now(), 0);
-        while began.elapsed() < Duration::from_secs(600) {
-            let meter = Meter::start(&cx, &Pause::default(), (&request, 12), 0, Instant::now());
+        // Counted in fetches rather than seconds, so that the first burst weighs the same at each size.
+        while bytes < 600 * size {
+            let meter = cx.start_meter(&Pause::default(), (&request, 12), 0, Instant::now());
             let meter = meter.unwrap();
             bytes += if meter.admit_fetch(size) { size } else { 0 };
             advance(Duration::from_millis(3 + meter.throttle_time_ms() as u64)).await;
@@ -272,7 +273,9 @@ async fn handling_time_counts_and_waiting_does_not() {
         cx.client_id = Some(id.into());
         let began = Instant::now();
         advance(Duration::from_millis(handling_ms)).await;
-        let meter = Meter::start(&cx, &Pause::default(), (&request, 12), 0, began).unwrap();
+        let meter = cx
+            .start_meter(&Pause::default(), (&request, 12), 0, began)
+            .unwrap();
         let wait = tokio::time::sleep(Duration::from_millis(waiting_ms));
         timed(Some(&meter), wait).await;
         meter.check_time();
