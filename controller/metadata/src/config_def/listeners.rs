@@ -252,6 +252,16 @@ pub(super) fn protocol(values: &mut Values, name: &str) -> SecurityProtocol {
         "{PROTOCOL_MAP} has no protocol for {name}; add {name}:SSL or {name}:PLAINTEXT, for example"
     );
     values.require(mapped.is_some() || is_plaintext, &[PROTOCOL_MAP], message);
+    // Otherwise a typing mistake would silently leave the listener open.
+    let is_typo = |(other, protocol): &(&String, &SecurityProtocol)| {
+        **protocol != SecurityProtocol::Plaintext && strsim::damerau_levenshtein(other, name) == 1
+    };
+    if let (None, Some((other, _))) = (mapped, map.0.iter().find(is_typo)) {
+        let message = format!(
+            "{PROTOCOL_MAP} has {other} but not {name}; correct the name, or add {name}:PLAINTEXT"
+        );
+        values.reject(PROTOCOL_MAP, message);
+    }
     mapped.unwrap_or_default()
 }
 

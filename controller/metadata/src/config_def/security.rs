@@ -108,7 +108,14 @@ impl FromValue for BTreeSet<Principal> {
         let items = text.split(';').map(str::trim).filter(|it| !it.is_empty());
         let parse = |item: &str| {
             let invalid = |_| format!("{name}: `{item}` is not a principal; write User:NAME");
-            item.parse().map_err(invalid)
+            let principal: Principal = item.parse().map_err(invalid)?;
+            // Every login gives a principal of the type `User`, so any other would match nobody.
+            if principal.kind() != "User" {
+                return Err(format!(
+                    "{name}: `{item}` matches no login; write User:NAME"
+                ));
+            }
+            Ok(principal)
         };
         items.map(parse).collect()
     }

@@ -513,6 +513,8 @@ fn a_mistake_is_reported_once_with_its_cause() {
         ("authorizer.mode=audit", "set authorizer.class.name"),
         ("super.users=User:a, User:b", "with `;`"),
         ("super.users=admin", "write User:NAME"),
+        ("super.users=user:admin", "write User:NAME"),
+        ("map=CLEINT:SASL_SSL", "has CLEINT but not CLIENT"),
         ("metrics.authentication=true", "map HTTP to"),
         ("max.connections.per.ip=0", "would reject every connection"),
         (
