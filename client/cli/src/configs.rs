@@ -138,7 +138,7 @@ impl Configs {
             (None, Entity::Broker(_) | Entity::Group(_) | Entity::AllGroups) => {
                 Backend::Brokers(Box::new(KafkaBackend::new(global.bootstrap()?, global)?))
             }
-            (None, _) => Backend::Controllers(Admin::new(global)?),
+            (None, _) => Backend::Controllers(Box::new(Admin::new(global)?)),
         };
         if let Some(patch) = patch {
             backend.alter(&entity, &patch).await?;
@@ -238,7 +238,7 @@ impl Configs {
 
 /// Where config requests are sent.
 enum Backend {
-    Controllers(Admin),
+    Controllers(Box<Admin>),
     Brokers(Box<KafkaBackend>),
 }
 

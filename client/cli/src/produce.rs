@@ -15,7 +15,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use kuorum_client::{
-    Cluster, Delivery, ProduceError, Producer, ProducerConfig, ProducerRecord, RecordMetadata,
+    ClientError, Cluster, Delivery, ProduceError, Producer, ProducerConfig, ProducerRecord,
+    RecordMetadata,
 };
 use kuorum_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use kuorum_protocol::{ErrorCode, text};
@@ -230,10 +231,16 @@ impl Produce {
         let deadline = begin + timeout;
         for pause in [UNKNOWN_TOPIC_GRACE, Duration::ZERO] {
             let answer = cluster.ask_any(&request, deadline, |_| None).await;
-            let answer = answer.map_err(|error| ProduceError::NoMetadata {
-                topic: self.topic.clone(),
-                waited: begin.elapsed(),
-                reason: error.to_string(),
+            let answer = answer.map_err(|error| match error {
+                ClientError::Authentication(reason) => ProduceError::Authentication {
+                    reason,
+                    possibly_persisted: false,
+                },
+                error => ProduceError::NoMetadata {
+                    topic: self.topic.clone(),
+                    waited: begin.elapsed(),
+                    reason: error.to_string(),
+                },
             })?;
             let unknown = ErrorCode::UnknownTopicOrPartition;
             let mut topics = answer.topics.iter();

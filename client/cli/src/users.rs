@@ -72,6 +72,13 @@ pub(crate) struct Credentials {
 pub(crate) fn parse_name(text: &str) -> Result<String, &'static str> {
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err("the name is empty"),
+        name if name.trim() != name => Err("the name begins or ends with a space"),
+        _ if text.starts_with("user:")
+            || text.starts_with("USER:")
+            || text.starts_with("Group:") =>
+        {
+            Err("the only type of principal is `User:`")
+        }
         name => Ok(name.to_owned()),
     }
 }

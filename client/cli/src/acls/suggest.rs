@@ -195,9 +195,8 @@ impl Denial {
             ResourceType::Cluster => "--cluster".to_owned(),
             _ => return Err("the resource type is not supported"),
         };
-        // `--user` strips one leading `User:`, so a name that itself starts with `User:` must be
-        // given as the full principal.
-        let user = if user.starts_with("User:") {
+        // `--user` would take the part before a colon for a principal's type.
+        let user = if user.contains(':') {
             self.principal.as_str()
         } else {
             user

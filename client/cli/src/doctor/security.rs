@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn unauthenticated_clients_are_listed_once_per_address() {
-        let rows: [(&str, &[&str], &[i32], &[Level]); 5] = [
+        type Row<'a> = (&'a str, &'a [&'a str], &'a [i32], &'a [Level]);
+        let rows: [Row<'_>; 5] = [
             ("off", &["127.0.0.1"], &[], &[]),
             ("off", &["10.0.0.1", "10.0.0.1"], &[], &[Level::Warning]),
             ("audit", &["127.0.0.1"], &[], &[Level::Warning]),
