@@ -39,8 +39,8 @@ Some requests have an answer of their own here:
   knows one level. `kuorum.version` is 0 to 2 and cannot be lowered. There is no other feature.
 - **UnregisterBroker** forgets a broker that is stopped and holds no replica. Any other is refused.
 - **DescribeAcls, CreateAcls, DeleteAcls**: SECURITY_DISABLED unless `authorizer.class.name` is set.
-- **SaslHandshake, SaslAuthenticate** (ILLEGAL_SASL_STATE) and **delegation tokens** (DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
-  are refused as on a PLAINTEXT listener of Kafka.
+- **SaslHandshake, SaslAuthenticate**: SCRAM, PLAIN and OAUTHBEARER, but not GSSAPI. **Delegation tokens** are refused as by
+  a Kafka broker that has them disabled.
 
 A client's name for itself and for its software may hold any bytes: those that are not UTF-8 are replaced. In the name of
 a topic or of a setting they are an error.
