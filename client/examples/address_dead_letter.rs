@@ -41,7 +41,8 @@ async fn process(
     Ok(run.await??)
 }
 
-/// Returns the user's final address.
+/// Runs the scenario once, and returns the user's final address. With `in_order`, a dead letter
+/// makes the later records of its key dead letters too.
 async fn story(bootstrap: &str, name: &str, in_order: bool) -> Result<String, Box<dyn Error>> {
     let (topic, dead) = (name.to_owned(), format!("{name}.dead"));
     let (group, replay) = (format!("{name}.movers"), format!("{name}.replay"));
@@ -52,7 +53,8 @@ async fn story(bootstrap: &str, name: &str, in_order: bool) -> Result<String, Bo
     }
 
     let address = Arc::<Mutex<String>>::default();
-    // The database is unavailable for the first change, and available afterwards.
+    // Builds a handler that stores the address. Unless `database_answers` is set, it fails for the
+    // first change, the move to Jl. A.
     let change = |database_answers: bool| {
         let address = Arc::clone(&address);
         move |record: ConsumerRecord| {

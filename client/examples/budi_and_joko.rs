@@ -46,8 +46,8 @@ async fn pool_that_takes_whatever_comes() -> Result<(), Box<dyn Error>> {
         .into_iter()
         .map(|record| tokio::spawn(rename(Arc::clone(&users), record)))
         .collect();
-    // All records are dispatched, so the loop commits what it has read. A crash now would lose
-    // both.
+    // A naive consumer commits as soon as it has handed the records to tasks. Neither record is
+    // processed yet, so a crash now would lose both.
     let (committed, writes) = (tasks.len(), users.lock().writes);
     for task in tasks {
         task.await??;

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-/// Three readings, and whether the acknowledgement gets lost.
+/// Three readings to send, each with whether the broker's acknowledgement of it gets lost.
 const READINGS: [(&str, bool); 3] = [
     ("reading-0", false),
     ("reading-1", true),
@@ -17,8 +17,8 @@ fn main() -> io::Result<()> {
     with_numbers(out)
 }
 
-/// The broker appends every batch that arrives, and the producer retries every unacknowledged one.
-/// Both behave correctly.
+/// Simulates a producer without sequence numbers. It retries every unacknowledged batch, and the
+/// broker appends every batch that arrives, so a lost acknowledgement causes a duplicate.
 fn without_numbers(out: &mut impl Write) -> io::Result<()> {
     let mut log = Vec::new();
     for (reading, is_ack_lost) in READINGS {

@@ -25,7 +25,8 @@ async fn run(pool: SqlitePool, out: &mut impl Write) -> Result<(), Box<dyn Error
     let day = Duration::from_secs(24 * 3600);
     let store = SqliteStore::open(pool.clone(), "transfers", day).await?;
 
-    // The second event is delivered three times, and the third exceeds the balance.
+    // `transfer-2` is delivered three times but must be booked once. `transfer-3` exceeds the
+    // balance.
     let events = [
         ("transfer-1", 20_000),
         ("transfer-2", 50_000),

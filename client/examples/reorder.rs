@@ -27,7 +27,8 @@ async fn main() -> Result {
         ])?)?;
         // Padded, so that two records fill a batch.
         let record = |number: u32| ProducerRecord::new(&topic, format!("{number:400}"));
-        // An idempotent producer sends its very first batch alone.
+        // Send a warm-up record first. An idempotent producer keeps only one batch in flight until
+        // its first acknowledgement, and this example needs two in flight.
         let first = producer.send(record(0)).await?.await?.offset as usize + 1;
 
         proxy.spoil_next(Fault::Refuse);

@@ -97,7 +97,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Copies readings to the output. A crash drops the clients without a commit.
+    /// Copies readings from the input topic to the output topic. If `crashes` is set, it simulates
+    /// a crash at one reading by dropping the clients.
     async fn count(&self, crashes: bool) -> Result {
         let mut consumer = GroupConsumer::new(self.consumer.clone())?;
         consumer.subscribe([&self.input])?;

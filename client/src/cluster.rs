@@ -108,7 +108,7 @@ impl TransactionVersion {
     /// Returns the highest version of `api` that a client may use with this transaction version.
     pub(crate) fn newest(self, api: ApiKey) -> i16 {
         match (self, api) {
-            // Later versions are for brokers only.
+            // Versions of AddPartitionsToTxn above 3 are only for requests between brokers.
             (_, ApiKey::AddPartitionsToTxn) => 3,
             (Self::One, ApiKey::Produce) => 11,
             (Self::One, ApiKey::EndTxn | ApiKey::TxnOffsetCommit) => 4,
@@ -307,7 +307,7 @@ pub struct View {
     pub topics: BTreeMap<String, Arc<TopicView>>,
     /// The cluster's id.
     pub cluster_id: Option<String>,
-    /// A broker that accepts requests for the controller.
+    /// The id of a broker to which requests meant for the controller can be sent.
     pub controller: Option<i32>,
     refreshed: Option<Monotonic>,
 }
@@ -595,7 +595,8 @@ impl Cluster {
         Arc::make_mut(&mut *self.inner.view.lock()).learn_leaders(hints)
     }
 
-    /// Refreshes the metadata, unless it is already newer than `seen`, a [`View::version`].
+    /// Refreshes the metadata, unless the cache is already newer than the caller's copy. `seen` is
+    /// the [`View::version`] of that copy.
     ///
     /// # Errors
     /// `Unreachable` if no broker responds before the deadline.
@@ -724,8 +725,9 @@ impl Cluster {
         }
     }
 
-    /// Checks whether a broker closed `link` for lack of a login. Once metadata has been received,
-    /// a restart is the likely cause, and nothing is checked.
+    /// Returns an error if the broker closed `link` because it requires a SASL login that this
+    /// client did not attempt. The check is skipped once the client has received metadata, because
+    /// a broker restart is then the likelier cause.
     async fn check_login(
         &self,
         link: &Link,
@@ -986,7 +988,8 @@ mod tests {
     #[test]
     fn an_epoch_never_goes_back_for_one_topic_id() {
         let rows = [
-            // (topic id, leader, epoch, cached leader and epoch afterwards)
+            // Each row is a metadata response (topic id, leader, leader epoch), followed by the
+            // leader and epoch that the cache must hold after merging it.
             (7, 1, 4, Some((1, 4))),
             (7, 2, 5, Some((2, 5))),
             (7, 1, 4, Some((2, 5))),

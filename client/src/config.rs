@@ -462,7 +462,8 @@ impl ClientConfig {
             return self.security.set(name, value).map(|()| true);
         }
         if name == BOOTSTRAP {
-            // A prefix such as `SSL://` is harmless once `security.protocol` agrees with it.
+            // Strip an address prefix such as `SSL://` if it matches `security.protocol`. The
+            // parser below would reject it.
             let prefix = format!("{}://", self.security.protocol());
             let words = value.split(|letter: char| letter == ',' || letter.is_whitespace());
             let bare = words.map(|word| match word.split_at_checked(prefix.len()) {
@@ -638,7 +639,8 @@ macro_rules! whole {
                 settings: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
             ) -> Result<Self, ConfigError> {
                 let mut settings: Vec<_> = settings.into_iter().collect();
-                // Which prefixes the addresses may have depends on `security.protocol`.
+                // Apply `security.protocol` first, because it decides which prefixes, such as
+                // `SSL://`, are allowed in `bootstrap.servers`.
                 settings.sort_by_key(|(name, _)| name.as_ref() != "security.protocol");
                 let errors = settings
                     .iter()

@@ -32,11 +32,13 @@ use crate::cluster::{Cluster, Link};
 use crate::config::ConsumerConfig;
 use crate::error::{ClientError, ConsumeError};
 
-/// A fetch that is this much later than `fetch.max.wait.ms` triggers a metadata refresh.
+/// If a fetch is still unanswered this long after `fetch.max.wait.ms` has passed, the consumer
+/// refreshes its metadata.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Once a poll holds this many bytes, it ends at the next response boundary. That broker can then
-/// serve its next fetch while the other brokers' responses are consumed.
+/// Once a poll has collected this many bytes, it does not start on another broker's fetch response.
+/// Returning early lets the consumer send the next fetch to the broker whose response it has used
+/// up, while the other responses are still being consumed.
 const LARGE_POLL: usize = 512 * 1024;
 
 /// Reads records from manually assigned partitions. [`poll`](Self::poll) is cancel safe: dropping
@@ -77,7 +79,8 @@ pub struct Consumer {
     generation: u64,
     metadata_in_flight: bool,
     next_metadata: Instant,
-    /// The most recently issued [`Assigned::turn`].
+    /// The last value given to an [`Assigned::turn`]. This counter numbers the fetch responses, so
+    /// that the oldest is delivered first.
     last_turn: u64,
     failed: Option<ConsumeError>,
     /// Each partition's latest reset that `take_resets` has not returned yet.
@@ -238,8 +241,9 @@ impl Consumer {
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
         let assigned = self.get(partition)?;
         let paused = assigned.paused;
-        // Keep the old topic id until the application has been told that the topic was recreated.
-        // Until then, its offsets refer to the old topic.
+        // Until the application has been told that the topic was recreated, the offset it seeks to
+        // refers to the old topic, so keep the old id. Afterwards use zero, which means the topic
+        // that has the name now.
         let topic_id = match assigned.recreation_reported {
             true => TopicId::ZERO,
             false => assigned.topic_id,

@@ -142,8 +142,9 @@ impl ClientError {
         }
     }
 
-    /// Prefers the earlier error `before` if the last attempt was too short for a broker to
-    /// respond.
+    /// Chooses which error to report after retries. Returns `before`, the previous attempt's error,
+    /// if `self` is only a timeout that was too short for any broker to respond. Otherwise returns
+    /// `self`.
     pub(crate) fn or_earlier(self, before: Option<Self>) -> Self {
         match (self, before) {
             (Self::Unreachable { waited, .. }, Some(before)) if waited < MIN_CONCLUSIVE_WAIT => {
@@ -255,8 +256,8 @@ pub enum ProduceError {
     },
 }
 
-/// Returns advice to append to an error message. Oversized batches are normally split, but not if
-/// an earlier attempt may have written the whole batch.
+/// Returns advice to append to the message of a "too large" error. The producer normally splits an
+/// oversized batch by itself, but cannot if an earlier attempt may have written the whole batch.
 fn remedy(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::MessageTooLarge => {
@@ -351,7 +352,8 @@ pub enum TransactionError {
     Config(#[from] ConfigError),
 }
 
-/// Converts the error of an awaited `Delivery`. The transaction has already registered the failure.
+/// Lets an application use `?` on an awaited `Delivery` inside a transaction. This only converts
+/// the error: the producer has already marked the transaction as failed.
 impl From<ProduceError> for TransactionError {
     fn from(error: ProduceError) -> Self {
         match error {

@@ -137,7 +137,8 @@ pub struct GroupConsumer {
     topics: BTreeSet<String>,
     /// The metadata version that `check_access` last checked.
     checked_view: Option<u64>,
-    /// Whether some subscribed topic was denied or missing in that version.
+    /// Whether a subscribed topic was unauthorized or missing in the metadata that was last
+    /// checked, so that the metadata must be refreshed.
     needs_metadata: bool,
 }
 
@@ -283,8 +284,9 @@ impl GroupConsumer {
         }
     }
 
-    /// Reports a rejected login, a denied group or a denied topic. The coordinator would just
-    /// assign no partition of such a topic, so it is looked up in the metadata.
+    /// Returns an error if the login was rejected, or if access to the group or to a subscribed
+    /// topic is denied. Topics are checked in the metadata, because the coordinator reports no
+    /// error for a denied topic and just assigns none of its partitions.
     fn check_access(&mut self) -> Result<(), ClientError> {
         self.shared.take_denial()?;
         let view = self.shared.cluster.view();
@@ -503,7 +505,8 @@ impl GroupConsumer {
     ) -> Result<(), ConsumeError> {
         for (partition, offset) in &offsets {
             self.reader.position(partition)?;
-            // Records from this offset on are still unprocessed.
+            // Mark the records from this offset on as unprocessed, so that an automatic commit
+            // before the next poll does not go past it.
             self.unfinished.insert(partition.clone(), *offset);
         }
         self.commit_positions(at_offsets(&self.reader, offsets), timeout)

@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_key_has_one_place() {
-        // (key, partitions, where it goes, where the absolute value of the hash would send it)
+        // (key, partition count, expected partition, the wrong partition that taking the hash's
+        // absolute value instead of masking its sign bit would give)
         let rows: [(&[u8], i32, i32, Option<i32>); 4] = [
             (b"user_10", 3, 2, Some(0)),
             (b"user_10", 6, 5, Some(3)),

@@ -95,8 +95,9 @@ impl Dialer {
         let prepare = async {
             let secured = self.secured.get_or_try_init(|| self.secure()).await?;
             if let Some(tokens) = &secured.tokens {
-                // Fetch the token now, because during the login an outage of the token endpoint
-                // would count as a rejection.
+                // Fetch the OAuth token before connecting. If it were fetched during the login, an
+                // outage of the token endpoint would be reported as a rejected login, which is not
+                // retried.
                 tokens.get().await?;
             }
             Ok::<_, ClientError>(secured)
@@ -107,8 +108,9 @@ impl Dialer {
         let dial = || secured.network.dial(address, Some(client_id), deadline);
         let mut result = dial().await;
         if self.is_cut_handshake(&result) && self.speaks_plaintext(address, deadline).await {
-            // Try once more before reporting a plaintext listener: one that accepts both TLS and
-            // plaintext may have been restarting.
+            // The TLS handshake was cut off and the listener answers in plaintext. Try TLS once
+            // more before reporting a mismatch: the listener may accept both, and may just have
+            // been restarting.
             result = dial().await;
             if self.is_cut_handshake(&result) {
                 return Err(ClientError::Authentication(format!(
@@ -181,7 +183,8 @@ impl Dialer {
             && matches!(result, Err(CallError::Connect(error)) if kinds.contains(&error.kind()))
     }
 
-    /// Sends ApiVersions in plaintext, without even the client id.
+    /// Returns whether the listener answers an ApiVersions request sent in plaintext. The request
+    /// omits the client id, so that nothing is revealed without encryption.
     async fn speaks_plaintext(&self, address: &str, deadline: Instant) -> bool {
         let Ok(connection) = self.network.dial(address, None, deadline).await else {
             return false;
@@ -191,7 +194,8 @@ impl Dialer {
     }
 }
 
-/// Reads the stores that `options` names, off the runtime.
+/// Builds the TLS connector. Reading the key and trust stores blocks, so it runs on the blocking
+/// pool.
 async fn connector(options: TlsOptions) -> Result<Connector, ClientError> {
     let connector = tokio::task::spawn_blocking(move || Connector::new(&options)).await;
     connector

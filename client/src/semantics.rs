@@ -190,7 +190,8 @@ mod tests {
     fn semantics_configure_both_clients_or_name_the_conflict() {
         use DeliverySemantics::{AtLeastOnce, AtMostOnce, ExactlyOnce};
         let id = ("transactional.id", "checks-1");
-        // (semantics, given settings, resulting acks, retries and idempotence or part of the error)
+        // (delivery semantics, the user's settings, expected result). The result is the values of
+        // `acks`, `retries` and `enable.idempotence`, or a part of the error message.
         type Row<'a> = (
             DeliverySemantics,
             Settings<'a>,

@@ -1,5 +1,5 @@
-//! The program as a user runs it. The cluster needs the broker and the controller beside it, which
-//! `make test` builds.
+//! Runs the `kuorum` program as a user would. The test cluster needs the broker and controller
+//! binaries in the same directory as `kuorum`. `make test` builds them.
 
 #![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
 
@@ -87,7 +87,7 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
         "{report}"
     );
 
-    // Outcomes come in the order of the input, and a failure names its line.
+    // `produce` must print its results in input order, and name the line number of a failed record.
     cluster.run("topics create small --partitions 1 --config max.message.bytes=2000");
     let lines = cluster.0.path().join("lines");
     let good = "1\n".repeat(2_000);
@@ -110,7 +110,8 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
         assert!(stderr.contains(words), "{stderr}");
     }
 
-    // The whole input is produced and its failure is reported, even if the output is not read.
+    // Even if nobody reads its standard output, `produce` must send the whole input and report the
+    // record that failed.
     let (_, unread) = std::io::pipe().unwrap();
     let mut produce = cluster.command("produce -t small");
     let produce = produce.arg("--file").arg(&lines).stdout(unread).output();
@@ -145,8 +146,8 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
     let mut notes = BufReader::new(bench.stderr.take().unwrap()).lines();
     assert!(notes.any(|note| note.unwrap().contains("kill a leader now")));
     cluster.must("kill broker 3");
-    // This second benchmark returns once every partition has a leader again. Its records do not
-    // count towards the first one.
+    // Wait until every partition has a leader again: this short `bench produce` returns only then.
+    // Its records do not count towards the `bench failover` that is still running.
     cluster.run("bench produce -t t --rate 10 --duration 1s");
     let interrupt = format!("kill -INT {}", bench.id());
     Command::new("sh")

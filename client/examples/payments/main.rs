@@ -1,5 +1,6 @@
-//! One payment whose acknowledgement is lost, sent by an unsafe producer and by a safe one.
-//! With an address, it then serves a payment page there that outlasts an outage.
+//! Sends a payment whose acknowledgement is lost, once with an unsafe producer and once with a safe
+//! one. If an address is given as an argument, the example then serves a payment page on it. The
+//! page keeps running through a cluster outage.
 //!
 //! Needs a cluster in `KUORUM_BOOTSTRAP`, and writes to its topic `payments`:
 //! `cargo run -p kuorum-client --example payments -- 127.0.0.1:8080`

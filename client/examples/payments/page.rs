@@ -63,7 +63,8 @@ async fn leader(producer: &Producer) -> Option<i32> {
     Some(view.leader(TOPIC, partition)?.0)
 }
 
-/// The form carries the event id, so a consumer with a `DedupStore` books a repeated one once.
+/// Renders the payment form. Its URL carries the event id, so if the form is submitted twice, a
+/// consumer with a `DedupStore` books the payment only once.
 fn button(id: Uuid) -> String {
     format!(r#"<form method="post" action="/pay/{id}"><button>Pay Rp50,000</button></form>"#)
 }

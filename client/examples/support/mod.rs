@@ -40,8 +40,8 @@ impl Brokers {
         Ok(config)
     }
 
-    /// Returns the config of a static member, whose successor after a crash need not wait for the
-    /// session to end.
+    /// Returns the config of a static group member. If it crashes, a replacement with the same
+    /// `instance` id takes over without waiting for the session timeout.
     pub fn member_config(&self, group: &str, instance: &str) -> Result<ConsumerConfig> {
         Ok(ConsumerConfig::new(&self.0)?
             .with("group.id", group)?
@@ -84,8 +84,8 @@ impl Brokers {
         Ok(ends)
     }
 
-    /// Waits until consumers can read `record`, which with `acks=1` may be after its
-    /// acknowledgement.
+    /// Waits until consumers can read `record`. With `acks=1`, the acknowledgement can arrive
+    /// before the high watermark has passed the record.
     pub async fn wait_until_readable(&self, record: &RecordMetadata) -> Result {
         let deadline = Instant::now() + TIMEOUT;
         let partition = TopicPartition::new(&*record.topic, record.partition);

@@ -83,7 +83,8 @@ impl SecuritySettings {
                 client_protocol(value)?;
                 name
             }
-            // librdkafka's alias shares an entry, so that the later of the two wins.
+            // `sasl.mechanisms` is librdkafka's name for `sasl.mechanism`. Store both under one
+            // key, so that the one set last wins.
             "sasl.mechanisms" => "sasl.mechanism",
             name => name,
         };

@@ -38,7 +38,8 @@ pub(super) struct Assigned {
     pub(super) readable_end: Option<i64>,
     /// Buffered data. The partition is not fetched again until this is drained.
     pub(super) fetched: Option<Fetched>,
-    /// Orders buffered data for delivery, lowest first. Partitions of one response share a value.
+    /// The arrival number of the fetch response that the buffered data came from. Data with the
+    /// lowest number is delivered first.
     pub(super) turn: u64,
     pub(super) read_replica: Option<ReadReplica>,
 }
@@ -64,7 +65,8 @@ impl Assigned {
         )
     }
 
-    /// Returns whether the topic was recreated. Adopts `current` if no topic id is known yet.
+    /// Returns whether the topic was recreated, that is, whether `current`, its id in the metadata,
+    /// differs from the stored id. If no id is stored yet, stores `current`.
     pub(super) fn is_replaced(&mut self, current: TopicId) -> bool {
         if self.topic_id.is_zero() {
             self.topic_id = current;
@@ -79,8 +81,9 @@ impl Assigned {
         }
     }
 
-    /// Returns whether to report the partition as missing. Reports come once per `stall_timeout`
-    /// and never immediately, because a new topic takes a moment to reach every broker.
+    /// Returns whether to tell the application now that this partition does not exist. That happens
+    /// once per `stall_timeout`, and not before the first one has passed, because a new topic takes
+    /// a moment to reach every broker.
     pub(super) fn stays_missing(
         &mut self,
         why: &ClientError,

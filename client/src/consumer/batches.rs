@@ -258,7 +258,8 @@ mod tests {
 
     use super::*;
 
-    /// Builds `count` records from `offset` on. Producer −1 is not transactional.
+    /// Builds a batch of `count` records that starts at `offset`. The batch is transactional unless
+    /// `producer` is −1.
     fn batch(offset: i64, count: i64, producer: i64) -> Vec<u8> {
         let mut builder = BatchBuilder::new(if count > 2 { Codec::Lz4 } else { Codec::None });
         if producer >= 0 {
@@ -321,7 +322,7 @@ mod tests {
         Fetched::new(from, &data, true, true).unwrap()
     }
 
-    /// The offsets that one poll gets.
+    /// Runs one poll, and returns the offsets of its records.
     fn poll(fetched: &mut Fetched, mut out: PollBatch) -> Result<Vec<i64>, ConsumeError> {
         fetched.read(&TopicPartition::new("t", 0), TopicId::ZERO, &mut out)?;
         for record in &out.records {
@@ -353,7 +354,8 @@ mod tests {
             compacted(batch(50, 1, -1), 9, true),
         ]
         .concat();
-        // (from, bytes, aborted, offsets returned, next)
+        // (fetch offset, fetched bytes, aborted transactions as producer id and first offset,
+        // expected record offsets, expected next position)
         type Row<'a> = (i64, &'a [u8], &'a [(i64, i64)], &'a [i64], i64);
         let rows: [Row<'_>; 11] = [
             (0, &gaps, &[], &[5, 40], 60),
@@ -387,7 +389,8 @@ mod tests {
     #[test]
     fn only_batches_that_fit_in_a_poll_are_decoded() {
         let mut fetched = fetched(10, &[batch(10, 3, -1), batch(13, 3, -1)].concat(), &[]);
-        // Each value has two bytes.
+        // (the poll's byte limit, expected offsets, whether a batch is left partly read). Each
+        // record's value is two bytes long.
         let rows: [(usize, &[i64], bool); 3] =
             [(3, &[10, 11], true), (0, &[12], false), (2, &[13], true)];
         for (max_bytes, offsets, is_open) in rows {

@@ -119,7 +119,8 @@ impl Consumer {
                 .as_ref()
                 .and_then(|response| data_of(response, &partition, id));
             assigned.is_responding = data.is_some_and(|data| data.error_code == 0);
-            // A follower may lag, so trust only the leader to say that a position is invalid.
+            // If a follower replica returns an error or a diverging epoch, it may just be lagging.
+            // Ignore such a response, and fetch from the leader again.
             let is_plain =
                 assigned.is_responding && data.is_some_and(|it| it.diverging_epoch.end_offset < 0);
             let back_to_leader = !is_plain && assigned.read_replica.take().is_some();
@@ -341,7 +342,8 @@ mod tests {
 
     #[test]
     fn the_oldest_response_goes_first_and_a_large_one_ends_the_poll() {
-        // (record size, max.poll.records, the partitions of two polls)
+        // (record size, `max.poll.records`, the partitions whose records the first and the second
+        // poll must return)
         let rows: [(usize, usize, [&[i32]; 2]); 3] = [
             (10, 500, [&[1, 3, 0, 2], &[]]),
             (10, 3, [&[1, 3, 0], &[2]]),

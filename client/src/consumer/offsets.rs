@@ -265,7 +265,8 @@ impl Consumer {
 
 fn why_not_found(view: &View, at: &TopicPartition) -> ClientError {
     match view.no_leader_error(&at.topic, at.partition) {
-        // The partition may have just been added, so return a retriable error.
+        // The metadata may not show a newly added partition yet, so report an unknown partition as
+        // `NoLeader`, which is retriable.
         ClientError::UnknownPartition { topic, partition } => {
             ClientError::NoLeader { topic, partition }
         }

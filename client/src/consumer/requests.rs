@@ -44,8 +44,9 @@ impl Consumer {
         let mut fetch: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         let mut find: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
         let stall_timeout = self.config.own.fetch_max_wait + STALL_TIMEOUT;
-        // Skip brokers with undrained data. A fetch for only their idle partitions would wait at
-        // the broker and delay the busy ones.
+        // Send no fetch to a broker whose last response is still partly buffered. That fetch would
+        // cover only its idle partitions, so it would wait at the broker for data and delay the
+        // next fetch of the busy ones.
         let unread: BTreeSet<i32> = self
             .assigned
             .iter()
@@ -78,8 +79,9 @@ impl Consumer {
                 continue;
             }
             if assigned.is_replaced(view.topic_id(&partition.topic)) {
-                // The topic id differs from the assigned one. That metadata may come from a lagging
-                // broker, so a group member refreshes it.
+                // The metadata shows another topic id than the one assigned, so do not fetch yet. A
+                // group member keeps the id that its coordinator assigned. It refreshes the
+                // metadata, which may have come from a lagging broker.
                 wants_metadata |= self.keeps_topic_ids;
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);
@@ -224,8 +226,8 @@ impl Consumer {
         }
     }
 
-    /// Marks a partition's request as complete and returns its state, or `None` if the response is
-    /// stale.
+    /// Call this when a response arrives for a partition. Marks the request as complete and returns
+    /// the partition's state, or `None` if the response is stale and must be ignored.
     pub(super) fn awaited(
         &mut self,
         partition: &TopicPartition,

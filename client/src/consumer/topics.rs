@@ -27,8 +27,9 @@ impl Consumer {
         assigned.map_or(TopicId::ZERO, |assigned| assigned.topic_id)
     }
 
-    /// Returns the id of the topic that an application-supplied offset belongs to. If the topic was
-    /// recreated and the new log has not been read that far, this is the old topic's id.
+    /// Returns the id of the topic that an offset supplied by the application belongs to. If the
+    /// topic was recreated and the consumer has not reached `offset` in the new topic, the offset
+    /// must come from the deleted topic, so that topic's id is returned.
     pub(crate) fn topic_id_of(&self, partition: &TopicPartition, offset: i64) -> TopicId {
         let assigned = self.assigned.get(partition);
         let behind = assigned.filter(|assigned| assigned.position() < Some(offset));

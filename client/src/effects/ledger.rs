@@ -1,6 +1,6 @@
 //! Bookkeeping shared by all deduplication stores. Does no I/O.
 //!
-//! Invariant: a position never advances past an unprocessed event.
+//! Invariant: a partition's stored offset never advances past an unprocessed event.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -21,8 +21,9 @@ pub(super) fn partitions(events: &[(EventId, Source)]) -> BTreeSet<&TopicPartiti
         .collect()
 }
 
-/// Returns each event's outcome and the positions that advance. `new` holds the ids that the store
-/// had not seen before.
+/// Decides for each event whether it is new or a duplicate, and also returns the new next offset of
+/// each partition that the events advance. `new` holds the event ids that the store had not seen
+/// before.
 pub(super) fn weigh(
     events: &[(EventId, Source)],
     mut new: HashSet<String>,
@@ -70,7 +71,9 @@ mod tests {
 
     #[test]
     fn positions_move_with_events_and_never_pass_one_that_is_not_done() {
-        // (known ids, position before, events as id and offset, ids applied now and position after)
+        // (event ids already stored, stored next offset, incoming events as (id, offset), expected
+        // result). The result is the ids applied and the new next offset, or the offset that is
+        // rejected.
         type Row<'a> = (
             &'a str,
             Option<i64>,
@@ -85,7 +88,8 @@ mod tests {
             // A resent event still advances the position.
             ("a", Some(6), &[("a", 6)], Ok(("", Some(7)))),
             ("", None, &[("a", 5), ("a", 6)], Ok(("a", Some(7)))),
-            // The id has expired, or records are not processed in order.
+            // An unknown event id below the stored position is an error. Either the id has expired,
+            // or the records were not processed in order.
             ("", Some(6), &[("a", 5)], Err(5)),
             ("", Some(3), &[("b", 4), ("a", 3)], Err(3)),
         ];

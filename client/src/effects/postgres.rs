@@ -34,8 +34,9 @@ sql_store! {
     /// # }
     /// ```
     PostgresStore, PostgresTransaction on sqlx::Postgres {
-        // At this level, a concurrent insert of the same id waits and then sees the duplicate. A
-        // stricter level would fail instead.
+        // Under `READ COMMITTED`, a transaction that inserts the same event id as a concurrent one
+        // waits for it and then sees the duplicate. At a stricter isolation level it would fail
+        // instead.
         begin: "BEGIN ISOLATION LEVEL READ COMMITTED",
         // Concurrent `CREATE TABLE` statements conflict, so take a lock first. Check `to_regclass`
         // too, because `IF NOT EXISTS` needs the privilege to create tables even if the table
@@ -51,8 +52,8 @@ sql_store! {
                     || ': there is no table kuorum_store in the search path;'
                     || ' open the store once with a role that may create tables';
             END $$",
-        // Check whether the tables exist, because a restored schema has them but no row in
-        // `kuorum_store`.
+        // Create the tables only if they are missing. A database restored from a schema-only dump
+        // already has them, although `kuorum_store` has no row to say that the store was set up.
         tables: "
             DO $$ BEGIN IF to_regclass('kuorum_events') IS NULL THEN
             CREATE TABLE kuorum_events (

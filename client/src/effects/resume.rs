@@ -27,7 +27,8 @@ pub(super) async fn resume(
 
     let saved = store.topic_id(topic).await?;
     if !id.is_zero() && saved != Some(id) {
-        // Older releases saved no topic id. Assume that their positions belong to this topic.
+        // If a different topic id was saved, the topic was recreated and the positions are
+        // outdated. If none was saved, as in older releases, assume that they are valid.
         let outdated = saved.map(|_| std::mem::take(&mut positions));
         for (partition, offset) in outdated.unwrap_or_default() {
             if consumer.reset_policy() == OffsetReset::None {

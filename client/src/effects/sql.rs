@@ -17,9 +17,9 @@ pub(super) fn ids(events: &[(EventId, Source)]) -> Vec<String> {
     ids
 }
 
-/// Returns the `group_id` under which a group's topic ids are saved. Each id is stored as two rows
-/// of `kuorum_positions`, because a typical application role lacks the privilege to create a
-/// separate table.
+/// Returns the special `group_id` under which a group's topic ids are saved in the table
+/// `kuorum_positions`, as two rows per id. They have no table of their own, because an
+/// application's database role typically may not create one.
 pub(super) fn topic_ids_of(group: &str) -> String {
     format!("{group}\u{1f}topic-ids")
 }

@@ -42,8 +42,8 @@ sql_store! {
     ///
     /// Commits are durable if `PRAGMA synchronous` is `FULL`, which is SQLite's default.
     SqliteStore, SqliteTransaction on sqlx::Sqlite {
-        // Take the write lock up front: a transaction that starts by reading cannot wait for
-        // another writer.
+        // Take the write lock up front. If a SQLite transaction reads first and then finds another
+        // writer active, it fails instead of waiting.
         begin: "BEGIN IMMEDIATE",
         format: "CREATE TABLE IF NOT EXISTS kuorum_store (format INTEGER NOT NULL)",
         tables: "

@@ -113,8 +113,8 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
     shares.of
 }
 
-/// The member that claims to own a partition. The newest generation wins, and conflicting claims
-/// within one generation cancel out.
+/// Which member claims to own a partition. If several do, the claim from the newest generation
+/// wins. Two claims from that same generation cancel out, leaving no owner.
 #[derive(Clone, Copy, Debug)]
 enum Holder {
     One { member: usize, generation: i32 },
@@ -148,7 +148,7 @@ struct Shares {
 }
 
 impl Shares {
-    /// Returns the member of `who` with the fewest partitions.
+    /// Returns the member with the fewest partitions among the candidates in `who`.
     fn least(&self, who: &[usize]) -> Option<usize> {
         who.iter()
             .copied()

@@ -31,11 +31,12 @@ use crate::consumer::TopicPartition;
 /// How often the group leader checks for a subscribed topic that does not exist yet.
 const MISSING_TOPIC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many times in a row a static member handles `FENCED_INSTANCE_ID` by requesting a new member
-/// id.
+/// How many times in a row a static member reacts to `FENCED_INSTANCE_ID` by requesting a new
+/// member id instead of failing.
 ///
-/// A new id is persisted only with the next assignment. A coordinator that takes over before then
-/// knows only the old id and fences the new one.
+/// The error can be spurious. The coordinator persists a new member id only with the next
+/// assignment, so a coordinator that takes over before then knows only the old id and fences the
+/// new one.
 const UNRECORDED_IDS: u32 = 3;
 
 impl Settings {
@@ -93,11 +94,12 @@ struct Heartbeat {
 struct Watched {
     counts: Counts,
     next_check: Monotonic,
-    /// Whether some partitions await a second rebalance. Their old owner normally triggers that
-    /// rebalance, but the leader must do so if the owner is a static member that restarts first.
+    /// Whether the last cooperative assignment withheld partitions, which a second rebalance must
+    /// hand out. Their old owner normally triggers it after revoking them. If that owner is a
+    /// static member that restarts first, it never does, so the group leader must.
     is_partial: bool,
-    /// Whether a static leader rejoined without assigning, and must still check that all partitions
-    /// are assigned.
+    /// Whether this member rejoined as a static group leader and was told to skip the assignment.
+    /// It must then still check that the existing assignment covers all partitions.
     is_inherited: bool,
 }
 
@@ -108,7 +110,8 @@ pub(super) struct Classic {
     /// The subscription sent in the last JoinGroup request.
     joined_with: BTreeSet<String>,
     member_id: String,
-    /// How many member ids were received since the last assignment.
+    /// How many member ids the coordinator has given this member since its last assignment. The
+    /// coordinator persists an id only with an assignment.
     unrecorded_ids: u32,
     generation: i32,
     strategy: AssignmentStrategy,
@@ -128,8 +131,9 @@ pub(super) struct Classic {
     commit_backoff: Backoff,
     /// Joining and leaving wait for pending commits until this time.
     commit_until: Monotonic,
-    /// The deadlines for the final commit and for leaving, if the consumer was closed during a
-    /// rebalance. The member stays until then because the commit may need the next generation.
+    /// Set if the consumer was closed during a rebalance. Holds the deadline for the final commit
+    /// and the deadline for leaving. The member stays in the group meanwhile, because the
+    /// coordinator may accept the commit only with the next generation.
     closing: Option<(Monotonic, Monotonic)>,
     /// A LeaveGroup request to send once, without waiting for the response.
     pending_leave: Option<LeaveGroupRequest>,
@@ -179,7 +183,8 @@ impl Classic {
 
     /// Starts joining the group, after any pending commits.
     fn join(&mut self, now: Monotonic) {
-        // A failing commit must not delay the other members for more than a session.
+        // The join waits for pending commits, and the other members wait for the join. Limit that
+        // wait to half a session timeout, in case a commit keeps failing.
         self.commit_until = now + self.settings.session_timeout / 2;
         self.enter(Phase::Joining);
     }

@@ -38,7 +38,7 @@ pub(super) struct Commits {
     /// The last known committed offsets.
     kept: Positions,
     last: Number,
-    /// The latest commit call covered by the last request sent.
+    /// The number of the latest commit call whose offsets were included in a request.
     sent: Number,
     /// Commit calls up to this number have completed.
     settled: Number,
@@ -87,7 +87,8 @@ impl Commits {
         pending.any(|positions| positions.contains_key(partition))
     }
 
-    /// Returns the number that identifies the last request sent.
+    /// Returns the number of the latest commit call that was sent. It also serves to identify the
+    /// last request.
     pub(super) fn sent(&self) -> Number {
         self.sent
     }

@@ -15,7 +15,8 @@ use crate::consumer::TopicPartition;
 pub(super) enum Origin {
     /// The partition existed when the member first saw its topic.
     Original,
-    /// The partition was added later, or its topic's recreation was already reported.
+    /// The partition was added after the member first saw its topic, or belongs to a recreated
+    /// topic whose recreation was already reported to the application.
     Added,
     /// The topic was recreated. The member had read the old partition up to this offset.
     Recreated(i64),

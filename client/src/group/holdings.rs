@@ -31,7 +31,7 @@ pub(super) struct Holdings {
     /// Partitions assigned but not yet reported to the application.
     pub(super) granted: Starts,
     pub(super) commits: Commits,
-    /// The part of `held` that is being revoked.
+    /// The partitions that are being revoked, a subset of `held`.
     revoking: BTreeSet<TopicPartition>,
     /// Whether `revoking` has been reported to the application.
     reported: bool,

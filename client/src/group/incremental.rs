@@ -25,8 +25,9 @@ const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 const LEAVE_STATIC: i32 = -2;
 
-/// The assumed session timeout in heartbeat intervals, since members do not receive the real one.
-/// The brokers' default limits allow no fewer than three (45 s against 15 s).
+/// The session timeout that the member assumes, as a number of heartbeat intervals. In this
+/// protocol, the coordinator tells members only the interval. Three is the lowest ratio that the
+/// brokers' default limits allow: a 45 s session with a 15 s interval.
 const BEATS_PER_SESSION: u32 = 3;
 
 /// Lower bound for the assumed session timeout, so that a slow network does not stop consumption.
@@ -58,7 +59,8 @@ enum Beat {
     Outdated,
 }
 
-/// An in-flight lookup for newly assigned partitions.
+/// An in-flight request for what is needed to start on newly assigned partitions: their topic
+/// names, or their committed offsets.
 #[derive(Debug)]
 enum Lookup {
     Names,
@@ -102,7 +104,9 @@ pub(super) struct Incremental {
     last_poll: Monotonic,
     /// The latest assignment from the coordinator.
     assigned: ById,
-    /// Partitions that are granted, held, or released with a commit pending.
+    /// The partitions that this member must still report as owned, with their topic ids: those
+    /// about to be handed to the application, those it is consuming, and those it has released but
+    /// whose commit is pending.
     taken: BTreeMap<TopicPartition, TopicId>,
     /// The partitions that the last heartbeat reported as owned.
     claimed: ById,
@@ -114,8 +118,9 @@ pub(super) struct Incremental {
     beat_retry: Retry,
     /// The send time of the last successful heartbeat.
     confirmed_at: Monotonic,
-    /// The send time of the last successful heartbeat that left nothing to revoke. The rebalance
-    /// timeout starts no earlier than this.
+    /// The send time of the last successful heartbeat after which the member had nothing to revoke.
+    /// The coordinator's rebalance timeout for a later revocation cannot have started before this
+    /// time.
     reconciled: Monotonic,
     lookup: Option<Lookup>,
     /// Increases with every lookup, so that the response to an abandoned one is ignored.

@@ -86,7 +86,8 @@ pub(super) enum GroupResponse {
 /// Context that accompanies a request and is passed back with its response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
-    /// The state machine's turn counter at send time, used to detect stale responses.
+    /// The value, at send time, of a counter that the state machine increases whenever it abandons
+    /// its pending requests. A response with an older value is stale.
     pub(super) turn: u64,
     pub(super) sent_at: Monotonic,
     pub(super) commit: Number,
@@ -150,9 +151,10 @@ pub(super) trait Membership: Debug + Send {
         None
     }
 
-    /// Returns the generation to send with a transaction's offsets, or `None` while a loss of
-    /// partitions is unreported. The member may have rejoined since the last poll, and the new
-    /// generation must not validate offsets of the lost partitions.
+    /// Returns the generation to send with a transaction's offsets, or `None` if the member has
+    /// lost partitions and the application has not been told yet. The member may have rejoined in
+    /// the meantime. With its new generation, the coordinator would accept offsets for partitions
+    /// that now belong to others.
     fn generation_for_offsets(&self) -> Option<i32> {
         self.generation()
             .filter(|_| !self.holdings().has_unreported_loss())

@@ -178,7 +178,8 @@ mod tests {
         let empty = [0; 4];
         let one = [0, 0, 0, 1, 0, 1, b'a', 0, 0, 0, 1, 0, 0, 0, 5];
         let nine = [0, 0, 0, 4, 0, 0, 0, 9];
-        // (encoded subscription, owned partition, generation)
+        // (case name, parts of the encoded subscription, expected owned partitions, expected
+        // generation)
         type Row<'a> = (&'a str, Vec<&'a [u8]>, &'a [(&'a str, i32)], i32);
         let rows: [Row<'_>; 6] = [
             (

@@ -1,4 +1,5 @@
-//! Feeds records from the group consumer to the workers, and commits processed offsets.
+//! The feed: the loop that polls the group consumer, passes the records to the workers, and commits
+//! processed offsets.
 //!
 //! Invariant: the consumer is polled regardless of the workers' progress. The feed waits for them
 //! only while releasing partitions, and only for a bounded time.
@@ -21,7 +22,8 @@ use crate::consumer::{ConsumerRecord, StartAt, TopicPartition};
 use crate::error::ConsumeError;
 use crate::group::{GroupConsumer, PartitionChange};
 
-/// The longest that one poll waits before the feed does its other work.
+/// The longest that one poll may block, so that the loop also gets to its other work, such as
+/// commits.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The minimum timeout for the commit of released partitions, and the timeout for closing the
@@ -33,10 +35,11 @@ const REPLAY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of a lookup that ran concurrently with polling.
 enum LookupResult {
-    /// A partition's saved failure state. The number identifies the assignment that it was loaded
-    /// for.
+    /// A partition's failed records and dead-lettered keys, as saved by earlier owners. The `u64`
+    /// identifies the assignment that requested them, so that a stale result can be ignored.
     SavedState(TopicPartition, u64, SavedState, FailedRecords),
-    /// The replay group's committed dead-letter offset for each source partition.
+    /// For each source partition, how far its dead letters have been replayed: the offset that the
+    /// replaying consumer group has committed in the dead-letter topic.
     Replayed(Vec<(TopicPartition, i64)>),
 }
 
@@ -50,13 +53,15 @@ pub(super) struct Feed {
     commit: Option<(u64, BTreeMap<TopicPartition, i64>)>,
     next_commit: Instant,
     lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,
-    /// Partitions that are held back until their saved failure state is loaded.
+    /// Newly assigned partitions that are not processed yet, because their saved failure state is
+    /// still loading. The value identifies the assignment.
     opening: BTreeMap<TopicPartition, u64>,
     opened: u64,
-    /// Failed records from the retry store, kept until the consumer reaches their offsets in case
-    /// the log has deleted them.
+    /// Failed records loaded from the retry store. Each is kept until the consumer reaches its
+    /// offset, so that this copy can be processed if the log has deleted the record.
     kept: BTreeMap<TopicPartition, FailedRecords>,
-    /// Records that have exceeded the handler timeout and were already logged.
+    /// The offset, per partition, of a record whose handler has exceeded its timeout. Kept so that
+    /// the warning is logged only once.
     hanging: BTreeMap<TopicPartition, i64>,
     /// When to check the replay progress next, or `None` while a check is in flight.
     next_replay_check: Option<Instant>,
@@ -153,8 +158,8 @@ impl Feed {
                 recall(&mut self.kept, &mut plan, at, position);
                 plan.read_to(at, position);
             }
-            // Do not pause before the position is resolved, or `latest` would resolve to a later
-            // offset.
+            // Do not pause a partition before its start offset is looked up. Pausing would delay
+            // the lookup, so `auto.offset.reset=latest` would skip the records produced meanwhile.
             let is_found = matches!(self.consumer.position(at), Ok(Some(_)));
             self.consumer.pause(at, is_found && !plan.takes(at)).ok();
         }
@@ -175,7 +180,8 @@ impl Feed {
                     continue;
                 }
                 if plan.is_new(&at) {
-                    // Fetch the record again once the partition's saved state is loaded.
+                    // The partition's saved failure state is still loading, so it cannot be
+                    // processed yet. Seek back to this record, to fetch it again later.
                     back.insert(at, offset);
                     continue;
                 }

@@ -1,7 +1,8 @@
 //! The dead-letter topic for records that could not be processed.
 //!
-//! Invariant: a record counts as dead-lettered only once the broker has acknowledged it. The set of
-//! diverted keys is rebuilt from that topic, so it survives restarts and rebalances.
+//! Invariant: a record counts as dead-lettered only once the broker has acknowledged it. A key is
+//! diverted while its later records must follow a failed one into that topic. The set of diverted
+//! keys is rebuilt from the topic, so it survives restarts and rebalances.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -93,7 +94,8 @@ impl DeadLetters {
             headers: notes::annotated(&record, failure),
             key: record.key,
             value: record.value,
-            // With the source record's timestamp, retention could delete the dead letter at once.
+            // Let the dead letter get the current time. With the source record's old timestamp,
+            // retention could delete it at once.
             timestamp: None,
         };
         let sent = async { self.producer.send(letter).await?.await };
@@ -104,7 +106,8 @@ impl DeadLetters {
         }
     }
 
-    /// Returns the replay group's committed dead-letter offset for each of these source partitions.
+    /// Returns how far the dead letters of each of these source partitions have been replayed: the
+    /// offset that the replaying consumer group has committed in the dead-letter topic.
     pub(super) async fn replayed(
         &self,
         sources: Vec<TopicPartition>,
@@ -189,8 +192,10 @@ impl DeadLetters {
                 if notes.is_from(&source.topic, source.partition)
                     && let Some(offset) = notes.number(notes::OFFSET)
                 {
-                    // A dead letter from a deleted topic keeps its key diverted, but matches no
-                    // record of the new topic.
+                    // If the source topic was recreated, this dead letter's offset refers to the
+                    // deleted topic. Use −1, so that no record of the new topic is mistaken for one
+                    // already dead-lettered. Later records of the key still go to the dead-letter
+                    // topic.
                     let (epoch, offset) = match notes::is_other_topic(notes.topic_id(), topic_id) {
                         true => (-1, -1),
                         false => (notes.number(notes::EPOCH).unwrap_or(-1), offset),

@@ -1,4 +1,5 @@
-//! Loads a partition's saved state on assignment: its failed records and its diverted keys.
+//! Loads a partition's saved state on assignment: its failed records, and the keys whose records
+//! are being diverted to the dead-letter topic.
 //!
 //! Invariant: a partition is not processed until this state is loaded. A record in the retry store
 //! is processed even if the log has deleted it.
@@ -19,8 +20,9 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 /// Records that failed in an earlier assignment, by offset.
 pub(super) type FailedRecords = BTreeMap<i64, ConsumerRecord>;
 
-/// Queues the stored records below `offset`. The consumer has passed them without receiving them,
-/// so the log has deleted them.
+/// Queues for processing the retry store's copies of failed records below `offset`, the consumer's
+/// position. The consumer has passed these offsets without receiving the records, which means that
+/// the log has deleted them.
 pub(super) fn recall(
     kept: &mut BTreeMap<TopicPartition, FailedRecords>,
     plan: &mut Plan<ConsumerRecord>,
@@ -79,8 +81,9 @@ pub(super) async fn remember(
     }
 }
 
-/// Loads a partition's failed records from the store. Those before `start` were processed by
-/// another member and are removed.
+/// Loads a partition's failed records from the retry store. `start` is the offset at which
+/// consumption resumes. Records before it were processed by another member, and are removed from
+/// the store.
 fn failures(
     store: &dyn RetryStore,
     at: &TopicPartition,
@@ -118,8 +121,9 @@ mod tests {
     use super::super::{MemoryRetries, OrderedProcessor};
     use super::*;
 
-    /// The previous process failed at offsets 3, 7 and 9. Since then, another member has processed
-    /// 3 and the log has deleted 7.
+    /// A previous process stored failed records at offsets 3, 7 and 9. Since then, another member
+    /// has processed 3 and the log has deleted 7. So 3 must be removed from the store, and 7 must
+    /// be retried from its stored copy.
     #[test]
     fn a_record_that_failed_outlives_the_process_and_the_log() {
         let at = TopicPartition::new("payments", 0);

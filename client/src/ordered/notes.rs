@@ -19,7 +19,7 @@ pub(super) const TRIES: &str = "__kuorum.errors.tries";
 pub(super) const SINCE: &str = "__kuorum.errors.since";
 
 /// Returns the record's headers followed by the error headers. `failure` is `None` for a record
-/// that is diverted only because an earlier record of its key failed.
+/// that is dead-lettered only because an earlier record of its key failed.
 pub(super) fn annotated(record: &ConsumerRecord, failure: Option<&Failure>) -> Vec<Header> {
     let mut headers = record.headers.clone();
     let mut note = |name: &str, value: String| headers.push((name.to_owned(), Some(value.into())));

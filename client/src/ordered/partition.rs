@@ -1,4 +1,5 @@
-//! The unfinished records of one partition: their per-key queues and the commit frontier.
+//! The unfinished records of one partition: their per-key queues, and the frontier, which is the
+//! offset that may be committed.
 //!
 //! Invariant: each key has at most one record in progress, in log order. The frontier never passes
 //! a record that is neither processed nor dead-lettered.
@@ -39,7 +40,8 @@ pub(super) struct Letter {
 #[derive(Clone, Debug, Default)]
 pub(super) struct SavedState {
     pub(super) failures: BTreeMap<i64, Failure>,
-    /// The keys that are diverted to the dead-letter topic.
+    /// The keys whose records currently go to the dead-letter topic, each with its last dead
+    /// letter.
     pub(super) aside: HashMap<Key, Letter>,
 }
 
@@ -65,7 +67,8 @@ pub(super) struct Partition<T> {
     pub(super) generation: u64,
     /// The last offset that this processor is known to have committed.
     pub(super) committed: Option<i64>,
-    /// The keys that are diverted to the dead-letter topic.
+    /// The keys whose records currently go to the dead-letter topic, each with its last dead
+    /// letter.
     pub(super) aside: HashMap<Key, Letter>,
     /// Whether a failed record blocks the whole partition rather than only its key.
     stops: bool,
@@ -205,8 +208,9 @@ impl<T> Partition<T> {
         self.make_runnable(offset);
     }
 
-    /// Drops the records after the highest started offset, leaving them to the next owner. Earlier
-    /// records are still processed, to minimize reprocessing.
+    /// Prepares to give up the partition. Drops the queued records after the highest offset that
+    /// was started, leaving them to the next owner. Earlier records are still processed, so that
+    /// the commit can cover all finished work.
     pub(super) fn close(&mut self) {
         let end = self.begun.map_or(i64::MIN, |begun| begun + 1);
         let left = self.records.split_off(&end);
@@ -231,7 +235,7 @@ impl<T> Partition<T> {
         first.map(|(offset, _)| *offset).or(self.next)
     }
 
-    /// Returns how many offsets have been read beyond the frontier.
+    /// Returns how many offsets have been read beyond the oldest unfinished record.
     pub(super) fn ahead(&self) -> i64 {
         match (self.frontier(), self.next) {
             (Some(frontier), Some(next)) => next - frontier,

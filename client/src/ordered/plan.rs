@@ -14,8 +14,9 @@ use super::partition::{Failure, Key, Letter, Partition, SavedState};
 use crate::consumer::TopicPartition;
 use crate::partitioner::{murmur2, place};
 
-/// The maximum number of diverted keys per partition. More failures suggest that the records are
-/// not at fault, so further keys keep retrying instead.
+/// The maximum number of keys per partition whose records are diverted to the dead-letter topic. So
+/// many failures suggest an outage rather than bad records, so records of further keys keep being
+/// retried instead.
 const MAX_DIVERTED_KEYS: usize = 10_000;
 
 /// What happens to a record that has run out of attempts.
@@ -33,7 +34,8 @@ pub(super) struct Rules {
     pub(super) workers: u16,
     /// A partition with this many unfinished records is paused.
     pub(super) queue: usize,
-    /// A partition that is read this many offsets ahead of its frontier is paused.
+    /// A partition is paused once it has been read this many offsets beyond its oldest unfinished
+    /// record.
     pub(super) ahead: i64,
     /// Whether the whole partition waits for a record that failed, or only its key.
     pub(super) stops_partition: bool,
@@ -120,8 +122,9 @@ impl<T: Clone> Plan<T> {
         self.partitions.insert(at, partition);
     }
 
-    /// Returns the offset to restart from after the position has moved back to `offset`. Unfinished
-    /// records are fetched again, because the log may have changed.
+    /// Returns the offset to fetch from after the consumer's position has moved back to `offset`.
+    /// That is the oldest unfinished record's offset, if it is lower: the log may have changed, so
+    /// unfinished records are fetched again.
     pub(super) fn back_to(&self, at: &TopicPartition, offset: i64) -> i64 {
         let frontier = self.partitions.get(at).and_then(Partition::frontier);
         frontier.map_or(offset, |frontier| frontier.min(offset))
@@ -132,8 +135,8 @@ impl<T: Clone> Plan<T> {
         self.partitions.remove(at);
     }
 
-    /// Queues a partition's next record. Returns `false` if the position has [gone
-    /// back](Self::back_to).
+    /// Queues a partition's next record. Returns `false` if its offset was already passed, which
+    /// means that the consumer's position has moved backwards. See [`back_to`](Self::back_to).
     pub(super) fn arrive(
         &mut self,
         at: &TopicPartition,
@@ -174,8 +177,8 @@ impl<T: Clone> Plan<T> {
         partition.len() >= self.rules.queue || partition.ahead() >= self.rules.ahead
     }
 
-    /// Stops or resumes starting jobs, for while other members may own the partitions. Returns
-    /// `true` if the state changed.
+    /// Stops starting new jobs if `frozen` is true, and resumes otherwise. Used while this member
+    /// cannot be sure that it still owns its partitions. Returns `true` if the state changed.
     pub(super) fn freeze(&mut self, frozen: bool) -> bool {
         std::mem::replace(&mut self.frozen, frozen) != frozen
     }
@@ -236,7 +239,7 @@ impl<T: Clone> Plan<T> {
     }
 
     /// Applies a job's outcome. The returned flag says whether the partition's state changed, so
-    /// that the workers and the feed must be woken.
+    /// that the workers and the polling loop must be woken.
     pub(super) fn finished(
         &mut self,
         now: Now,
@@ -286,8 +289,9 @@ impl<T: Clone> Plan<T> {
         (verdict, self.stands(&ticket.at) != before)
     }
 
-    /// Returns the conditions that waiters depend on: whether the partition is full, empty, quiet
-    /// or failing.
+    /// Returns four flags for a partition: its queue is full, its queue is empty, no record is
+    /// running or ready to start, and a record is failing. Waiting tasks must be woken when any of
+    /// them changes.
     fn stands(&self, at: &TopicPartition) -> Option<[bool; 4]> {
         let partition = self.partitions.get(at)?;
         Some([
@@ -306,7 +310,8 @@ impl<T: Clone> Plan<T> {
         }
     }
 
-    /// Returns the partitions that have diverted keys.
+    /// Returns the partitions that have keys whose records are being diverted to the dead-letter
+    /// topic.
     pub(super) fn with_keys_aside(&self) -> impl Iterator<Item = &TopicPartition> {
         let partitions = self.partitions.iter();
         partitions
@@ -328,7 +333,8 @@ impl<T: Clone> Plan<T> {
         partition.is_none_or(Partition::is_quiet)
     }
 
-    /// Returns the frontier of each partition where it differs from the committed offset.
+    /// Returns the offset to commit for each partition, below which all its records are finished.
+    /// Partitions for which that offset is already committed are omitted.
     pub(super) fn to_commit(&self) -> BTreeMap<TopicPartition, i64> {
         let partitions = self.partitions.iter();
         partitions

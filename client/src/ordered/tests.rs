@@ -18,7 +18,7 @@ fn log(keys: &str) -> Vec<ConsumerRecord> {
 async fn each_key_is_handled_in_order_and_keys_at_once() {
     let done = Done::default();
     let seen = Arc::clone(&done);
-    // The earlier a record, the longer it takes.
+    // Earlier records take longer, so they would finish last if nothing kept them in order.
     let handler = move |record: ConsumerRecord| {
         let seen = Arc::clone(&seen);
         async move {

@@ -23,7 +23,7 @@ use crate::consumer::{ConsumerRecord, PositionReset, TopicPartition};
 pub(super) type Handled = BoxFuture<'static, Result<(), BoxError>>;
 pub(super) type Handler = Box<dyn Fn(ConsumerRecord) -> Handled + Send + Sync>;
 
-/// State shared by the workers, the feed and the handles.
+/// State shared by the workers, the loop that polls the consumer, and each `ProcessorHandle`.
 pub(super) struct Shared {
     pub(super) plan: Mutex<Plan<ConsumerRecord>>,
     /// The last reset of each assigned partition that had one.
@@ -34,7 +34,8 @@ pub(super) struct Shared {
     handler: Handler,
     /// Wakes a worker when there may be a new job, or its current job may be cancelled.
     wakes: Vec<Notify>,
-    /// Wakes the feed when a partition's state changes or the processor must stop.
+    /// Wakes the loop that polls the consumer when a partition's state changes or the processor
+    /// must stop.
     pub(super) news: Notify,
     /// The result to stop with, once a stop is requested.
     ending: Mutex<Option<Result<(), ProcessError>>>,
@@ -123,8 +124,8 @@ impl Shared {
                     Ok(place) => Outcome::SetAside(place),
                     Err(error) => {
                         tracing::warn!(%at, offset, error, "cannot write the dead letter yet");
-                        // Keep the handler's error, since that is what the dead letter should
-                        // report.
+                        // The write will be retried. Keep the handler's error rather than this
+                        // write error, because the dead letter must report why the record failed.
                         let first = job.failure.as_ref().map(|failure| failure.error.clone());
                         Outcome::Failed(first.unwrap_or(error))
                     }

@@ -44,8 +44,8 @@ const PRODUCER_STATE_EXPIRY: Duration = Duration::from_secs(600);
 /// soon.
 pub(super) const CONCURRENT_TRANSACTIONS_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The gap between the `batch_id` values of new batches, which leaves room for the parts of a split
-/// batch.
+/// The gap between the `batch_id` values of consecutive new batches. If a batch is split later, its
+/// parts take ids from the gap and so keep their place in the order.
 const SPAN: u64 = 1 << 24;
 
 /// The producer settings that the core uses.
@@ -187,7 +187,7 @@ pub(crate) struct Written {
     pub(crate) timestamp: i64,
 }
 
-/// Completed records: each one's token and result.
+/// Records that have succeeded or failed, each as the caller's per-record token and the result.
 pub(crate) type Done<T> = Vec<(T, Result<Written, ProduceError>)>;
 
 #[derive(Debug)]
@@ -396,15 +396,17 @@ impl<T> Queue<T> {
         if front.attempts > 0 || !self.is_known_to_broker(now) {
             return None;
         }
-        // A broker remembers five batches, and the oldest in-flight batch must still be among them
-        // if it is retried. So limit the batches numbered since then, not those in flight.
+        // A broker deduplicates only a producer's last five batches, and the oldest in-flight batch
+        // must still be among them if it is retried. So apply the in-flight limit to all batches
+        // that got a sequence since that one, including those already completed.
         let ordinal = front.sequence.map_or(self.numbered, |_| front.ordinal);
         (ordinal - oldest.batch.ordinal < settings.max_in_flight as u64).then_some(0)
     }
 
-    /// Restarts the sequence numbers: in a transaction from the first one not in the log, otherwise
-    /// from 0 in the next epoch. Returns `false` if the epochs are exhausted and a new producer id
-    /// is needed.
+    /// Clears the sequence numbers of the waiting batches, so that they are assigned anew. In a
+    /// transaction, numbering resumes at the first sequence that is not in the log. Otherwise the
+    /// producer epoch is bumped and numbering restarts at 0. Returns `false` if the epoch cannot be
+    /// bumped any further, so that a new producer id is needed.
     fn reset_sequences(&mut self, transactional: bool) -> bool {
         let first = self.waiting.iter().find_map(|batch| batch.sequence);
         for batch in &mut self.waiting {
@@ -501,8 +503,9 @@ impl<T> Core<T> {
     /// Appends a record to its partition's batch.
     ///
     /// Returns `true` if a batch was created or filled, so that [`drain`](Self::drain) has new
-    /// work. `token` builds the record's token from the previous token in the batch, plus a value
-    /// to return to the caller. `now` is called only for a new batch.
+    /// work. The closure `token` receives the token of the batch's previous record. It returns this
+    /// record's token, and a value that is passed on to the caller. `now` is called only for a new
+    /// batch.
     pub(crate) fn append<R>(
         &mut self,
         key: &Key,
@@ -920,8 +923,9 @@ impl<T> Core<T> {
         let mut wait = CONCURRENT_TRANSACTIONS_BACKOFF;
         if code != ErrorCode::ConcurrentTransactions {
             for _ in 0..batch.attempts.clamp(1, 16) {
-                // Use the middle of the jitter range: one producer's batches need not be spread
-                // out.
+                // Pass a fixed value, the middle of the jitter range, instead of a random one.
+                // Jitter spreads out the retries of different clients, and is not needed between
+                // one producer's batches.
                 wait = backoff.next_wait(u64::MAX / 2);
             }
         }
@@ -1027,7 +1031,8 @@ fn on_out_of_order<T>(
 ) {
     "the broker expected another sequence".clone_into(&mut batch.last_error);
     if queue.has_older(batch.batch_id) && !queue.renumber {
-        // This is expected: an earlier batch failed and will be retried first.
+        // The out-of-order error is expected here: an earlier batch failed and will be retried
+        // first. Requeue this batch behind it.
         return queue.put_back(batch);
     }
     if transactional && !queue.renumber {
@@ -1038,8 +1043,9 @@ fn on_out_of_order<T>(
         };
         return batch.fail(&error, &[], done);
     }
-    // No earlier batch is outstanding, so the log lacks a batch that the broker once acknowledged
-    // or that the producer failed. Either way, neither this batch nor any later one is in the log.
+    // No earlier batch is outstanding, so the gap in the sequence is permanent: the broker has lost
+    // a batch that it acknowledged, or the producer gave up on one. Neither this batch nor any
+    // later one is in the log, so they can get new sequences.
     queue.renumber = true;
     for younger in queue
         .waiting
@@ -1100,13 +1106,14 @@ fn split<T>(queue: &mut Queue<T>, batch: Batch<T>, settings: &Settings, done: &m
             last_error: "the batch was too large and has been split".to_owned(),
         }
     };
-    // The first part carries the old sequence only to mark where a transaction's numbering
-    // restarts.
+    // Both parts will get new sequences. The first keeps the old one for now, because a
+    // transactional producer resumes its numbering from there.
     let first = part(batch.batch_id, batch.sequence, tokens, &records[..half]);
     let second = part(batch.batch_id + span, None, second_tokens, &records[half..]);
     queue.put_back(first);
     queue.put_back(second);
-    // Later batches cannot be in the log, and need new sequences after the two parts.
+    // The broker rejected this batch, so it cannot have accepted any later sequence. Renumber the
+    // later batches to follow the two parts.
     queue.renumber = settings.idempotent;
 }
 

@@ -32,7 +32,8 @@ pub struct Delivery {
     index: usize,
 }
 
-/// The completing side of a `Delivery`, which the core holds for each record.
+/// The producer's handle for setting one record's result, which resolves that record's `Delivery`
+/// future.
 #[derive(Debug)]
 pub(super) struct Token {
     /// `None` once the record is completed.
@@ -41,13 +42,13 @@ pub(super) struct Token {
     pub(super) memory: usize,
 }
 
-/// The results of the records that were appended to one batch. If the batch is split, they arrive
-/// in parts.
+/// The results of the records that were appended to one batch. If the batch is later split, the
+/// results of each part arrive separately.
 #[derive(Debug)]
 struct Receipt {
     batch_id: Key,
-    /// The records' results. The vector grows on the first access to a slot, so that `send` never
-    /// takes this lock.
+    /// One result slot per record. A slot is created only when it is first polled or completed, so
+    /// that `send` never takes this lock.
     slots: Mutex<Vec<Slot>>,
 }
 

@@ -340,8 +340,8 @@ impl Sender {
         self.refresh_wanted = true;
         if error.is_access_denied() {
             self.next_metadata = Instant::now() + self.shared.config.client.retry_backoff_max;
-            // Fail only the partitions without a known leader. The others may still be served by a
-            // connection that is already open.
+            // The metadata request was denied. Fail the records of only those partitions that have
+            // no known leader. The others may still be sent over a connection that is already open.
             self.fail_denied(|key| {
                 let leader = view.leader(&key.topic, key.partition);
                 leader.is_none().then(|| error.clone())

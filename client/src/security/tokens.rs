@@ -155,7 +155,8 @@ mod tests {
             })
         }));
         let tokens = Arc::new(Tokens::new(Source::Provider(provider), Clock::seeded(1)));
-        // A token without an expiry lasts for 300 seconds, and is refreshed after 240.
+        // Each row is (seconds to advance, expected token or error). A token without an expiry
+        // lasts for 300 seconds, and is refreshed after 240.
         let timed_out = "cannot connect: timed out getting an OAuth token";
         for (seconds, expected) in [
             (0, "0"),

@@ -1,5 +1,5 @@
-//! The application that `kills` starts and kills. Each service reads the same transfers in its own
-//! group, and records its work in files, databases or a topic.
+//! The bank application that the tests in `kills.rs` start and kill. Each of its services reads the
+//! same transfers in its own consumer group, and records its work in files, databases or a topic.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -22,7 +22,8 @@ use parking_lot::Mutex;
 
 use crate::support::{Brokers, Result, TIMEOUT};
 
-/// The variable that names the instance to run, in the current directory.
+/// The environment variable that makes a child process run the bank application in its current
+/// directory. Its value is the instance name.
 pub const INSTANCE: &str = "KUORUM_TEST_BANK";
 pub const INPUT: &str = "transfers";
 pub const OUTPUT: &str = "receipts";

@@ -48,7 +48,8 @@ impl Cluster {
         assert!(output.status.success(), "cluster.sh {words}: {said}");
     }
 
-    /// Leaves only broker 3, which has missed what `write` wrote and so may not lead.
+    /// Kills broker 3, runs `write`, kills brokers 1 and 2, and restarts broker 3. The only live
+    /// broker has then missed the write, so it is out of sync and may not become leader.
     pub async fn lose_all_in_sync(&self, write: impl Future<Output = ()>) {
         self.run("kill broker 3");
         write.await;

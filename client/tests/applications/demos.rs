@@ -152,7 +152,8 @@ async fn the_payment_page_outlasts_an_outage(cluster: &Cluster) {
     let is_ready = async || front().await.contains("Ready to pay");
     let is_disturbed = |page: &str| page.contains(" 503 ") && page.contains("try again shortly");
     let mut payments = cluster.brokers().read("payments").await.unwrap().len();
-    // On a busy machine the HTTP request may time out first. That payment still arrives.
+    // Count every attempt as a payment. On a busy machine the page may time out before it can say
+    // "Paid", but the record still reaches the topic.
     let mut is_paid = async || {
         payments += 1;
         pay().await.contains("Paid")

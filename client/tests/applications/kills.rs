@@ -47,8 +47,8 @@ async fn wait_until_handled(folder: &Path, count: i64) {
     }
 }
 
-/// Kills a broker while transfers are under way. Returns when each service has stopped in the
-/// middle of a later one.
+/// Sends one round of transfers, and kills a broker halfway through. Returns once every service has
+/// paused at a breakpoint in the middle of a later transfer.
 async fn disturb(cluster: &Cluster, folder: &Path, producer: &Producer, round: i64) -> Result {
     let (first, broker) = (round * ROUND, round + 1);
     let breakpoints =
@@ -75,7 +75,8 @@ async fn disturb(cluster: &Cluster, folder: &Path, producer: &Producer, round: i
     Ok(())
 }
 
-/// After a crash a key may go back and repeat transfers. It may never skip ahead.
+/// Checks that each key's transfers were handled in order. After a crash, earlier transfers may be
+/// repeated, but none may be skipped.
 fn assert_keys_in_order(service: Service, journal: &[i64]) {
     // With the plain dead-letter policy, later records of a key may overtake a failed one.
     let is_ordered = |number: &i64| service != Service::DeadLetter || !bank::is_poison(*number);

@@ -221,7 +221,9 @@ async fn a_member_follows(topic: Topic, protocol: &str) {
     expect("x", async || member.poll(POLL).await).await;
 }
 
-/// In this scenario the handler fails for every record, and all records have the same key.
+/// Checks that a dead letter gets a new timestamp, and that records of a recreated topic are not
+/// mistaken for ones already dead-lettered. The handler always fails, and all records have the same
+/// key.
 async fn dead_letters_are_new_records_and_hide_none(topic: Topic) {
     let begin = millis(SystemTime::now());
     topic.brokers.create("letters", 1).await.unwrap();

@@ -58,7 +58,7 @@ fn at(offset: i64) -> Source {
     Source::InOrder { partition, offset }
 }
 
-/// Writes the event's id as its effect.
+/// Processes an event whose id is `word`. Its effect inserts that word into the table.
 async fn once<B: Bed>(store: &B::Store, word: &str, source: Source) -> Result<Done, DedupError> {
     let effect = async |transaction: &mut Through<B>| B::write(transaction, word).await;
     store.once(&id(word), source, effect).await

@@ -3,8 +3,9 @@ use proptest::prelude::*;
 use super::super::subscription::NO_GENERATION;
 use super::*;
 
-/// `id topics [held]`: `m1 a,b a0,a1@4` is a member with two topics and two partitions since
-/// generation 4; `m1/name` is a static one.
+/// Parses a member from the form `id topics [owned partitions]`. For example, `m1 a,b a0,a1@4` is
+/// member `m1`, which subscribes to topics `a` and `b` and has owned partitions 0 and 1 of `a`
+/// since generation 4. The id `m1/name` makes it a static member with instance id `name`.
 fn member(text: &str) -> Member {
     let mut words = text.split(' ');
     let name = words.next().expect("an id");

@@ -98,7 +98,8 @@ impl Classic {
         }
     }
 
-    /// Returns whether the coordinator would accept a commit now, for the intended generation.
+    /// Returns whether a commit may be sent now. The member needs a generation, and must be in a
+    /// phase in which the coordinator accepts commits for that generation.
     pub(super) fn may_commit(&self) -> bool {
         let is_settled = match self.phase {
             Phase::Releasing
@@ -139,7 +140,8 @@ impl Classic {
             self.may_commit().then_some(self.retry_commit_at),
             (self.is_session_alive() && !self.heartbeat.in_flight).then_some(self.heartbeat.next),
         ];
-        // This step has already handled the deadlines that are in the past.
+        // Wake up at the earliest future deadline. Past deadlines were already handled when the
+        // requests were scheduled.
         let ahead = moments.into_iter().flatten().filter(|moment| *moment > now);
         ahead.fold(until, Monotonic::min)
     }
@@ -216,8 +218,8 @@ impl Classic {
         let protocols = self.settings.strategies.iter().map(|strategy| {
             let notes = match strategy {
                 AssignmentStrategy::Range => Vec::new(),
-                // Leaders that know only subscription versions 0 and 1 read the generation from the
-                // user data.
+                // Put the generation in the user data too. A group leader that knows only
+                // subscription versions 0 and 1 reads it from there.
                 AssignmentStrategy::CooperativeSticky => self.generation.to_be_bytes().to_vec(),
             };
             JoinGroupRequestProtocol {

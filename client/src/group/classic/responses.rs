@@ -27,7 +27,8 @@ fn reaction(code: ErrorCode) -> Reaction {
     match code {
         ErrorCode::None => Reaction::Fine,
         ErrorCode::RebalanceInProgress => Reaction::NextGeneration,
-        // From OffsetCommit v9 on, a group that is gone has an error of its own.
+        // From OffsetCommit v9 on, a commit to a deleted group gets `GROUP_ID_NOT_FOUND` instead of
+        // `ILLEGAL_GENERATION`, so treat both alike.
         ErrorCode::IllegalGeneration | ErrorCode::GroupIdNotFound => Reaction::LeftBehind,
         ErrorCode::UnknownMemberId => Reaction::Forgotten,
         ErrorCode::UnknownServerError => Reaction::Retry,
@@ -376,8 +377,8 @@ impl Classic {
             Reaction::Refused if code != ErrorCode::FencedInstanceId => {
                 return self.holdings.commits.refuse(code);
             }
-            // Retry the commit, because the pending JoinGroup response will bring the new
-            // generation.
+            // The consumer is closing during a rebalance, and its commit had an outdated
+            // generation. Retry it, because the pending JoinGroup response will bring the new one.
             Reaction::LeftBehind if self.closing.is_some() => self.holdings.commits.again(),
             Reaction::LeftBehind | Reaction::Forgotten | Reaction::Refused if is_leaving => {
                 return self.holdings.commits.refuse(code);

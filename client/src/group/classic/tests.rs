@@ -69,7 +69,7 @@ impl Fixture {
         }
     }
 
-    /// Returns the names of the next requests.
+    /// Steps the member, and returns the names of the requests that it sends.
     fn asks(&mut self) -> String {
         let step = self.member.step(self.now);
         assert!(
@@ -213,7 +213,7 @@ impl Fixture {
         fixture
     }
 
-    /// Sets the response to the next heartbeat.
+    /// Advances time until a heartbeat is sent, and answers it with `code`.
     fn beat(&mut self, code: ErrorCode) {
         self.now = self.now + 3 * SECOND;
         assert_eq!(self.asks(), "heartbeat");
@@ -306,7 +306,8 @@ fn a_cooperative_member_revokes_only_partitions_that_move() {
     }
     fixture.now = fixture.now + 3 * SECOND;
     assert_eq!(fixture.asks(), "heartbeat");
-    // The next generation has begun, and its response is still in flight.
+    // A heartbeat fails because the next generation has begun, but the JoinGroup response is still
+    // on its way. The member must not report its partitions as lost.
     fixture.refuse("heartbeat", ErrorCode::IllegalGeneration);
     assert_eq!(fixture.member.news(), None);
     fixture.admit(8);
@@ -336,7 +337,8 @@ fn each_code_leads_somewhere() {
         CoordinatorLoadInProgress, CoordinatorNotAvailable, FencedInstanceId, GroupMaxSizeReached,
         IllegalGeneration, NotCoordinator, RebalanceInProgress, UnknownMemberId,
     };
-    // (request, response, the requests a second later, their member id)
+    // (the request that fails, its error code, the requests expected a second later, the expected
+    // member id)
     let rows = [
         ("join", CoordinatorLoadInProgress, "join", ""),
         ("join", NotCoordinator, "join", ""),
@@ -381,7 +383,8 @@ fn each_code_leads_somewhere() {
 fn a_member_that_misses_a_generation_loses_its_partitions() {
     use ErrorCode::{FencedInstanceId, IllegalGeneration, NotCoordinator, UnknownMemberId};
     let lost = Some(AssignmentEvent::Lost(partitions(&[0, 1])));
-    // (request, response, the change reported, the next requests, their member id)
+    // (the request that fails, its error code, the assignment change that must be reported, the
+    // requests expected next, the expected member id)
     let rows = [
         ("heartbeat", IllegalGeneration, &lost, "join", "me"),
         ("heartbeat", UnknownMemberId, &lost, "join", ""),
@@ -439,8 +442,8 @@ fn a_member_that_misses_a_generation_loses_its_partitions() {
 
 #[test]
 fn the_leader_leaves_no_partition_unassigned() {
-    // (whether the leader rejoined without assigning, the other member's share of two partitions,
-    // the expected result)
+    // (whether the leader is told to skip the assignment, which of the two partitions the other
+    // member owns, the leader's expected next request: "join" if it must start another rebalance)
     let rows: [(bool, &[i32], &str); 4] = [
         (false, &[0], ""),
         (false, &[0, 1], "join"),

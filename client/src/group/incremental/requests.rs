@@ -116,8 +116,9 @@ impl Incremental {
         self.claimed = claimed;
         self.beat = Some(Beat::Stay);
         self.is_known = true;
-        // The member must learn of a revocation well within the rebalance timeout. The response
-        // moves this time forward if the coordinator's interval is shorter.
+        // Schedule a fallback time for the next heartbeat, early enough that the member learns of a
+        // revocation well within the rebalance timeout. The response reschedules it earlier if the
+        // coordinator's heartbeat interval is shorter.
         self.next_beat = now + self.settings.max_poll_interval / BEATS_PER_SESSION;
         Some(GroupRequest::ConsumerHeartbeat(
             ConsumerGroupHeartbeatRequest {

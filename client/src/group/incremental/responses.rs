@@ -65,7 +65,9 @@ impl Incremental {
                 return Ok(());
             }
             Some(Beat::Stay) if code == ErrorCode::None => return self.accept(ticket, response),
-            // Rejoining frees the partitions for other members, so wait for the next poll.
+            // The member was fenced, but does not rejoin until the next poll. Rejoining would free
+            // its partitions for other members while the application may still be processing their
+            // records.
             Some(Beat::Stay) if is_fenced => {
                 tracing::warn!(group = self.settings.group, code = code.name(), "fenced");
                 self.lose(ErrorCode::UnknownMemberId, Phase::Out);

@@ -1,4 +1,5 @@
-//! Drives a membership as `GroupConsumer` does with `enable.auto.commit`, over endless partitions.
+//! A simulated application. It drives a membership state machine as `GroupConsumer` does with
+//! `enable.auto.commit`, and reads partitions that never run out of records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ pub(super) struct Application {
     pub(super) member: Box<dyn Membership>,
     pub(super) instance: Option<String>,
     pub(super) reading: BTreeMap<TopicPartition, Ownership>,
-    /// The membership is stepped only at this time, so that a missing timer is detected.
+    /// When the membership state machine asked to be stepped next. The simulation does not step it
+    /// on every tick, so a timer that it forgets to request makes the test fail.
     pub(super) wake_at: Monotonic,
     pub(super) next_poll: Monotonic,
     pub(super) cut_off_until: Monotonic,

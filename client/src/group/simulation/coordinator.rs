@@ -58,14 +58,16 @@ impl Topics for Catalogue {
 
 pub(super) struct Coordinator {
     pub(super) topics: Catalogue,
-    /// The shard's request tokens are call ids.
+    /// The real coordinator's state machine for one partition of the offsets topic. It identifies
+    /// each request by the `u64` id of the simulated call.
     shard: Shard<u64>,
     fx: Effects<u64>,
     log: Vec<Write>,
 }
 
 impl Coordinator {
-    /// The second topic starts without partitions.
+    /// Creates a coordinator for which the first topic has four partitions and the second has none
+    /// yet.
     pub(super) fn new(now: Now) -> Self {
         let topics = Catalogue([(TOPICS[0], 4)].into());
         Self {
@@ -81,7 +83,8 @@ impl Coordinator {
         self.shard.learn(Arc::new(self.topics.clone()));
     }
 
-    /// Commits what was written since the last tick, and returns the calls that are decided.
+    /// Treats the log writes since the last tick as replicated, and advances the coordinator's
+    /// timers. Returns the responses that are now ready, each with its call id.
     pub(super) fn tick(&mut self, now: Now) -> Vec<(u64, Outcome)> {
         for write in std::mem::take(&mut self.fx.writes) {
             self.shard.written(write.number, Ok(()), now, &mut self.fx);
@@ -91,7 +94,8 @@ impl Coordinator {
         std::mem::take(&mut self.fx.responses)
     }
 
-    /// Another broker takes over, with the first `kept` of the writes that were not committed.
+    /// Simulates a move of the coordinator to another broker. Of the log writes that were not
+    /// replicated yet, only the first `kept` survive.
     pub(super) fn fail_over(&mut self, kept: usize, now: Now) {
         self.log.extend(self.fx.writes.drain(..).take(kept));
         std::mem::replace(&mut self.shard, shard(&self.topics, now)).resign(&mut self.fx);

@@ -1,4 +1,5 @@
-//! Client bugs to inject. They alter messages and calls, so the product needs no test switches.
+//! Client bugs that the simulation injects to check that it detects them. They work by altering
+//! messages and calls, so the production code needs no test switches.
 
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::consumer_group_heartbeat::TopicPartitions;
@@ -12,7 +13,7 @@ use crate::group::subscription::Subscription;
 pub(super) enum Mutation {
     /// Reports partitions as released while the application still reads them.
     AcknowledgesEarly,
-    /// Leaves out partitions that are assigned and have not reached the application yet.
+    /// Heartbeats omit the partitions that are assigned but have not reached the application yet.
     ClaimsOnlyWhatIsHeld,
     NeverAcknowledges,
     ReadsUnheard,
@@ -20,7 +21,8 @@ pub(super) enum Mutation {
     CommitsAfterRelease,
     CommitsAhead,
     IgnoresCommitErrors,
-    /// Gives a transaction the generation that was joined after the partitions were lost.
+    /// After losing its partitions and rejoining, the member commits their offsets in a transaction
+    /// with its new generation.
     UsesNewestGeneration,
 }
 

@@ -14,7 +14,8 @@ pub(super) enum Property {
     CommitsLast,
     /// Without network faults, nothing is read again after a revocation or a close.
     CleanHandover,
-    /// The coordinator refuses the transaction of a member whose partitions another has read.
+    /// The coordinator refuses a member's transactional offset commit once another member has begun
+    /// to read one of its partitions.
     ZombiesFenced,
     /// Without faults, every partition eventually gets an owner and keeps it.
     Settles,
@@ -56,7 +57,8 @@ impl Ledger {
             .is_some_and(|number| number < self.partitions[at].readers)
     }
 
-    /// The next record is handed to the application.
+    /// Records that the owner `tenure` hands the partition's next record to its application, and
+    /// returns an error if that violates a property.
     pub(super) fn read(&mut self, at: &TopicPartition, tenure: &mut Ownership) -> Checked {
         let is_network_sound = self.is_network_sound;
         let history = self.of(at);

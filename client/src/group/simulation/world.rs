@@ -1,4 +1,4 @@
-//! Time, the network, and what happens to members.
+//! The simulated world: the clock, the network, and random events such as member crashes.
 
 use std::collections::BTreeMap;
 use std::fmt::Arguments;
@@ -156,7 +156,8 @@ impl World {
         match self.chance.random_below(11) {
             _ if member.is_closing => {}
             0 => member.close(now, &mut self.ledger),
-            // A static member's restart causes no rebalance, so its topics stay the same.
+            // Only dynamic members change their subscription. A static member's restart causes no
+            // rebalance, so the group would not notice if it came back with other topics.
             1 if member.instance.is_none() => member.subscribe(&TOPICS[coin..]),
             2 => self.coordinator.grow(TOPICS[coin]),
             _ if !self.has_faults => {}
@@ -254,14 +255,17 @@ impl World {
                 .coordinator
                 .would_accept(application.member.member_id(), generation, self.now)
         {
-            // Poll first, because reading the partition would be the more serious violation.
+            // The coordinator would accept a zombie's commit, which is a violation. Poll before
+            // reporting it: if the zombie also reads the partition, that more serious violation is
+            // reported instead.
             let how = format!("could commit {at} in generation {generation}");
             application.poll(now, &mut self.ledger)?;
             return Err((Property::ZombiesFenced, how));
         }
         match application.member.refusal() {
             None => {}
-            // The previous process's session has not expired yet.
+            // This static member has restarted, and the session of its previous process has not
+            // expired yet. Subscribing again makes it retry the join.
             Some(ErrorCode::UnreleasedInstanceId) => application.subscribe(&TOPICS),
             Some(code) => return Err((Property::Settles, format!("refused: {}", code.name()))),
         }

@@ -24,7 +24,7 @@ pub(super) fn first(offset: i64) -> (LeaderEpoch, i64) {
     (LeaderEpoch(1), offset)
 }
 
-/// One partition whose records have one letter each as their key.
+/// A scheduler with one partition. Each record's key is a single letter.
 struct Fixture {
     plan: Plan<()>,
     at: TopicPartition,
@@ -48,7 +48,8 @@ impl Fixture {
         }
     }
 
-    /// Gives work to every idle worker. Returns the records started, with `!` if set aside.
+    /// Gives a job to every idle worker. Returns the offsets started, with a `!` before those that
+    /// are being dead-lettered instead of handled.
     fn begin(&mut self) -> String {
         let mut begun = BTreeMap::new();
         for worker in 0..self.plan.turns.len() {
@@ -71,7 +72,7 @@ impl Fixture {
         self.plan.finished(self.now, 0, &ticket, outcome).0
     }
 
-    /// Applies the events that the text describes.
+    /// Applies one event, such as `done 3` or `fails 0`. The number is a record's offset.
     fn happens(&mut self, event: &str) {
         let (what, which) = event.split_once(' ').unwrap_or((event, "0"));
         let number = which.parse().unwrap();
@@ -289,8 +290,8 @@ fn a_record_is_given_up_when_it_has_failed_as_often_as_it_may() {
     assert_eq!((failure.tries, failure.since.0), (2, 0));
 }
 
-/// Records that the previous owner set aside are not dead-lettered again, but new records at their
-/// offsets are.
+/// Records that the previous owner already dead-lettered must not be dead-lettered again. New
+/// records that reuse those offsets in a higher leader epoch must be.
 #[test]
 fn letters_are_written_once() {
     let letter = Letter {

@@ -22,17 +22,19 @@ enum Mutation {
     SkipsHoles,
     /// Requeues a failed record behind the later ones.
     RetriesLast,
-    /// Does not load the diverted keys when a partition is assigned.
+    /// Forgets, when a partition is assigned, which keys are being diverted to the dead-letter
+    /// topic.
     ForgetsLetters,
 }
 
-/// The true state of one partition, independent of the plan.
+/// What has really happened in one partition, tracked separately from the scheduler under test.
 #[derive(Debug, Default)]
 struct Log {
     keys: Vec<Key>,
     /// The offsets that were ever processed or dead-lettered.
     done: BTreeSet<i64>,
-    /// The offsets finished since the partition was last assigned, at offset `start`.
+    /// The offsets finished during the partition's current assignment, which began at offset
+    /// `start`.
     fresh: BTreeSet<i64>,
     start: i64,
     position: i64,

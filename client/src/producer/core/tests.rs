@@ -238,7 +238,8 @@ fn a_refused_batch_is_not_overtaken() {
     assert!(fixture.done.iter().all(|(_, result)| result.is_ok()));
 }
 
-/// Without idempotence, two in-flight batches can be reordered, but not with one request at a time.
+/// Without idempotence, a retry reorders two batches if both are in flight. With only one request
+/// in flight at a time, their order must be kept.
 #[test]
 fn order_without_idempotence_takes_one_request_at_a_time() {
     for (max_in_flight, expected) in [(5, vec![3, 4, 1, 2]), (1, vec![1, 2, 3, 4])] {
@@ -307,7 +308,9 @@ fn a_lost_log_begins_a_new_epoch() {
 
 #[test]
 fn what_may_still_lie_in_a_socket_is_not_renumbered() {
-    // (the leader when the batch is resent, whether the producer epoch is bumped)
+    // A batch gets no response from broker 1, and its retry is rejected as out of order. It may be
+    // renumbered only if the retry went to another broker, because broker 1 might still read the
+    // first attempt. Each row is (the broker that gets the retry, whether the batch is renumbered).
     for (second, renumbered) in [(1, false), (2, true)] {
         let mut fixture = Fixture::new(settings());
         fixture.batch(&[1]);
@@ -463,7 +466,8 @@ fn an_attempt_without_a_response_may_be_persisted() {
 
 #[test]
 fn time_runs_out() {
-    /// (earlier attempts, whether the record may be in the log, the last error)
+    /// (the result of the batch's attempt or `None` for no answer, whether the error must say that
+    /// the record may be in the log, text expected in the error)
     type Row = (Option<Result<Ack, Failure>>, bool, &'static str);
     let rows: [Row; 4] = [
         (None, true, "broker 1 has not answered"),
@@ -610,7 +614,8 @@ fn in_a_transaction_the_epoch_stays() {
     assert_eq!(numbers, [(0, 1, vec![1]), (0, 2, vec![2, 3])]);
     sent.iter().for_each(|(part, _)| fixture.answer(part, OK));
     fixture.expect_acked(0, 4, &[4]);
-    // The log has lost acknowledged records, which no renumbering can repair.
+    // An out-of-order error now means that the log has lost acknowledged records of this
+    // transaction. Renumbering cannot repair that, so the batch must fail.
     fixture.batch(&[5]);
     let sent = fixture.drain();
     fixture.answer(&sent[0].0, refused(ErrorCode::OutOfOrderSequenceNumber));

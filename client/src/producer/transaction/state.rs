@@ -164,7 +164,8 @@ pub(crate) struct Transactions {
     /// Whether the application has retrieved `commit_result`.
     is_outcome_reported: bool,
     producer: Option<(ProducerId, ProducerEpoch)>,
-    /// The transaction version used with this epoch, or `None` while the epoch is unused.
+    /// The transaction protocol version (KIP-890) used with the current producer epoch, or `None`
+    /// if no transaction has begun in this epoch.
     version: Option<TransactionVersion>,
     /// Whether the coordinator may know of the current transaction.
     is_begun: bool,
@@ -216,8 +217,8 @@ impl Transactions {
             Phase::Uninitialised | Phase::Committing | Phase::Aborting => return Ok(false),
         }
         if self.version.is_some_and(|used| used != version) {
-            // Bump the epoch, so that delayed requests from before the version change cannot join
-            // this transaction.
+            // The cluster's transaction version has changed. Reinitialise to bump the producer
+            // epoch, so that delayed requests from before the change cannot join this transaction.
             self.phase = Phase::Uninitialised;
             return Ok(false);
         }
@@ -675,8 +676,9 @@ fn reaction(kind: &RequestKind, code: ErrorCode, version: TransactionVersion) ->
         (RequestKind::End { is_commit: true }, ErrorCode::TransactionAbortable) => {
             Reaction::Abortable
         }
-        // The transaction may have timed out. The abort then returns the next epoch, or fails if a
-        // newer producer has fenced this one.
+        // The transaction may just have timed out, so abort it instead of failing the producer. The
+        // abort either returns the next producer epoch, or fails if a newer producer has fenced
+        // this one.
         (RequestKind::End { is_commit: true }, ErrorCode::InvalidTxnState)
         | (RequestKind::Offsets, ErrorCode::InvalidProducerEpoch)
             if !is_first =>

@@ -1,5 +1,6 @@
-//! A seeded simulation of the producer's accumulator and sequences. Mutations change the state of
-//! the real `Core` between two steps, as a bug in it would, and each must break a property.
+//! A seeded simulation of the producer's batching and sequence numbers. To check the simulation
+//! itself, mutations inject bugs by changing the state of the real `Core` between steps. Each
+//! mutation must make a checked property fail.
 
 use super::*;
 
@@ -58,7 +59,8 @@ impl Mutation {
 struct Log {
     records: Vec<u32>,
     epoch: i16,
-    /// Older epochs are fenced: their transactions have ended.
+    /// The lowest producer epoch that is accepted. Older epochs are fenced, because their
+    /// transactions have ended.
     lowest: i16,
     /// First and last sequence, and base offset, of the last five batches.
     last: VecDeque<(i32, i32, i64)>,
@@ -176,8 +178,9 @@ impl World {
         }
     }
 
-    /// Always ends a failed transaction, and sometimes one whose records are delivered. The next
-    /// transaction has a higher epoch.
+    /// Ends the current transaction if one of its records has failed, or at random once all of them
+    /// are delivered. The next transaction has a higher epoch. `before` is the index in `done` from
+    /// which results are checked for failures.
     fn end_transaction(&mut self, before: usize) {
         let has_failed = self.done[before..]
             .iter()
@@ -202,7 +205,8 @@ impl World {
         }
         if !calm && self.random.chance(2) {
             self.leader = 3 - self.leader;
-            // A broker drains its sockets before it becomes leader again.
+            // The simulation assumes that a broker has emptied its abandoned connections by the
+            // time it becomes leader again, so drop the requests left on them.
             self.abandoned.get_mut(&self.leader).unwrap().clear();
         }
         if calm || self.random.chance(10) {

@@ -35,7 +35,7 @@ impl Fixture {
         fixture
     }
 
-    /// Returns a producer in a transaction with a record and, in version 1, its partition.
+    /// Returns a producer in an open transaction that has accepted one record.
     fn writing(version: TransactionVersion) -> Self {
         let mut fixture = Self::ready(version);
         assert_eq!(fixture.transactions.begin(version), Ok(true));
@@ -162,7 +162,8 @@ fn each_error_code_is_classified_for_each_request() {
         "commit",
         "abort",
     ];
-    // The reactions are: done, retry soon, retry after the backoff, abortable and fatal.
+    // Each row has an error code and one letter per request in `REQUESTS`, for the expected
+    // reaction: d = done, s = retry soon, r = retry after the backoff, a = abortable, f = fatal.
     let rows = [
         (ErrorCode::None, "d d d d d d"),
         (ErrorCode::ConcurrentTransactions, "s s s s s s"),
@@ -210,7 +211,9 @@ fn each_error_code_is_classified_for_each_request() {
 #[test]
 fn operations_in_each_state() {
     type Row = (&'static str, fn() -> Fixture, [&'static str; 4]);
-    // The state after begin, a record, commit and abort; "no" if that is refused.
+    // Each row has a starting state, a function that builds it, and the state expected after each
+    // of four separate operations: begin, send a record, commit, abort. "no" means that the
+    // operation is refused.
     let rows: [Row; 7] = [
         (
             "uninitialised",
@@ -392,7 +395,8 @@ fn in_version_1_a_new_epoch_fences_what_is_late() {
         let _ = fixture.transactions.outcome();
         assert_eq!(fixture.begin(), Ok(true), "{name}");
     }
-    // The coordinator never saw the transaction.
+    // Abort a transaction that the coordinator never saw. Its `INVALID_TXN_STATE` response must
+    // count as a completed abort.
     let mut fixture = Fixture::writing(One);
     assert!(fixture.transactions.abort());
     let busy = BatchState::default();
@@ -477,7 +481,8 @@ fn a_record_that_fails_takes_the_transaction_with_it() {
         message: String::new(),
         possibly_persisted: false,
     };
-    // (when the record fails, its error, the commit's result)
+    // (whether the commit has begun when the record fails, the record's error code, whether the
+    // commit's error must be fatal rather than abortable)
     for (is_committing, code, is_fatal) in [
         (false, ErrorCode::InvalidRecord, false),
         (true, ErrorCode::InvalidRecord, false),
