@@ -22,7 +22,8 @@ pub enum TextError {
     NotUtf8(usize),
 }
 
-/// Strips a leading byte order mark, if any. The first line is enough to detect the encoding.
+/// Strips a leading UTF-8 byte order mark, if any. `text` need not be the whole file: its first
+/// line is enough to detect an unsupported encoding.
 ///
 /// # Errors
 /// If the text is UTF-16 or UTF-32.
@@ -45,7 +46,8 @@ pub fn read(file: &[u8]) -> Result<&str, TextError> {
     })
 }
 
-/// Strips the LF or CRLF from the end of a line. In binary data, a CR before the LF is kept.
+/// Strips the LF or CRLF from the end of a line. If the line is binary data rather than text, only
+/// the LF is stripped, because a CR before it may be part of the data.
 pub fn line(line: &[u8]) -> &[u8] {
     let Some(line) = line.strip_suffix(b"\n") else {
         return line;
@@ -88,7 +90,8 @@ fn detect_other_encoding(text: &[u8]) -> Option<&'static str> {
     };
     let zeros = |at: usize| line.iter().skip(at).step_by(2).all(|byte| *byte == 0);
     match line.len() {
-        // Require at least two characters, because a single one could be a binary number.
+        // Require at least two UTF-16 characters (four bytes). One letter and one zero byte could
+        // just as well be a binary 16-bit number.
         4.. if letters(0) && zeros(1) => Some("UTF-16LE"),
         4.. if zeros(0) && letters(1) => Some("UTF-16BE"),
         _ => None,

@@ -30,8 +30,9 @@ impl Timestamp {
         (self.0 >= 0).then_some(self)
     }
 
-    /// Returns the unit that the producer probably used, if the value is implausible as epoch
-    /// milliseconds: seconds before March 1973, and a finer unit after the year 5000.
+    /// Guesses the unit that a producer used by mistake, if the value is implausible as epoch
+    /// milliseconds. A date before March 1973 suggests seconds, and one after the year 5000
+    /// suggests microseconds or nanoseconds. Returns `None` for other values.
     #[must_use]
     pub fn wrong_unit(self) -> Option<&'static str> {
         match self.0 {

@@ -52,7 +52,7 @@ pub enum WireError {
         /// The requested version.
         version: i16,
     },
-    /// An API key that is not in the table.
+    /// An API key that this crate does not know.
     #[error("API key {0} is not known")]
     UnknownApi(i16),
 }
@@ -61,8 +61,8 @@ pub enum WireError {
 const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
 /// Returns how much memory decoding a frame of `len` bytes may allocate. Small values can be about
-/// ten times larger in memory than on the wire. Large frames consist of records, which are not
-/// copied, so they get proportionally less.
+/// ten times larger in memory than on the wire. Large frames get a smaller multiple of their size,
+/// because they consist mostly of records, which are not copied.
 fn memory_budget(len: usize) -> usize {
     const SMALL: usize = 64 * 1024;
     const LARGE: usize = 64 * 1024 * 1024;
@@ -103,8 +103,8 @@ impl Decoder {
         self.flexible = flexible;
     }
 
-    /// Sets whether the following strings are for display only. Invalid UTF-8 in such strings is
-    /// replaced, as in Kafka; in other strings it is an error.
+    /// Sets whether invalid UTF-8 in the strings read next is replaced with U+FFFD, as in Kafka,
+    /// instead of being an error. Meant for strings that are only displayed.
     pub fn set_lossy_utf8(&mut self, lossy_utf8: bool) {
         self.lossy_utf8 = lossy_utf8;
     }
@@ -248,7 +248,8 @@ impl Decoder {
         }
         match self.compact_length()? {
             None => Ok(None),
-            // Kafka applies the legacy limit to compact strings too.
+            // Kafka limits compact strings to 32,767 bytes too, although their varint length could
+            // express more.
             Some(length) if length > MAX_STRING_BYTES => Err(WireError::TooLong(length)),
             Some(length) => self.utf8(length).map(Some),
         }
@@ -308,9 +309,9 @@ impl Decoder {
         Ok(count)
     }
 
-    /// Calls `field` for each tagged field. It returns whether it recognized and read the tag;
-    /// unknown tags are skipped. Tags must be in ascending order, as KIP-482 requires, which also
-    /// bounds the work.
+    /// Reads a tagged field section, calling `field` with each tag and a decoder for its value. The
+    /// callback returns true if it read the value, or false to skip an unknown tag. Tags must be in
+    /// ascending order, as KIP-482 requires.
     pub fn get_tagged(
         &mut self,
         mut field: impl FnMut(u32, &mut Self) -> Result<bool, WireError>,
@@ -340,7 +341,8 @@ impl Decoder {
     }
 }
 
-/// Byte strings of at least this length become a separate output part instead of being copied.
+/// The encoder references byte strings of at least this length instead of copying them. Each
+/// becomes a separate buffer in its output.
 const MIN_SHARED_BYTES: usize = 4096;
 
 /// Encodes primitive values into a growing buffer. Large shared byte strings (records) are
@@ -353,7 +355,9 @@ pub struct Encoder {
     before: usize,
     bytes: BytesMut,
     flexible: bool,
-    /// For each remaining shared bytes field, the length of the gap to leave in its place, if any.
+    /// One entry for each upcoming `put_shared_bytes` call. `Some(length)` leaves a gap of that
+    /// length in the output, which the caller fills with records sent straight from a file. `None`
+    /// writes the field normally.
     gaps: std::vec::IntoIter<Option<usize>>,
 }
 
@@ -437,7 +441,8 @@ impl Encoder {
         self.gaps = gaps.into_iter();
     }
 
-    /// Returns the parts before the first gap, followed by the parts after each gap.
+    /// Returns the output buffers, grouped into runs that are separated by gaps. A gap is a place
+    /// where the caller sends records straight from a file, so `n` gaps give `n + 1` runs.
     pub(crate) fn finish_runs(self) -> Vec<Vec<Bytes>> {
         let (mut runs, mut run) = (Vec::new(), Vec::new());
         for part in self.parts {
@@ -574,7 +579,8 @@ impl Encoder {
         Ok(())
     }
 
-    /// How many of these bytes [`Self::put_shared_bytes`] copies.
+    /// Returns how many bytes [`Self::put_shared_bytes`] would copy for this value: all of a small
+    /// one, and none of a large one, which it references instead.
     pub(crate) fn bytes_copied(bytes: &Bytes) -> usize {
         match bytes.len() {
             length if length >= MIN_SHARED_BYTES => 0,

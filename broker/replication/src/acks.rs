@@ -1,7 +1,8 @@
-//! Admission and completion of `acks=all` produce requests.
+//! Decides when an `acks=all` produce request may append, and when it is complete.
 //!
-//! Invariant: the committed ISR decides admission, and the high watermark of the appending epoch
-//! decides completion.
+//! Invariant: whether a request may append depends on the ISR that the controller has committed. It
+//! completes once the high watermark passes its records, in the same leader epoch in which they
+//! were appended.
 
 use kuorum_protocol::Offset;
 

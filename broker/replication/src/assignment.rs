@@ -18,8 +18,9 @@ pub struct Assignment {
     pub partition_epoch: PartitionEpoch,
     /// The replicas in assignment order.
     pub replicas: Vec<BrokerId>,
-    /// Replicas that a reassignment removes once the others have caught up. They do not count
-    /// toward the replication factor that caps the minimum ISR.
+    /// The replicas that an ongoing reassignment will remove once the new replicas have caught up.
+    /// The minimum ISR is capped at the replication factor, and these replicas do not count toward
+    /// that factor.
     pub removing: BTreeSet<BrokerId>,
     pub isr: BTreeSet<BrokerId>,
     /// Eligible leader replicas: outside the ISR, but electable (KIP-966).
@@ -51,8 +52,9 @@ impl Assignment {
                 .iter()
                 .filter_map(|id| image.broker(*id))
                 .map(|broker| {
-                    // A replica whose directory is offline does not recover on its own, so the high
-                    // watermark must not wait for it as it does for one about to join the ISR.
+                    // A replica whose log directory is offline cannot catch up, so it is marked as
+                    // unable to join the ISR. Otherwise the high watermark would wait for it, as it
+                    // does for any follower that is about to join.
                     let has_a_disk = partition
                         .directory(broker.id)
                         .is_none_or(|directory| broker.directories.contains(&directory));
@@ -79,10 +81,10 @@ impl Assignment {
 /// A broker's registration state in the metadata image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// The broker epoch of the registered incarnation.
+    /// The broker epoch of the broker's current registration. It changes when the broker restarts.
     pub broker_epoch: BrokerEpoch,
-    /// Whether the broker is neither fenced nor in controlled shutdown (KIP-841), and the replica's
-    /// directory is online.
+    /// Whether the replica may join the ISR: its broker is neither fenced nor in controlled
+    /// shutdown (KIP-841), and its log directory is online.
     pub may_join: bool,
 }
 
@@ -105,7 +107,8 @@ pub struct ReplicationSettings {
     pub durability: Durability,
     /// `replica.lag.time.max.ms`: how long a follower stays in sync after it was last caught up.
     pub replica_lag_time_max: Duration,
-    /// The backoff before retrying an unanswered proposal, or making a new one after a rejection.
+    /// How long to wait before resending an ISR change that the controller did not answer, or
+    /// before proposing a new one after a rejection.
     pub isr_retry_backoff: Duration,
 }
 

@@ -1,9 +1,9 @@
 //! The follower's state for one partition: truncate to where the log diverges from the leader's,
 //! then fetch.
 //!
-//! Invariant: every new leader epoch starts in `Truncating`, even under the same leader
-//! (KAFKA-7164). A response applies only if its request's leader epoch, generation and offset are
-//! still current.
+//! Invariant: every new leader epoch starts in the `Truncating` phase, even under the same leader
+//! (KAFKA-7164). A response is ignored if the leader epoch or the log end has changed, or the log
+//! has been truncated, since its request was sent.
 
 #[cfg(test)]
 mod tests;
@@ -25,15 +25,18 @@ pub struct LogView {
     pub latest_epoch: Option<LeaderEpoch>,
 }
 
-/// Identifies one request. The caller passes it back with the response.
+/// Identifies one request from a follower to its leader. The caller passes it back with the
+/// response, so that stale responses can be recognized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub leader_epoch: LeaderEpoch,
-    /// Incremented on every truncation and every restart of the log.
+    /// A counter that is incremented whenever the follower's log is truncated or discarded, so that
+    /// responses to earlier requests can be recognized as stale.
     pub generation: u64,
     /// The fetch offset, or −1 for an `OffsetsForLeaderEpoch` request.
     pub offset: Offset,
-    /// The requested epoch or the last fetched epoch, or −1 if there is none.
+    /// The epoch that an `OffsetsForLeaderEpoch` request asks about, or the last fetched epoch that
+    /// a fetch carries; −1 if there is none.
     pub epoch: LeaderEpoch,
 }
 
@@ -47,7 +50,7 @@ pub enum FollowerStep {
         current_leader_epoch: LeaderEpoch,
         ticket: Ticket,
     },
-    /// Fetch from `offset`, which also acknowledges all earlier offsets.
+    /// Fetch from `offset`. This also tells the leader that the follower has all earlier records.
     Fetch {
         leader: BrokerId,
         offset: Offset,
@@ -66,7 +69,8 @@ pub enum FollowerStep {
 pub enum TruncationAction {
     /// No truncation: the response is stale, or another request is needed first.
     None,
-    /// Truncate to this offset, including leader epoch entries, even if the log already ends there.
+    /// Truncate the log and its leader epoch entries to this offset. Do so even if the log already
+    /// ends there, because an epoch entry may still need to be removed.
     To(Offset),
     /// Discard the log and restart it at this offset, moving the high watermark there too
     /// (KAFKA-9491). Used when the log shares nothing with the leader's, or ends before the
@@ -120,8 +124,9 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const METADATA_BACKOFF: Duration = Duration::from_millis(500);
 
 impl Follower {
-    /// Starts following `leader` in `leader_epoch`. Generations continue from `generation`, so that
-    /// tickets issued by an earlier `Follower` are stale.
+    /// Starts following `leader` in `leader_epoch`. `generation` is the previous `Follower`'s
+    /// truncation counter. The new one counts on from there, so that responses to the previous
+    /// one's requests are recognized as stale.
     #[must_use]
     pub fn new(leader: BrokerId, leader_epoch: LeaderEpoch, generation: u64) -> Self {
         Self {
@@ -137,29 +142,32 @@ impl Follower {
     /// Returns the initial phase. In a new leader epoch the follower checks for divergence before
     /// it fetches.
     #[cfg_attr(feature = "mutations", without(
-        // A bug in handling diverging fetches is only observable if the truncation phase is
-        // skipped.
+        // These deliberate bugs (for mutation tests) skip the truncation phase.
+        // `DivergenceIsProgress` mishandles diverging fetches, which would not show if that phase
+        // ran first.
         NoTruncation | NoTruncatingPhase | DivergenceIsProgress => Phase::Fetching
     ))]
     fn first_phase() -> Phase {
         Phase::Truncating
     }
 
-    /// Sets the epoch of the partition's last unclean election. A log whose latest epoch is older
-    /// has not been checked against a leader's log since that election.
+    /// Sets the leader epoch of the partition's last unclean election. If the local log's latest
+    /// epoch is older than that, the log may still hold records that the election discarded.
     #[must_use]
     pub fn after_unclean(mut self, last_unclean_epoch: Option<LeaderEpoch>) -> Self {
         self.last_unclean_epoch = last_unclean_epoch;
         self
     }
 
-    /// Returns the truncation needed before the first request.
+    /// Returns the truncation needed before the first request to the leader.
     ///
-    /// An empty log with a non-zero start offset and no epochs took that offset from an earlier
-    /// leader. It has no epochs to compare, and a leader since elected uncleanly may hold records
-    /// before that offset. The log therefore restarts at zero and learns the start offset from the
-    /// current leader. This does not apply if the replica is `counted_on` (in the ISR or ELR),
-    /// because its log was then complete under the current history.
+    /// A log that has no records and no epochs, but a non-zero start offset, took that offset from
+    /// an earlier leader. After an unclean election, the new leader may hold records before that
+    /// offset, and there are no epochs to detect this with. Such a log therefore restarts at zero
+    /// and learns its start offset from the current leader.
+    ///
+    /// `counted_on` says that the replica is in the ISR or among the eligible leader replicas
+    /// (ELR). Its log is then known to match the current leader's history, and is left alone.
     pub fn initial_truncation(&mut self, log: &LogView, counted_on: bool) -> TruncationAction {
         let holds_nothing = log.latest_epoch.is_none() && log.log_start == log.log_end;
         if holds_nothing
@@ -183,7 +191,8 @@ impl Follower {
         self.leader_epoch
     }
 
-    /// Returns the current generation, for constructing the next `Follower`.
+    /// Returns the counter that marks responses from before a truncation as stale. Pass it to
+    /// `Follower::new` when this follower is replaced.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.generation
@@ -196,8 +205,8 @@ impl Follower {
     }
 
     /// Returns the next request to send. With `Flushed` durability the follower does not fetch
-    /// until everything fetched so far is flushed, because the next fetch acknowledges those
-    /// records.
+    /// until everything fetched so far is flushed, because the leader takes the next fetch as
+    /// confirmation that those records are stored.
     #[must_use]
     pub fn next_step(&self, log: &LogView, durability: Durability, now: Monotonic) -> FollowerStep {
         if now < self.not_before {
@@ -253,9 +262,12 @@ impl Follower {
             && (ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end)
     }
 
-    /// Handles an `OffsetsForLeaderEpoch` response. `response` is the leader's newest epoch not above
-    /// the requested one, with its end offset, or `None` if it has no such epoch. `own_end_of` does
-    /// that lookup in the local log. The ticket must be current.
+    /// Handles an `OffsetsForLeaderEpoch` response. The caller must first check `ticket` with
+    /// `is_current`.
+    ///
+    /// `response` holds the leader's newest epoch that is not above the requested one, and that
+    /// epoch's end offset. It is `None` if the leader has no such epoch. `own_end_of` performs the
+    /// same lookup in the local log.
     pub fn on_epoch_end(
         &mut self,
         ticket: &Ticket,
@@ -282,8 +294,8 @@ impl Follower {
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
     ) -> TruncationAction {
         let Some((epoch, leader_end)) = response else {
-            // The log predates leader epochs, so only records below the high watermark are known to
-            // match.
+            // The leader knows no epoch at or below the requested one, so epochs cannot show where
+            // the logs diverge. Only records below the high watermark are known to match.
             self.phase = Phase::Fetching;
             return TruncationAction::To(log.high_watermark.max(log.log_start));
         };
@@ -292,8 +304,8 @@ impl Follower {
                 self.phase = Phase::Fetching;
                 self.truncation_to(own_end.min(leader_end), log)
             }
-            // The local log lacks the leader's epoch. Truncate to the end of the closest older
-            // epoch and repeat the request (KIP-279).
+            // The local log lacks the epoch that the leader returned. Truncate to the end of the
+            // closest older local epoch, and ask the leader again about that one (KIP-279).
             Some((_, own_end)) => {
                 self.phase = Phase::Truncating;
                 self.truncation_to(own_end, log)
@@ -305,8 +317,8 @@ impl Follower {
         }
     }
 
-    /// Handles a fetch response with a diverging epoch by returning to the truncation phase. The
-    /// ticket must be current.
+    /// Handles a fetch response that reports a diverging epoch, by returning to the truncation
+    /// phase. The caller must first check with `is_current` that the response is not stale.
     pub fn on_diverging(
         &mut self,
         ticket: &Ticket,
@@ -323,7 +335,8 @@ impl Follower {
         self.phase = Phase::Fetching;
     }
 
-    /// Handles a failed request. Its ticket must be current.
+    /// Handles a failed request to the leader. The caller must first check with `is_current` that
+    /// the response is not stale.
     pub fn on_failure(
         &mut self,
         failure: FetchFailure,
@@ -362,13 +375,16 @@ impl Follower {
         self.phase = Phase::Truncating;
     }
 
-    /// Returns the truncation for logs that diverge at `end`.
+    /// Returns how to truncate the local log, given that it diverges from the leader's at offset
+    /// `end`.
     ///
     /// After an unclean election, `end` may be at or before the local log start, because the leader
-    /// may retain records that were deleted here. No remaining local record is then known to match,
-    /// so the log restarts. It restarts at zero rather than `end`, so that it learns the leader's
-    /// start offset and fetches the earlier records too. This never happens to an ISR or ELR
-    /// member, since only the leader stays in the ISR after an unclean election.
+    /// may retain records that this replica has deleted. No local record is then known to match, so
+    /// the whole log is discarded. It restarts at zero rather than at `end`, so that the follower
+    /// learns the leader's start offset and fetches the earlier records too.
+    ///
+    /// This never discards the log of an in-sync or eligible leader replica, because an unclean
+    /// election leaves only the new leader in the ISR.
     fn truncation_to(&self, end: Offset, log: &LogView) -> TruncationAction {
         if self.shares_nothing(end, log) {
             return TruncationAction::Restart(Offset::ZERO);

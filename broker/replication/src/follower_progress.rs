@@ -11,7 +11,8 @@ use kuorum_protocol::{BrokerEpoch, Monotonic, Offset};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowerProgress {
     broker_epoch: BrokerEpoch,
-    /// The follower's log end, at the configured durability. `None` until it fetches in this epoch.
+    /// The follower's log end offset. With `Flushed` durability this covers only flushed records.
+    /// `None` until the follower fetches in this leader epoch.
     log_end: Option<Offset>,
     /// The follower's log start offset. `None` until it fetches in this epoch.
     log_start: Option<Offset>,
@@ -28,8 +29,9 @@ struct LastFetch {
 }
 
 impl FollowerProgress {
-    /// Creates the progress of a follower that has not fetched in this epoch. An ISR member is
-    /// assumed to have been caught up at `in_sync_since`.
+    /// Creates the progress of a follower that has not fetched in this leader epoch. For an ISR
+    /// member, `in_sync_since` is the time at which it is assumed to have last been caught up. For
+    /// other followers it is `None`.
     #[must_use]
     pub fn not_fetched_yet(in_sync_since: Option<Monotonic>) -> Self {
         Self {
@@ -75,9 +77,9 @@ impl FollowerProgress {
         self.last_caught_up
     }
 
-    /// Records a fetch at `from`, which confirms that the follower has all earlier offsets.
-    /// `leader_end` is the leader's log end before reading for this fetch, so that concurrent
-    /// appends do not make the follower appear to lag.
+    /// Records a fetch at offset `from`, which confirms that the follower has all earlier offsets.
+    /// `leader_end` must be the leader's log end as sampled before reading records for this fetch.
+    /// A later sample would let concurrent appends make the follower appear to lag.
     pub(crate) fn on_fetch(
         &mut self,
         now: Monotonic,
@@ -97,7 +99,9 @@ impl FollowerProgress {
         });
     }
 
-    /// Returns the latest known time at which the leader's log end was at most `from`.
+    /// Returns when a follower that fetches at offset `from` was last caught up: now, if `from` has
+    /// reached the leader's log end, or at its previous fetch, if `from` has reached the log end of
+    /// that time. Otherwise returns `None`.
     #[cfg_attr(feature = "mutations", without(
         IdleFollowersLeave if self.log_end == Some(from) => None
     ))]
@@ -151,8 +155,9 @@ mod tests {
         Monotonic(Duration::from_secs(seconds))
     }
 
-    /// Each row has fetches as (second, fetch offset, leader end before the read), then the second
-    /// and leader end of the check.
+    /// Checks whether a follower counts as caught up. Each row holds a name, the follower's fetches
+    /// as (time in seconds, fetch offset, leader's log end), the check as (time in seconds,
+    /// leader's log end), and the expected result.
     #[test]
     fn caught_up_rows() {
         type Row = (&'static str, &'static [(u64, i64, i64)], (u64, i64), bool);

@@ -1,8 +1,9 @@
 //! The leader's view of a partition's ISR, including any pending change.
 //!
-//! Invariant: at most one change is in flight. The high watermark waits for the `maximal` ISR, and
-//! does not advance while the ELR is non-empty. The `committed` ISR decides admission of `acks=all`
-//! requests.
+//! Invariant: at most one change is in flight. The high watermark waits for the maximal ISR: the
+//! committed members plus any follower proposed to join. It does not advance while there are
+//! eligible leader replicas (ELR, KIP-966). Only the committed ISR decides whether an `acks=all`
+//! request may append.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +28,8 @@ pub enum Isr {
     /// The leader is reporting recovery from an unclean election (KIP-704). Membership does not
     /// change.
     Recovering { isr: Replicas },
-    /// The leader is checking that it still leads: an accepted proposal proves that it led when the
-    /// proposal was sent. Membership does not change.
+    /// The leader has proposed the unchanged ISR, to check that it is still the leader. If the
+    /// controller accepts, this broker was the leader when it sent the proposal.
     Confirming { isr: Replicas },
 }
 
@@ -45,8 +46,9 @@ impl Isr {
         }
     }
 
-    /// Returns every replica that may be in the controller's ISR. The high watermark must wait for
-    /// this set, not the committed or proposed one.
+    /// Returns every replica that may be in the controller's ISR, whether or not a pending change
+    /// has been applied there. The high watermark must wait for all of them, because any of them
+    /// could be elected.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         HighWatermarkIgnoresMaximalIsr => match self {
@@ -68,7 +70,8 @@ impl Isr {
         }
     }
 
-    /// Returns the size of the maximal ISR.
+    /// Returns the size of the maximal ISR: the committed members plus any follower proposed to
+    /// join.
     #[must_use]
     pub fn maximal_len(&self) -> usize {
         match self {
@@ -111,13 +114,14 @@ pub struct IsrProposal {
     pub number: u64,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// Each member with the broker epoch from its last fetch, or −1 if it has not fetched.
+    /// The proposed ISR. Each follower is paired with the broker epoch from its last fetch, or −1
+    /// if it has not fetched.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
     /// Always `Recovered`: a leader only proposes once its log is recovered (KIP-704).
     pub leader_recovery_state: LeaderRecoveryState,
 }
 
-/// The outcome of a proposal.
+/// The outcome of an ISR change that the leader proposed to the controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IsrReply {
     /// The proposal was committed. Holds the resulting partition state.
@@ -183,15 +187,17 @@ impl From<&AlterPartitionResult> for IsrReply {
 #[derive(Clone, Debug)]
 pub(crate) struct IsrState {
     pub(crate) isr: Isr,
-    /// The eligible leader replicas. The high watermark does not advance until this set is empty.
+    /// The eligible leader replicas (KIP-966). They are outside the ISR but can be elected, so the
+    /// high watermark does not advance until this set is empty.
     pub(crate) elr: Replicas,
-    /// Whether the controller still has the partition in the `Recovering` state.
+    /// Whether the controller is still waiting for this leader to report recovery from an unclean
+    /// election (KIP-704).
     pub(crate) recovering: bool,
     pub(crate) partition_epoch: PartitionEpoch,
     request: Option<Request>,
     next_number: u64,
-    /// The number of the newest accepted proposal. This broker was still the leader when it sent
-    /// it.
+    /// The sequence number of the newest ISR proposal that the controller accepted. Acceptance
+    /// proves that this broker was still the leader when it sent that proposal.
     pub(crate) accepted: Option<u64>,
     /// The end of the backoff after a rejected proposal.
     not_before: Monotonic,
@@ -201,13 +207,14 @@ pub(crate) struct IsrState {
 struct Request {
     proposal: IsrProposal,
     awaiting: Awaiting,
-    /// Whether at least one attempt ended in `IsrReply::Unanswered`.
+    /// Whether at least one attempt to send this proposal got no definite answer
+    /// (`IsrReply::Unanswered`), so the controller may or may not have applied it.
     has_unknown_outcome: bool,
 }
 
 impl Request {
-    /// Schedules a retry of an unanswered proposal. Without one the ISR would stay pending
-    /// (KAFKA-14144).
+    /// Schedules a retry of an ISR proposal that the controller did not answer. Without a retry,
+    /// the change would stay pending and block all later ones (KAFKA-14144).
     #[cfg_attr(feature = "mutations", without(UnansweredIsForgotten => {}))]
     fn retry_at(&mut self, at: Monotonic) {
         self.awaiting = Awaiting::Retry(at);
@@ -247,8 +254,8 @@ impl IsrState {
         !self.isr.is_pending() && now >= self.not_before
     }
 
-    /// Returns whether a proposal to shrink the ISR went unanswered, which suggests that the leader
-    /// is isolated from both those followers and the controller.
+    /// Returns whether a proposal to shrink the ISR went unanswered. That suggests that the leader
+    /// is cut off from both the controller and the followers that it wants to remove.
     pub(crate) fn is_isolated(&self) -> bool {
         let not_fetched_yet = self
             .request
@@ -257,7 +264,8 @@ impl IsrState {
         not_fetched_yet && matches!(self.isr, Isr::Shrinking { .. })
     }
 
-    /// Enters the `pending` state and returns the proposal to send.
+    /// Starts the ISR change that `pending` describes, and returns the proposal to send to the
+    /// controller.
     pub(crate) fn propose(
         &mut self,
         pending: Isr,
@@ -287,8 +295,9 @@ impl IsrState {
         proposal
     }
 
-    /// Applies the partition state from the metadata image. A newer partition epoch resolves any
-    /// pending proposal, and any other is ignored. Returns whether anything changed.
+    /// Applies the partition state from the metadata image if its partition epoch is newer than the
+    /// known one, which also ends any pending ISR proposal. State with an equal or older epoch is
+    /// ignored. Returns whether anything changed.
     #[cfg_attr(feature = "mutations", without(
         MetadataSettlesNothing if self.isr.is_pending() => false
     ))]
@@ -305,8 +314,8 @@ impl IsrState {
         true
     }
 
-    /// Handles the response to proposal `number`, or its loss. Returns whether the ISR state
-    /// changed.
+    /// Handles the controller's response to the ISR proposal with this `number`. A lost response is
+    /// passed as `IsrReply::Unanswered`. Returns whether the ISR state changed.
     pub(crate) fn on_reply(
         &mut self,
         number: u64,
@@ -332,8 +341,10 @@ impl IsrState {
                     request.awaiting = Awaiting::Metadata;
                     return false;
                 }
-                // An equal partition epoch means the controller already had this state
-                // (KAFKA-12751). Every proposal reports the leader as recovered.
+                // A response with an unchanged partition epoch counts as success too: the
+                // controller already had the proposed state (KAFKA-12751). Every proposal tells the
+                // controller that the leader has recovered, so any accepted one clears
+                // `recovering`.
                 self.recovering = false;
                 self.accepted = Some(number);
                 self.settle(isr, elr, partition_epoch);

@@ -1,9 +1,10 @@
 //! The leader's state for one partition: follower progress, the ISR and the high watermark. It does
 //! no I/O and reads no clock.
 //!
-//! Invariant: the high watermark never decreases and never passes a replica that could be elected.
-//! A follower outside the `maximal` ISR holds it back only while caught up and eligible to join.
-//! All follower progress is from the current leader epoch.
+//! Invariant: the high watermark never decreases, and never passes the log end of a replica that
+//! could be elected. It waits for the ISR members and for any follower proposed to join them. It
+//! waits for another follower only while that follower is caught up and eligible to join. All
+//! follower progress is from the current leader epoch.
 
 #[cfg(test)]
 mod tests;
@@ -18,8 +19,9 @@ use crate::assignment::{Assignment, Durability, Registration, ReplicationSetting
 use crate::follower_progress::FollowerProgress;
 use crate::isr::{Isr, IsrProposal, IsrReply, IsrState, Replicas};
 
-/// The minimum interval between leadership confirmations, so that they do not starve other
-/// proposals.
+/// The minimum interval between the no-op ISR proposals with which a leader confirms that it still
+/// leads. Only one proposal can be in flight, so without a pause they could starve real ISR
+/// changes.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
 
 /// The end offsets of the leader's own log.
@@ -31,13 +33,13 @@ pub struct LogEnds {
     pub flushed_end: Offset,
 }
 
-/// The effects of a state change. The caller must act on both fields.
+/// What the caller must do after the leader's state has changed. Neither field may be ignored.
 #[must_use]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Step {
     /// If set, the caller must release waiting produce requests and wake parked fetches.
     pub high_watermark_advanced: bool,
-    /// A proposal to send to the controller.
+    /// An ISR change to send to the controller.
     pub proposal: Option<IsrProposal>,
 }
 
@@ -47,7 +49,8 @@ pub struct FollowerFetch {
     pub broker: BrokerId,
     /// The follower's broker epoch, or −1 if the request does not carry it (before Fetch v15).
     pub broker_epoch: BrokerEpoch,
-    /// The fetch offset. The follower has all earlier records, at the configured durability.
+    /// The fetch offset. The follower has stored all earlier records, and with `Flushed` durability
+    /// it has also flushed them.
     pub from: Offset,
     /// The leader's log end, taken before anything was read for this fetch.
     pub leader_end: Offset,
@@ -56,10 +59,11 @@ pub struct FollowerFetch {
 /// Why a follower's fetch does not count as progress and must not receive records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchRefused {
-    /// The leader's metadata does not list the broker as a replica, perhaps not yet. Maps to
-    /// UNKNOWN_LEADER_EPOCH, so that the follower retries.
+    /// The leader's metadata does not list the fetching broker as a replica, possibly because that
+    /// metadata is behind. Maps to UNKNOWN_LEADER_EPOCH, so that the follower retries.
     NotAReplica,
-    /// A later incarnation of the same broker is registered.
+    /// The fetch carries an old broker epoch: the broker has since registered again with a newer
+    /// one.
     StaleBrokerEpoch,
 }
 
@@ -79,16 +83,16 @@ pub struct Leader {
     ends: LogEnds,
     high_watermark: Offset,
     next_lag_check: Monotonic,
-    /// The number of the proposal that must be accepted to confirm leadership. A later one also
-    /// counts.
+    /// The sequence number of the ISR proposal that the controller must accept to confirm that this
+    /// broker is still the leader. Acceptance of a later proposal confirms it too.
     to_confirm: Option<u64>,
     next_confirm: Monotonic,
 }
 
 impl Leader {
-    /// Becomes leader for the epoch of `assignment`, which starts at the log end. `high_watermark`
-    /// is this replica's previous high watermark and serves as a lower bound. Proposal numbers
-    /// start at `first_proposal`.
+    /// Creates the leader state for the leader epoch in `assignment`. That epoch starts at the
+    /// current log end. `high_watermark` is this replica's previous high watermark and serves as a
+    /// lower bound. ISR proposals are numbered from `first_proposal`.
     ///
     /// # Panics
     /// If the assignment does not make `me` the leader, or the high watermark lies beyond the log.
@@ -187,8 +191,9 @@ impl Leader {
         self.followers.iter().map(|(id, progress)| (*id, progress))
     }
 
-    /// Picks the follower in `among` that a consumer at `offset` should read from (KIP-392): the
-    /// ISR member with the highest log end whose log contains the offset.
+    /// Picks the follower that a consumer at `offset` should read from (KIP-392). The candidates
+    /// are the brokers in `among` that are in the ISR and whose log contains the offset. The one
+    /// with the highest log end wins.
     #[must_use]
     pub fn read_replica(&self, among: &[BrokerId], offset: Offset) -> Option<BrokerId> {
         let in_sync = among
@@ -209,7 +214,7 @@ impl Leader {
         self.settings.effective_min_isr(self.replication_factor)
     }
 
-    /// Returns the number that the next proposal will have.
+    /// Returns the sequence number that the next ISR proposal to the controller will have.
     #[must_use]
     pub fn next_proposal(&self) -> u64 {
         self.isr.next_number()
@@ -233,8 +238,8 @@ impl Leader {
         )
     }
 
-    /// Returns whether the leader's own flush is enough to move the high watermark to `until`,
-    /// because no follower is in sync and none is required.
+    /// Returns whether the high watermark will reach `until` as soon as the leader flushes its own
+    /// log. That is the case when the leader is the only ISR member and the minimum ISR is 1.
     #[must_use]
     pub fn awaits_only_flush(&self, until: Offset) -> bool {
         let is_alone = self.isr.isr.maximal_len() == 1 && self.min_isr() <= 1;
@@ -334,8 +339,9 @@ impl Leader {
             "a new leader epoch needs a new Leader"
         );
         self.isr.on_metadata(assignment);
-        // An `AlterPartition` response may already have delivered this partition epoch, but it
-        // carries no replica list.
+        // Take the replica list even if the partition epoch is not new. An `AlterPartition`
+        // response may already have delivered this epoch, but such a response carries no replica
+        // list.
         if assignment.partition_epoch >= self.isr.partition_epoch {
             self.replicas.clone_from(&assignment.replicas);
             self.replication_factor = assignment.replication_factor();
@@ -353,7 +359,8 @@ impl Leader {
         self.recount(now, None)
     }
 
-    /// Handles the controller's response to proposal `number`, or its loss.
+    /// Handles the controller's response to the ISR proposal with this `number`. A lost response is
+    /// passed as `IsrReply::Unanswered`.
     pub fn isr_decided(&mut self, number: u64, reply: IsrReply, now: Monotonic) -> Step {
         let changed = self.isr.on_reply(
             number,
@@ -368,8 +375,9 @@ impl Leader {
         self.recount(now, None)
     }
 
-    /// Starts confirming that this broker is still the leader. A response that depends on this may
-    /// be sent once [`Self::confirmed`] reaches the returned number.
+    /// Starts checking with the controller that this broker is still the leader, by proposing the
+    /// unchanged ISR. Returns a proposal number. Leadership is confirmed once [`Self::confirmed`]
+    /// returns at least that number.
     pub fn confirm(&mut self, now: Monotonic) -> (u64, Step) {
         let number = self.isr.next_number();
         self.to_confirm = Some(number);
@@ -377,16 +385,17 @@ impl Leader {
         (number, self.stepped(now, proposal))
     }
 
-    /// Returns the number of the newest proposal that the controller accepted, confirming this
-    /// leader.
+    /// Returns the sequence number of the newest ISR proposal that the controller accepted. This
+    /// broker was still the leader when it sent that proposal.
     #[must_use]
     pub fn confirmed(&self) -> Option<u64> {
         self.isr.accepted
     }
 
-    /// Runs periodic work: retries an unanswered proposal, reports recovery after an unclean
-    /// election, proposes removing lagging ISR members (checked every half of the maximum lag), and
-    /// sends any outstanding leadership confirmation.
+    /// Runs the leader's periodic work. It retries an unanswered ISR proposal, reports recovery
+    /// after an unclean election, and sends any outstanding check that this broker still leads.
+    /// Twice per `replica.lag.time.max.ms`, it also proposes removing lagging followers from the
+    /// ISR.
     pub fn tick(&mut self, now: Monotonic) -> Step {
         let mut proposal = self
             .isr
@@ -402,8 +411,8 @@ impl Leader {
         self.recount(now, proposal)
     }
 
-    /// Returns whether `tick` has nothing to do: no proposal or confirmation is outstanding, and
-    /// every ISR member has the whole log.
+    /// Returns whether `tick` has nothing to do: no ISR change or leadership check is waiting for
+    /// the controller, and every ISR member has the whole log.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let has_all = |(broker, progress): (&BrokerId, &FollowerProgress)| {
@@ -450,8 +459,8 @@ impl Leader {
         Some(self.propose(Isr::Shrinking { isr, leaving }))
     }
 
-    /// Reports recovery after an unclean election, which makes this log authoritative. This must
-    /// happen before any follower joins the ISR.
+    /// After an unclean election, builds the proposal that tells the controller that this leader
+    /// has recovered (KIP-704). It must be accepted before any follower joins the ISR.
     fn propose_recovered(&mut self, now: Monotonic) -> Option<IsrProposal> {
         if !self.isr.recovering || !self.isr.may_propose(now) {
             return None;
@@ -478,9 +487,9 @@ impl Leader {
         Some(self.propose(Isr::Expanding { isr, joining }))
     }
 
-    /// Returns whether a follower may join the ISR. Its current incarnation must have reported, in
-    /// this epoch, a log end at or past both the high watermark *and* the start of this epoch
-    /// (KAFKA-7128).
+    /// Returns whether a follower may join the ISR. Since its last restart, and in this leader
+    /// epoch, it must have reported a log end at or past both the high watermark *and* the start
+    /// offset of this epoch (KAFKA-7128).
     fn may_join(&self, broker: BrokerId) -> bool {
         let Some(progress) = self.followers.get(&broker) else {
             return false;
@@ -505,8 +514,9 @@ impl Leader {
         })
     }
 
-    /// Builds a proposal that lists each follower with the broker epoch from its fetch, not the
-    /// registered one (KIP-903).
+    /// Builds an ISR proposal. Each follower is listed with the broker epoch from its last fetch,
+    /// rather than the one in the metadata, so that the controller can reject a follower that has
+    /// restarted since (KIP-903).
     #[cfg_attr(feature = "mutations", without(
         JoinIgnoresBrokerEpoch => self.isr.propose(pending, self.leader_epoch, |broker| {
             self.registrations.get(&broker).map_or(BrokerEpoch::UNKNOWN, |it| it.broker_epoch)
@@ -531,7 +541,8 @@ impl Leader {
         })
     }
 
-    /// Returns the leader's own log end at the configured durability.
+    /// Returns how much of the leader's own log counts as stored: the flushed end or the log end,
+    /// depending on the durability setting.
     #[cfg_attr(feature = "mutations", without(LeaderCountsUnflushed => self.ends.log_end))]
     fn counted_end(&self) -> Offset {
         match self.settings.durability {
@@ -540,11 +551,12 @@ impl Leader {
         }
     }
 
-    /// Advances the high watermark to the replicated end. Returns whether it advanced.
+    /// Advances the high watermark to the lowest log end among the replicas that it must wait for.
+    /// Returns whether it advanced.
     fn advance_high_watermark(&mut self, now: Monotonic) -> bool {
         let in_sync = self.isr.isr.committed().len();
         if in_sync < self.min_isr() {
-            return false; // The high watermark must not advance below the minimum ISR (KAFKA-15583).
+            return false; // The ISR is too small for the high watermark to advance (KAFKA-15583).
         }
         if self.outsider_may_lead() {
             return false;
@@ -558,9 +570,10 @@ impl Leader {
         }
     }
 
-    /// Returns whether the controller may elect a replica outside the ISR. The minimum ISR check
-    /// normally covers this case, except while the controller knows a new minimum that this broker
-    /// does not.
+    /// Returns whether the controller may elect a replica outside the ISR, in which case the high
+    /// watermark must not advance. Usually the ISR is then below its minimum size, which already
+    /// stops the high watermark. This check covers the time when the controller knows of a new
+    /// `min.insync.replicas` and this broker does not yet.
     #[cfg_attr(feature = "mutations", without(
         HighWatermarkIgnoresElr | HighWatermarkIgnoresMinIsr => false
     ))]
@@ -568,8 +581,9 @@ impl Leader {
         !self.isr.elr.is_empty()
     }
 
-    /// Returns the lowest log end among the replicas that hold back the high watermark, or `None`
-    /// until every member of the maximal ISR has fetched.
+    /// Returns the lowest log end among the replicas that the high watermark must wait for. Returns
+    /// `None` until every follower in the ISR, or proposed to join it, has fetched in this leader
+    /// epoch.
     #[cfg_attr(feature = "mutations", without(LeaderAcknowledgesAlone => Some(self.counted_end())))]
     fn replicated_end(&self, now: Monotonic) -> Option<Offset> {
         let maximal = self.isr.isr.maximal();
@@ -601,8 +615,8 @@ impl Leader {
         }
     }
 
-    /// Recomputes the high watermark, which can advance without a fetch when fewer followers hold
-    /// it back.
+    /// Recomputes the high watermark. It can advance without a new fetch, for example when a
+    /// lagging follower has left the ISR.
     #[cfg_attr(feature = "mutations", without(
         ShrinkForgetsHighWatermark => Step { high_watermark_advanced: false, proposal }
     ))]
@@ -631,8 +645,9 @@ fn is_in_service(registration: &Registration) -> bool {
     registration.may_join
 }
 
-/// Returns whether the incarnation that fetched is the registered one. A fetch without a broker
-/// epoch is assumed to match.
+/// Returns whether the follower's last fetch carried the broker epoch that is currently registered,
+/// which means that the broker has not restarted since. A fetch without a broker epoch is assumed
+/// to match.
 #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => true))]
 fn is_same_incarnation(registration: &Registration, progress: &FollowerProgress) -> bool {
     progress.broker_epoch() == registration.broker_epoch

@@ -63,7 +63,7 @@ message! {
         error_code: i16 [2..],
         /// The error message.
         error_message: Option<String> [2..],
-        /// The error code if the configs are not returned, or 0 (KIP-525).
+        /// The error code that explains why the topic's configs are not returned, or 0 (KIP-525).
         topic_config_error_code: i16 [5..] tag 0,
         /// The number of partitions; −1 if not returned.
         num_partitions: i32 [5..] = -1,

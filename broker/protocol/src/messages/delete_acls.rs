@@ -21,7 +21,7 @@ message! {
         principal_filter: Option<String> [0..],
         /// The host to match; null for any.
         host_filter: Option<String> [0..],
-        /// The operation.
+        /// The ACL operation to match, such as read or write, as Kafka's numeric code.
         operation: i8 [0..],
         /// The permission type: allow or deny.
         permission_type: i8 [0..],

@@ -7,17 +7,18 @@ message! {
     DescribeClientQuotasRequest (DescribeClientQuotas) {
         /// The filters, which must all match.
         components: Vec<ComponentData> [0..],
-        /// Whether to leave out entities with parts that no filter names.
+        /// Whether to leave out quota entities that have an entity type (`user`, `client-id` or
+        /// `ip`) for which the request has no filter.
         strict: bool [0..],
     }
 
-    /// A filter on one part of an entity.
+    /// A filter on one part of a quota entity, such as its user or its client id.
     ComponentData {
         /// The entity type: `user`, `client-id` or `ip`.
         entity_type: String [0..],
         /// The match type: 0 for the exact name, 1 for the default entity, 2 for any name.
         match_type: i8 [0..],
-        /// The exact name, or null.
+        /// The entity name to match if `match_type` asks for an exact name; otherwise null.
         r#match: Option<String> [0..],
     }
 
@@ -35,13 +36,13 @@ message! {
 
     /// The quotas of one entity.
     EntryData {
-        /// The parts of the entity.
+        /// The parts that identify the quota entity, such as a user and a client id.
         entity: Vec<EntityData> [0..],
         /// The entity's quotas.
         values: Vec<ValueData> [0..],
     }
 
-    /// One part of an entity.
+    /// One part of a quota entity, such as its user or its client id.
     EntityData {
         /// The entity type: `user`, `client-id` or `ip`.
         entity_type: String [0..],

@@ -7,7 +7,8 @@ message! {
     DescribeConfigsRequest (DescribeConfigs) {
         /// The resources.
         resources: Vec<DescribeConfigsResource> [1..],
-        /// Whether to include the synonyms of each config.
+        /// Whether to include each config's synonyms: the other settings that can supply its value,
+        /// such as a broker default.
         include_synonyms: bool [1..],
         /// Whether to include the documentation of each config (KIP-569).
         include_documentation: bool [3..],
@@ -67,13 +68,13 @@ message! {
         documentation: Option<String> [3..],
     }
 
-    /// One source of a value.
+    /// One place that can supply a config's value, such as a topic override or a broker default.
     DescribeConfigsSynonym {
         /// The config name in this source.
         name: String [1..],
         /// The config value in this source.
         value: Option<String> [1..],
-        /// The source, encoded like `config_source`.
+        /// Where this value comes from, with the same codes as the config's `config_source` field.
         source: i8 [1..],
     }
 }

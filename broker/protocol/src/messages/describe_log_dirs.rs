@@ -55,7 +55,9 @@ message! {
         partition_index: i32 [1..],
         /// The total size of the log's segments, in bytes.
         partition_size: i64 [1..],
-        /// How many offsets this log lags behind the log that it follows or will replace.
+        /// How many offsets this log lags. A current log is compared with the high watermark. A
+        /// future log (a copy being moved to this directory) is compared with the log that it will
+        /// replace.
         offset_lag: i64 [1..],
         /// Whether this is a future log, which will replace the log in another directory.
         is_future_key: bool [1..],

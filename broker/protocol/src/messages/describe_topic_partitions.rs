@@ -71,7 +71,7 @@ message! {
         isr_nodes: Vec<i32> [0..],
         /// The eligible leader replicas (ELR); null if they are not tracked.
         eligible_leader_replicas: Option<Vec<i32>> [0..],
-        /// The last known ELR; null if it is not tracked.
+        /// The last known eligible leader replicas (ELR, KIP-966); null if they are not tracked.
         last_known_elr: Option<Vec<i32>> [0..],
         /// The offline replicas.
         offline_replicas: Vec<i32> [0..],

@@ -5,8 +5,8 @@ use crate::message::message;
 message! {
     /// A ListConfigResources request.
     ListConfigResourcesRequest (ListConfigResources) {
-        /// The resource types, as in DescribeConfigs; empty for all. Version 0 lists only client
-        /// metrics.
+        /// The resource types to list, with the same codes as in DescribeConfigs; empty for all.
+        /// Version 0 lacks this field and lists only client metrics resources.
         resource_types: Vec<i8> [1..],
     }
 
@@ -24,7 +24,8 @@ message! {
     ConfigResource {
         /// The resource name.
         resource_name: String [0..],
-        /// The resource type, as in DescribeConfigs. Defaults to client metrics in version 0.
+        /// The resource type, with the same codes as in DescribeConfigs. Version 0 lacks this
+        /// field, so it defaults to 16 (client metrics).
         resource_type: i8 [1..] = 16,
     }
 }

@@ -6,12 +6,13 @@ use uuid::Uuid;
 use crate::message::{Message, message};
 use crate::wire::{Decoder, WireError};
 
-/// When librdkafka (2.16 and earlier) requests all topics in a flexible version, it writes a
-/// four-byte array count where a null takes one byte, which leaves three trailing bytes. Kafka
-/// ignores all trailing bytes; Kuorum ignores only these.
+/// The number of extra bytes that librdkafka (2.16 and earlier) leaves at the end of a Metadata
+/// request for all topics. In flexible versions it writes the null topic array as four bytes
+/// instead of one. Kafka ignores all trailing bytes; Kuorum ignores only these three.
 const LIBRDKAFKA_LEFTOVER: usize = 3;
 
-/// Decodes a request, rejecting any trailing bytes other than librdkafka's three.
+/// Decodes a Metadata request. Trailing bytes are an error, except for the three extra bytes that
+/// librdkafka sends when it requests all topics.
 pub fn decode_request(version: i16, body: Bytes) -> Result<MetadataRequest, WireError> {
     let mut input = Decoder::new(body);
     let request = MetadataRequest::decode(version, &mut input)?;
@@ -28,7 +29,7 @@ pub fn decode_request(version: i16, body: Bytes) -> Result<MetadataRequest, Wire
 /// The value of an authorized operations field that was not requested.
 pub const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 
-/// The same as [`AUTHORIZED_OPERATIONS_OMITTED`], under the name that released clients use.
+/// An older name for [`AUTHORIZED_OPERATIONS_OMITTED`], kept because released client code uses it.
 pub const OPERATIONS_NOT_ASKED: i32 = AUTHORIZED_OPERATIONS_OMITTED;
 
 message! {

@@ -223,8 +223,8 @@ apis! {
     },
 }
 
-/// Decodes a request that librdkafka ends with its empty list of tagged fields twice. Kafka ignores
-/// the extra byte.
+/// Decodes a request, tolerating one trailing byte. In some requests librdkafka writes the final,
+/// empty list of tagged fields twice, which adds one byte. Kafka ignores that byte too.
 fn decode_with_repeated_tags<M: Message>(version: i16, body: &Bytes) -> Result<M, WireError> {
     match decode_body(version, body.clone()) {
         Err(WireError::TrailingBytes(1)) => decode_body(version, body.slice(..body.len() - 1)),

@@ -15,8 +15,7 @@ message! {
         member_id: String [1..],
         /// The instance id of a static member (KIP-345).
         group_instance_id: Option<String> [7..],
-        /// The requested offset retention time, in milliseconds. The broker's setting applies
-        /// instead.
+        /// How long to keep the offsets, in milliseconds; −1 to use the broker's retention setting.
         retention_time_ms: i64 [2..=4] = -1,
         /// The offsets.
         topics: Vec<OffsetCommitRequestTopic> [0..],

@@ -6,7 +6,8 @@ use crate::message::message;
 message! {
     /// An OffsetForLeaderEpoch request.
     OffsetForLeaderEpochRequest (OffsetForLeaderEpoch) {
-        /// The follower's broker id; −1 for a consumer, −2 in versions without this field.
+        /// The follower's broker id, or −1 for a consumer. In versions that lack this field it
+        /// defaults to −2.
         replica_id: i32 [3..] = -2,
         /// The topics.
         topics: Vec<OffsetForLeaderTopic> [2..],

@@ -1,5 +1,5 @@
-//! Produce (0): appends record batches to partitions. Versions 0–2 are advertised for old clients
-//! but never decoded.
+//! Produce (0): appends record batches to partitions. Versions 0–2 are never decoded. They are
+//! still advertised, because some old clients enable compression only if version 0 is listed.
 
 use bytes::Bytes;
 use uuid::Uuid;

@@ -23,7 +23,7 @@ impl Random {
     }
 }
 
-/// Generates a random value with only the fields of the given version set.
+/// Generates a random value for tests. Only the fields that exist in `version` are filled in.
 pub(crate) trait Sample: Sized {
     fn sample(version: i16, random: &mut Random) -> Self;
 }
@@ -85,7 +85,8 @@ impl Sample for Uuid {
 
 impl Sample for String {
     fn sample(_: i16, random: &mut Random) -> Self {
-        // Also cover the boundary at which a compact length needs a second byte.
+        // Some strings are about 127 bytes long, where the varint length prefix grows from one byte
+        // to two.
         let length = match random.below(12) {
             0 => 0,
             1 => 120 + random.below(20),

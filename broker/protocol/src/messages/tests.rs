@@ -12,7 +12,8 @@ use crate::frame::decode_body;
 use crate::message::{Message, REDACTED};
 use crate::wire::{Encoder, WireError};
 
-/// The traits that the tests need of a `kafka_protocol` message.
+/// The traits that the tests need from a message type of the `kafka_protocol` crate, the
+/// independent implementation that ours is compared with.
 pub(crate) trait Theirs:
     TheirMessage + HeaderVersion + Encodable + Decodable + std::fmt::Debug
 {
@@ -87,10 +88,11 @@ fn normalised(debug: &str) -> String {
             c => out.push(c),
         }
     }
-    // An absent nullable field is null here and empty in `kafka_protocol`. The byte comparison
-    // distinguishes the two where it matters.
+    // An absent nullable field is null in this crate and empty in `kafka_protocol`, so the
+    // replacements below treat both alike. A separate comparison of the encoded bytes catches the
+    // cases where the difference matters.
     out.replace(", unknown_tagged_fields: {}", "")
-        // Fields of versions that are not stable yet, which this crate does not have.
+        // Only `kafka_protocol` has these fields, which belong to unstable API versions.
         .replace(", enable_2_pc: false, keep_prepared_txn: false", "")
         .replace(
             ", ongoing_txn_producer_id: -1, ongoing_txn_producer_epoch: -1",
@@ -98,7 +100,7 @@ fn normalised(debug: &str) -> String {
         )
         // `kafka_protocol` does not have this field yet.
         .replace(", transaction_version: 0", "")
-        // A keyword, which each implementation escapes in its own way.
+        // The field name `match` is a Rust keyword, which the two crates escape differently.
         .replace(", _match: ", ", r#match: ")
         .replace("unknown_tagged_fields: {} ", "")
         .replace("Some(\"\")", "None")
@@ -120,8 +122,9 @@ fn redact_like(ours: &str, theirs: &str) -> String {
     theirs
 }
 
-/// The versions that `kafka_protocol` lacks: offsets by topic id (KIP-848) and markers with a
-/// transaction version (KIP-1228).
+/// The message versions that this crate supports but the `kafka_protocol` crate does not, so they
+/// cannot be compared. They add topic ids to the offset APIs (KIP-848) and a transaction version to
+/// WriteTxnMarkers (KIP-1228).
 const ONLY_HERE: [(&str, i16); 5] = [
     ("OffsetCommitRequest", 10),
     ("OffsetFetchRequest", 10),
@@ -130,8 +133,8 @@ const ONLY_HERE: [(&str, i16); 5] = [
     ("WriteTxnMarkersResponse", 2),
 ];
 
-/// Checks that both implementations decode our encoding to the same fields, and encode the same
-/// bytes.
+/// Checks that this crate and the `kafka_protocol` crate decode our encoding of a message to the
+/// same fields, and encode it to the same bytes.
 struct SameAsTheirs(Random);
 
 impl Visitor for SameAsTheirs {
@@ -250,7 +253,8 @@ fn every_message_ends_where_it_ends() {
     }
 }
 
-/// Tries the largest array counts at each of the first positions of every message.
+/// Puts a huge array count at each of the first 24 byte positions of every message. Decoding must
+/// fail or yield a small message, because the input is too short to hold that many elements.
 #[test]
 fn a_count_is_believed_only_as_far_as_the_bytes_go() {
     struct HugeCounts;
@@ -264,7 +268,8 @@ fn a_count_is_believed_only_as_far_as_the_bytes_go() {
                             .collect();
                         let decoded = decode_body::<M>(version, bytes.clone());
                         if let Ok(message) = decoded {
-                            // The bytes fell into a numeric field, where any value is valid.
+                            // Decoding can succeed if the would-be count landed in a numeric field,
+                            // where any value is valid. The message must then still be small.
                             assert!(format!("{message:?}").len() < 4096, "{name} {version}");
                         }
                     }
@@ -277,7 +282,8 @@ fn a_count_is_believed_only_as_far_as_the_bytes_go() {
 
 #[test]
 fn a_body_of_many_small_things_costs_no_more_than_its_budget() {
-    // 32 MiB of topics with empty names: each takes 2 bytes here and 40 in memory.
+    // A 32 MiB request of topics with empty names. Each topic takes 2 bytes on the wire but 40 in
+    // memory, so decoding must exceed the memory budget.
     let count = 16 * 1024 * 1024;
     let mut body = BytesMut::zeroed(4 + 2 * count as usize);
     body[..4].copy_from_slice(&i32::to_be_bytes(count));
@@ -287,7 +293,8 @@ fn a_body_of_many_small_things_costs_no_more_than_its_budget() {
 
 #[test]
 fn what_is_unknown_in_a_tagged_section_is_skipped() {
-    // DescribeCluster 0: one flag, then tags 3 (unknown, two bytes).
+    // A DescribeCluster v0 request: one boolean, then one tagged field with the unknown tag 3 and a
+    // two-byte value.
     let body = Bytes::from_static(&[1, 1, 3, 2, 0xaa, 0xbb]);
     let Ok(Request::DescribeCluster(request)) = Request::decode(ApiKey::DescribeCluster, 0, body)
     else {
@@ -403,7 +410,8 @@ fn the_table_has_the_keys_and_forms_of_another_implementation() {
     }
 }
 
-/// Old clients switch features on only if the range reaches down to certain versions.
+/// Old clients enable a feature only if the broker advertises a specific, often old, API version.
+/// Each of those versions must stay in the advertised range.
 #[test]
 fn the_ranges_reach_where_old_clients_look() {
     for (api, version, why) in [
@@ -428,8 +436,9 @@ fn the_ranges_reach_where_old_clients_look() {
     }
 }
 
-/// franz-go (and so kminion and kcl) reports the newest Kafka version whose client APIs are all
-/// advertised. One gap among these keys turns "at least v3.9" into 0.9, 1.0 or 2.5.
+/// franz-go (and so kminion and kcl) guesses the broker's Kafka version from the API keys that it
+/// advertises. If one client API up to key 51 were missing, the guess would drop from "at least
+/// v3.9" to 0.9, 1.0 or 2.5.
 #[test]
 fn no_client_api_up_to_key_51_is_missing() {
     let between_brokers = 4..=7;
@@ -551,7 +560,8 @@ fn clients_throttle_themselves_from_the_versions_of_kip_219() {
 #[test]
 fn librdkafkas_extra_byte_in_alter_user_scram_credentials_is_ignored() {
     for (extra, is_valid) in [(0, true), (1, true), (2, false)] {
-        // Two empty arrays, and no tagged fields.
+        // A minimal request (two empty arrays and no tagged fields), followed by `extra` zero
+        // bytes.
         let body = [vec![1, 1, 0], vec![0; extra]].concat();
         let decoded = Request::decode(ApiKey::AlterUserScramCredentials, 0, body.into());
         assert_eq!(decoded.is_ok(), is_valid, "{extra}");

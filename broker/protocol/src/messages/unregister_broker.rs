@@ -3,13 +3,13 @@
 use crate::message::message;
 
 message! {
-    /// A UnregisterBroker request.
+    /// An UnregisterBroker request.
     UnregisterBrokerRequest (UnregisterBroker) {
         /// The broker id.
         broker_id: i32 [0..],
     }
 
-    /// A UnregisterBroker response.
+    /// An UnregisterBroker response.
     UnregisterBrokerResponse (UnregisterBroker) {
         /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],

@@ -3,7 +3,7 @@
 use crate::message::message;
 
 message! {
-    /// A UpdateFeatures request.
+    /// An UpdateFeatures request.
     UpdateFeaturesRequest (UpdateFeatures) {
         /// The request timeout, in milliseconds.
         timeout_ms: i32 [0..] = 60_000,
@@ -25,7 +25,7 @@ message! {
         upgrade_type: i8 [1..] = 1,
     }
 
-    /// A UpdateFeatures response.
+    /// An UpdateFeatures response.
     UpdateFeaturesResponse (UpdateFeatures) {
         /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
@@ -33,7 +33,8 @@ message! {
         error_code: i16 [0..],
         /// The error message.
         error_message: Option<String> [0..],
-        /// The results for each feature. Later versions apply all updates or none.
+        /// The results for each feature. From version 2 this field is absent, because either all
+        /// updates are applied or none.
         results: Vec<UpdatableFeatureResult> [..=1],
     }
 

@@ -22,7 +22,8 @@ message! {
         topics: Vec<WritableTxnMarkerTopic> [1..],
         /// The leader epoch of the coordinator's partition of `__transaction_state`.
         coordinator_epoch: i32 [1..],
-        /// The transaction's `transaction.version` (KIP-1228); 0 for versions 1 and below.
+        /// The `transaction.version` feature level that the transaction used (KIP-1228). It
+        /// defaults to 0 in request versions that lack this field.
         transaction_version: i8 [2..],
     }
 

@@ -14,14 +14,15 @@ use crate::time::Timestamp;
 
 /// The size of the batch header, which precedes the first record.
 pub const HEADER_SIZE: usize = 61;
-/// The size of the base offset and length fields, which the length does not count.
+/// The combined size of a batch's base offset and length fields. The value in the length field
+/// excludes these bytes.
 pub const LOG_OVERHEAD: usize = 12;
 /// The position of the length field.
 pub const LENGTH_OFFSET: usize = 8;
 /// The only magic value (format version) that is written or served.
 pub const MAGIC: i8 = 2;
 
-/// The position of the magic byte, in this format and in both older ones.
+/// The position of the magic byte, which is the same in format 2 and in the legacy formats 0 and 1.
 pub const MAGIC_OFFSET: usize = 16;
 /// The position of the first byte that the CRC covers.
 pub const CRC_BEGIN: usize = 21;
@@ -60,7 +61,8 @@ pub enum BatchError {
     /// The input ends before the batch does. More bytes may complete it.
     #[error("the batch is truncated: expected {needed} bytes, found {available}")]
     Truncated {
-        /// The number of bytes that the batch needs, as far as is known.
+        /// The number of bytes that the batch needs. Only a lower bound if the header itself is cut
+        /// off.
         needed: usize,
         /// The number of bytes available.
         available: usize,
@@ -280,7 +282,7 @@ pub fn batches(bytes: &[u8]) -> Batches<'_> {
     Batches { rest: bytes }
 }
 
-/// See [`batches`].
+/// An iterator over the consecutive record batches in a byte slice, created by [`batches`].
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     rest: &'a [u8],
@@ -361,8 +363,8 @@ impl<'a> BatchMut<'a> {
         self.update_crc();
     }
 
-    /// Sets the producer id, epoch and base sequence, and recomputes the CRC. Only the batch's
-    /// producer may do this, and only while no log holds the batch.
+    /// Sets the producer id, epoch and base sequence, and recomputes the CRC. Only the producer
+    /// that built the batch may call this, and only if the batch has not been appended to any log.
     pub fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch, base: Sequence) {
         self.bytes[PRODUCER_ID].copy_from_slice(&id.0.to_be_bytes());
         self.bytes[PRODUCER_EPOCH].copy_from_slice(&epoch.0.to_be_bytes());
@@ -423,9 +425,9 @@ pub(crate) fn update_header(batch: &mut [u8], codec: Codec) {
     batch.update_crc();
 }
 
-/// Updates a header copied from another batch to describe the `count` records that were kept from
-/// it. Sets the base and maximum timestamps and, if `sets_delete_horizon`, marks the base timestamp as a
-/// delete horizon.
+/// Updates a batch header after compaction has removed records; `count` is the number that remain.
+/// Also sets the base and maximum timestamps. If `sets_delete_horizon` is true, flags the base
+/// timestamp as the delete horizon, after which tombstones may be removed.
 ///
 /// # Panics
 /// If the batch is 2 GiB or larger.

@@ -2,7 +2,7 @@
 //!
 //! Invariant: decompressed output never exceeds the caller's limit. Anything accepted from a
 //! producer is readable by librdkafka, the Java client and franz-go. Each codec's module lists the
-//! options that any of them rejects.
+//! format options that at least one of these clients cannot read.
 
 mod gzip;
 mod lz4;
@@ -37,7 +37,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// The same as [`Self::from_attributes`], under the name that released clients use.
+    /// An older name for [`Self::from_attributes`], kept because released client code uses it.
     pub fn of_attributes(attributes: i16) -> Self {
         Self::from_attributes(attributes)
     }
@@ -148,7 +148,7 @@ pub struct DecompressLimit {
     pub max_bytes: usize,
     /// The maximum ratio of decompressed to compressed size.
     pub max_ratio: usize,
-    /// Output up to this size is allowed regardless of the ratio.
+    /// Decompressed output up to this size, in bytes, is allowed even if it exceeds `max_ratio`.
     pub any_ratio_bytes: usize,
 }
 
@@ -181,7 +181,7 @@ impl DecompressLimit {
         }
     }
 
-    /// The limit for an input of `compressed` bytes.
+    /// Returns the maximum decompressed size allowed for an input of `compressed` bytes.
     pub fn for_input(self, compressed: usize) -> usize {
         compressed
             .saturating_mul(self.max_ratio)
@@ -201,8 +201,8 @@ pub fn compress(codec: Codec, input: &[u8]) -> Result<Vec<u8>, CompressionError>
     Ok(out)
 }
 
-/// Compresses all of `input`, which holds `size` bytes. Errors come from `input` or `out`, or wrap
-/// a [`CompressionError`].
+/// Compresses all of `input` into `out`. `size` is the length of `input` in bytes. A returned error
+/// is either an I/O error from `input` or `out`, or a wrapped [`CompressionError`].
 pub(crate) fn compress_into(
     to: Compression,
     input: &mut impl Read,
@@ -232,7 +232,8 @@ pub(crate) fn check_client_compatibility(
     let readable = match codec {
         Codec::Gzip => gzip::check_client_compatibility(input),
         Codec::Lz4 => lz4::check_client_compatibility(input),
-        // For these codecs, decompression already rejects whatever the clients reject.
+        // These codecs need no separate compatibility check: our decompressor already rejects
+        // everything that Kafka clients cannot read.
         Codec::None | Codec::Snappy | Codec::Zstd | Codec::Unknown(_) => Ok(()),
     };
     readable.map_err(|reason| CompressionError::malformed(codec, &reason))
@@ -304,6 +305,8 @@ pub(crate) struct Decompressor<'a> {
 }
 
 impl<'a> Decompressor<'a> {
+    /// Creates a streaming decompressor.
+    ///
     /// # Errors
     /// If the codec is unknown, or its library rejects the input up front.
     pub(crate) fn new(
@@ -318,7 +321,8 @@ impl<'a> Decompressor<'a> {
             Codec::None => Box::new(of_rest),
             Codec::Gzip => Box::new(flate2::bufread::GzDecoder::new(of_rest)),
             Codec::Zstd => Box::new(zstd::reader(of_rest)?),
-            // The Snappy and LZ4 readers check for trailing bytes themselves.
+            // The Snappy and LZ4 readers check for trailing bytes themselves. Mark their input as
+            // fully consumed, so that the shared check for trailing bytes passes.
             Codec::Snappy => {
                 rest.0.set(&[]);
                 Box::new(snappy::Reader::new(input, limit)?)

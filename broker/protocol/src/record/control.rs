@@ -83,21 +83,25 @@ impl EndMarker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionEnd {
     pub producer_id: ProducerId,
-    /// Older producer epochs are fenced.
+    /// The producer epoch that the marker carries. Once the marker is written, the partition
+    /// rejects this producer's older epochs.
     pub producer_epoch: ProducerEpoch,
     /// True for a commit, false for an abort.
     pub committed: bool,
-    /// The leader epoch of the coordinator's partition.
+    /// The coordinator's epoch: the leader epoch of its `__transaction_state` partition.
     pub coordinator_epoch: i32,
-    /// From version 2, every transaction ends with its own producer epoch (KIP-890), so a late
-    /// marker can be recognized.
+    /// The `transaction.version` level that the transaction used. From level 2 the producer epoch
+    /// is bumped at the end of every transaction (KIP-890), so a late marker cannot be mistaken for
+    /// the end of the next one.
     pub transaction_version: i8,
 }
 
 impl TransactionEnd {
-    /// Whether this marker ends the transaction of producer `id` in `epoch`. The next transaction
-    /// may send requests before the marker has reached every partition. With per-transaction
-    /// epochs, the marker does not end that next transaction.
+    /// Whether this marker ends the transaction that producer `id` runs in `epoch`.
+    ///
+    /// A producer may start its next transaction before the marker has reached every partition.
+    /// From transaction version 2, that next transaction is recognizable, because its epoch is at
+    /// least the marker's, and the result for it is false.
     #[must_use]
     pub fn ends(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let is_next = self.transaction_version >= 2 && epoch >= self.producer_epoch;

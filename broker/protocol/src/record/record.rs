@@ -15,8 +15,8 @@ use super::writer::{nullable_size, write_nullable};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
-/// The minimum record size: one byte each for the length, attributes, timestamp, offset, key, value
-/// and header count.
+/// The minimum record size: one byte each for the length, attributes, timestamp delta, offset
+/// delta, key length, value length and header count.
 pub const MIN_RECORD_SIZE: usize = 7;
 
 /// The maximum size of a varint, in bytes.
@@ -169,8 +169,8 @@ impl<'a> RawRecord<'a> {
 
     /// Decodes the headers, in order. Invalid UTF-8 in a name becomes replacement characters.
     fn owned_headers(&self, source: &Bytes) -> Vec<(String, Option<Bytes>)> {
-        // `read` has verified that this many headers, of at least two bytes each, fit in the input,
-        // so the allocation is bounded.
+        // `read` has already checked that `header_count` headers, of at least two bytes each, fit
+        // in the input. A forged count therefore cannot cause a huge allocation.
         let mut headers = Vec::with_capacity(self.header_count as usize);
         let mut walk = self.headers;
         for _ in 0..self.header_count {
@@ -236,7 +236,8 @@ impl<'a> Iterator for RawRecords<'a> {
     }
 }
 
-/// The fields of a record that are available without keeping its contents.
+/// A summary of one record, without its key, value or headers, so that a batch can be scanned
+/// without holding its records in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordHead {
     pub(crate) timestamp_delta: i64,
@@ -252,6 +253,8 @@ pub(crate) enum RecordHeads<'a> {
 }
 
 impl<'a> RecordHeads<'a> {
+    /// Starts iterating over the records of `batch`, decompressing no more than `limit` allows.
+    ///
     /// # Errors
     /// If the codec rejects the payload up front.
     pub(crate) fn new(batch: &BatchView<'a>, limit: DecompressLimit) -> Result<Self, RecordError> {
@@ -318,8 +321,8 @@ pub fn find_record(
     Ok(None)
 }
 
-/// The number of decompressed bytes that each record header counts as. A header can be as small as
-/// two bytes, but costs a reader far more.
+/// Caps the number of record headers in a compressed batch at the decompression limit divided by
+/// this value. A header can be as small as two bytes, but takes far more time and memory to decode.
 const HEADER_COST: usize = 256;
 
 /// Streams the records of a compressed batch without ever holding a whole record in memory.

@@ -53,9 +53,9 @@ pub fn for_each_record(
     Ok(())
 }
 
-/// Retains the records for which `keep` returns true. The first time that a tombstone or marker is
-/// retained, the batch gets `horizon` as its delete horizon, after which they may be removed
-/// (KIP-534).
+/// Retains the records for which `keep` returns true. If a tombstone or transaction marker is
+/// retained and the batch has no delete horizon yet, `horizon` becomes its delete horizon: the time
+/// after which compaction may remove those records (KIP-534).
 ///
 /// # Errors
 /// If the records cannot be read.
@@ -145,8 +145,8 @@ pub fn filler(base: Offset, next: Offset, epoch: LeaderEpoch) -> Vec<u8> {
     bytes
 }
 
-/// Whether a batch is only a placeholder for removed offsets, so that [`filler`] can recreate any
-/// part of its range.
+/// Whether a batch is only a placeholder for offsets that compaction removed. It has no records and
+/// no producer state, so [`filler`] can build an equivalent batch for any part of its offset range.
 pub fn is_filler(batch: &BatchView<'_>) -> bool {
     batch.record_count() == 0 && batch.producer_id() == ProducerId::NONE
 }

@@ -137,8 +137,9 @@ fn a_written_batch_is_the_one_the_oracle_writes() {
     };
     oracle::RecordBatchEncoder::encode(&mut theirs, &records, &options).unwrap();
 
-    // The oracle uses the lowest timestamp as the base, while we use the first, as Java does. So
-    // compare the decoded records, not the bytes.
+    // The `kafka_protocol` crate (`oracle`) uses the lowest timestamp as the batch's base
+    // timestamp, while we use the first, as Java does. So compare the decoded records, not the
+    // bytes.
     let mut ours = story().build();
     let read = oracle::RecordBatchDecoder::decode(&mut ours)
         .unwrap()
@@ -325,12 +326,13 @@ fn a_bomb_is_refused_before_it_is_unpacked() {
         };
         assert_eq!(decompress(*codec, &bomb, any_ratio).unwrap(), input);
     }
-    // A bare block that claims 4 GiB in five bytes.
+    // An unframed Snappy block whose five-byte length prefix claims 4 GiB must be rejected.
     let bad_length = [0xff, 0xff, 0xff, 0xff, 0x0f, 0];
     assert!(decompress(Codec::Snappy, &bad_length, DecompressLimit::CONSUMED).is_err());
 }
 
-/// Empty headers take two bytes each and compress very well, but are slow to decode.
+/// Empty record headers take two bytes each and compress very well, but are slow to decode. A batch
+/// with too many must be rejected, even though its bytes fit the decompression limit.
 #[test]
 fn more_headers_than_anybody_writes_are_refused_early() {
     let headers = |count: usize| {
@@ -372,7 +374,8 @@ fn a_batch_is_recompressed_as_the_topic_asks_and_nothing_else_changes() {
             let (key, value) = (format!("key {n}"), format!("value number {n}"));
             let headers = [("trace".to_owned(), Some(Bytes::from_static(b"a1")))];
             let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
-            // The first timestamp is neither the lowest nor the highest.
+            // The timestamps are out of order, so the batch's base timestamp (the first record's)
+            // does not tell their range.
             builder.append(Timestamp(1000 + n * 7 % 400), key, value, &headers);
         }
         builder.build()
@@ -454,8 +457,8 @@ fn levels_are_kafkas() {
 
 #[test]
 fn a_batch_that_outgrows_the_topic_when_it_is_recompressed_is_too_large() {
-    // Zstd finds the repeated incompressible data. Gzip does not, because its window is only 32
-    // KiB.
+    // The value is 100 KB of random bytes, repeated five times. Zstd finds the repetition, so the
+    // batch fits the size limit. Gzip's window is only 32 KiB, so recompressing makes it too large.
     let mut noise = vec![0u8; 100_000];
     let mut state = 1_u32;
     for byte in &mut noise {
@@ -517,7 +520,8 @@ fn every_truncation_of_compressed_bytes_is_an_error_or_yields_what_came_before()
         for end in 0..whole.len() {
             if let Ok(out) = decompress(*codec, &whole[..end], DecompressLimit::CONSUMED) {
                 assert!(input.starts_with(&out), "{codec} cut at {end}");
-                // Snappy is the only codec without an end marker.
+                // Only truncated Snappy data may decompress without an error, because Snappy is the
+                // only codec without an end marker.
                 assert_eq!(*codec, Codec::Snappy, "cut at {end}");
             }
         }
@@ -579,7 +583,8 @@ fn every_truncation_of_a_batch_is_an_error() {
     }
 }
 
-/// Changes bytes of a batch and updates its length and CRC, so that only the change is invalid.
+/// Builds a batch, lets `patch` change its bytes, and then fixes its length and CRC. Validation can
+/// then fail only because of the patch.
 fn patched(builder: BatchBuilder, patch: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut bytes = builder.build().to_vec();
     patch(&mut bytes);
@@ -870,7 +875,7 @@ fn invalid_batches() {
                 b[57..61].copy_from_slice(&claimed.to_be_bytes());
             })
         };
-        // A valid payload, except for one record's offset.
+        // A batch that is valid, except that its second record has the wrong offset delta.
         let other_delta = patched(packed(Codec::None, 3), |b| {
             let record = (b.len() - HEADER_SIZE) / 3;
             b[HEADER_SIZE + record + 3] = 4;
@@ -1180,7 +1185,8 @@ proptest! {
         for codec in CODECS {
             let _ = decompress(codec, &noise, DecompressLimit::bytes(100_000));
         }
-        // The CRC is valid, so the corruption is found only when the records are read.
+        // Corrupt a batch and then recompute its CRC, so that the corruption can be found only by
+        // reading the records.
         let mut bytes = BatchBuilder::new(CODECS[codec])
             .push(Timestamp(1), Some(b"key"), Some(&[9; 200]), &[("h".into(), None)])
             .push(Timestamp(2), None, None, &[])

@@ -49,7 +49,8 @@ pub struct ProduceLimits {
 }
 
 impl Default for ProduceLimits {
-    /// Kafka's defaults, with `now` set to the maximum, so that timestamps are unbounded.
+    /// Returns Kafka's default limits. `now` is set to `i64::MAX`, so that no record timestamp
+    /// counts as too far in the future.
     fn default() -> Self {
         Self {
             max_message_bytes: 1_048_588,
@@ -82,7 +83,8 @@ const MAX_RECORD_ERRORS: usize = 1_000;
 pub struct Produced<'a> {
     /// The batch.
     pub batch: BatchView<'a>,
-    /// The highest record timestamp found, regardless of the header. At least `Timestamp::NONE`.
+    /// The highest timestamp among the records, which may differ from the one in the batch header.
+    /// Never below `Timestamp::NONE` (−1).
     pub max_timestamp: Timestamp,
     /// The uncompressed size of the records, in bytes.
     pub records_size: usize,
@@ -94,8 +96,8 @@ pub enum InvalidBatch {
     /// The data does not contain a complete batch.
     #[error("the request contains no complete record batch for this partition")]
     NoBatch,
-    /// The magic is not 2. Kafka reports a higher magic as corruption, but it gets this error too,
-    /// because a retry would not help.
+    /// The magic byte is not 2. Kafka reports a magic above 2 as corruption, which producers retry.
+    /// Kuorum returns this error for it as well, because a retry would not help.
     #[error("record format {0} is not accepted: format 2 is needed")]
     Magic(i8),
     /// Bytes follow the batch.
@@ -200,7 +202,7 @@ impl From<&InvalidBatch> for ErrorCode {
     fn from(error: &InvalidBatch) -> Self {
         match error {
             InvalidBatch::Corrupt(_) => Self::CorruptMessage,
-            // Producers that support it respond by splitting the batch and retrying (KIP-126).
+            // On MESSAGE_TOO_LARGE, producers that support KIP-126 split the batch and retry.
             InvalidBatch::TooLarge { .. }
             | InvalidBatch::TooLargeCompressed { .. }
             | InvalidBatch::Records(RecordError::Compression(CompressionError::TooLarge {
@@ -342,7 +344,8 @@ fn records(
     heads: &mut RecordHeads<'_>,
 ) -> Result<Timestamp, InvalidBatch> {
     let check_time = limits.timestamp_type == TimestampType::CreateTime;
-    // The default means no age limit, which admits even negative timestamps.
+    // `i64::MAX`, the default, means that records may be of any age. Even negative timestamps are
+    // then accepted.
     let earliest = match limits.timestamp_before_max_ms {
         i64::MAX => i64::MIN,
         before => limits.now.0.saturating_sub(before),
@@ -371,8 +374,8 @@ fn records(
             no_key.push(index);
         }
     }
-    // Kafka reports the first kind of record error that it finds, and checks for a missing key
-    // first.
+    // If some records lack a key and others have a bad timestamp, report the missing keys, because
+    // Kafka checks a record's key before its timestamp.
     if !no_key.is_empty() {
         return Err(InvalidBatch::KeyMissing { indexes: no_key });
     }

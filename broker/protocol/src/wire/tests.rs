@@ -264,7 +264,7 @@ fn lies_in_tagged_sections() {
         let read = decoder(true, bytes).get_tagged(|_, _| Ok(false));
         assert_eq!(read, Err(error), "{bytes:?}");
     }
-    // A field that is longer than its value.
+    // A tagged field that declares three bytes but holds a two-byte value is an error.
     let read = decoder(true, &[1, 0, 3, 0, 1, 2]).get_tagged(|_, input| {
         input.get_i16()?;
         Ok(true)

@@ -5,7 +5,7 @@ use super::*;
 
 const LEADER: BrokerId = BrokerId(1);
 
-/// A history as `(epoch, start)` pairs and where the log ends.
+/// A model of a log: its leader epochs as `(epoch, start offset)` pairs, and its end offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct History {
     epochs: Vec<(i32, i64)>,
@@ -248,10 +248,12 @@ fn a_divergence_in_a_fetch_sends_back_to_truncating() {
     assert_eq!(own.end, 10);
 }
 
-/// The records that the follower has deleted may or may not match the leader's history.
+/// If truncation leaves no records after an unclean election, nothing shows that the records which
+/// the follower deleted earlier matched the new leader's. The log must then restart at offset 0.
 #[test]
 fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
-    // (own epochs, end), log start, last unclean election, the leader's response => truncation
+    // Each row: the follower's epochs, its log end, its log start, the epoch of the last unclean
+    // election, the leader's response (epoch, end offset), and the expected truncation.
     let rows = [
         (
             &[(5, 50)][..],
@@ -322,7 +324,8 @@ fn a_log_of_which_nothing_is_left_begins_anew_after_an_unclean_election() {
 
 #[test]
 fn a_log_that_begins_beyond_its_leaders_end_begins_anew() {
-    // Everything below 50 was deleted here; the leader, elected uncleanly, ends epoch 1 at 20.
+    // The follower has deleted everything below offset 50. On the uncleanly elected leader, epoch 1
+    // ends at offset 20, so the logs share nothing and the follower must restart at 0.
     let own = History::new(&[(1, 50)], 60);
     let view = LogView {
         log_start: Offset(50),
@@ -345,8 +348,8 @@ fn a_log_that_begins_beyond_its_leaders_end_begins_anew() {
 
 #[test]
 fn an_empty_log_that_was_begun_for_another_leader_begins_at_the_beginning() {
-    /// The log's epochs, end and start; the last unclean epoch; whether the replica is counted on;
-    /// the expected truncation.
+    /// One test case: the log's epochs, its end offset, its start offset, the epoch of the last
+    /// unclean election, whether the replica is in the ISR or ELR, and the expected truncation.
     type Row = (
         &'static [(i32, i64)],
         i64,
@@ -364,11 +367,13 @@ fn an_empty_log_that_was_begun_for_another_leader_begins_at_the_beginning() {
             false,
             TruncationAction::Restart(Offset(0)),
         ),
-        // The replica is in the ISR or ELR, so its log was complete after the unclean election.
+        // No truncation: the replica is in the ISR or is an eligible leader replica, so its log is
+        // known to match the leader's despite the unclean election.
         (&[], 50, 50, Some(2), true, TruncationAction::None),
-        // Without an unclean election, the log start offset can be trusted.
+        // No truncation: there was no unclean election, so the log start offset can be trusted.
         (&[], 50, 50, None, false, TruncationAction::None),
-        // The log has epochs to compare with the leader's.
+        // No truncation yet: these logs have epochs, so the normal epoch comparison with the leader
+        // will find any divergence.
         (&[(1, 50)], 50, 50, Some(2), false, TruncationAction::None),
         (&[(1, 50)], 60, 50, Some(2), false, TruncationAction::None),
         (&[], 0, 0, Some(2), false, TruncationAction::None),

@@ -17,7 +17,8 @@ use flate2::write::GzEncoder;
 /// Selects zlib's default level, which is 6.
 pub(super) const DEFAULT_LEVEL: i32 = -1;
 
-/// The longest name or comment in a header: 512 bytes including the terminating zero.
+/// The longest file name or comment accepted in a gzip header. franz-go reads at most 512 bytes,
+/// including the terminating zero.
 const MAX_HEADER_TEXT_BYTES: usize = 511;
 
 /// Checks that every client accepts the header's options. A malformed header is reported later,

@@ -20,7 +20,8 @@ use ::lz4::{BlockMode, BlockSize, ContentChecksum, Decoder, EncoderBuilder};
 
 use super::{Codec, CompressionError};
 
-/// In Kafka this level selects the fast compressor, and every other level selects high compression.
+/// Kafka's default LZ4 level. Kafka treats it specially: level 9 selects LZ4's fast compressor, and
+/// every other level selects the high-compression one.
 pub(super) const DEFAULT_LEVEL: i32 = 9;
 
 const MAGIC: u32 = 0x184D_2204;
@@ -108,7 +109,8 @@ impl Frame {
                 break;
             }
             let size = (head & !IS_UNCOMPRESSED) as usize;
-            // A one-byte compressed block can only encode zero literals, so it is empty too.
+            // A block is empty if its size is 0, or if it is compressed and one byte long
+            // (`head == 1`), because a single LZ4 token byte cannot carry any data.
             frame.has_empty_block |= size == 0 || head == 1;
             rest = rest.get(size + checksum..).ok_or(TRUNCATED)?;
         }
@@ -122,7 +124,7 @@ impl Frame {
 }
 
 pub(super) fn compress(level: i32, input: &mut impl Read, out: &mut impl Write) -> io::Result<()> {
-    // Level 0 selects the library's fast compressor.
+    // Kafka's default level means the fast compressor, which the LZ4 library calls level 0.
     let level = match level {
         DEFAULT_LEVEL => 0,
         level => u32::try_from(level).unwrap_or(0),

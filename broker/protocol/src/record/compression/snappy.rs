@@ -47,8 +47,9 @@ struct Blocks<'a> {
 
 impl<'a> Blocks<'a> {
     fn new(input: &'a [u8]) -> Result<Self, CompressionError> {
-        // A bare block cannot begin with the magic: its first element would then copy from before
-        // the start of the block, which is invalid.
+        // The Xerial magic reliably tells framed input from a bare Snappy block. Read as a bare
+        // block, those bytes would be a back-reference to before the start of the data, which is
+        // invalid.
         let framed = input.starts_with(&MAGIC);
         let begin = if framed { HEADER } else { 0 };
         let rest = input
@@ -104,8 +105,9 @@ impl<'a> Reader<'a> {
         if claimed > self.limit {
             return Err(CompressionError::TooLarge { limit: self.limit });
         }
-        // A snappy element yields at most 64 bytes for two bytes of input (a copy), so a larger
-        // declared size must be invalid.
+        // Snappy cannot expand data more than 64-fold: its densest element, a two-byte
+        // back-reference, yields at most 64 bytes. A block that declares a larger decompressed size
+        // must be invalid.
         if claimed > input.len().saturating_mul(64) {
             return Err(malformed(&"the block claims more than its bytes can hold"));
         }

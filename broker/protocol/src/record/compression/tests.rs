@@ -9,12 +9,13 @@ use flate2::GzBuilder;
 
 use super::{Codec, DecompressLimit, check_client_compatibility, compress, decompress};
 
-/// Larger than the default block size of every codec.
+/// Returns test data that is larger than the default block size of every codec.
 fn input() -> Vec<u8> {
     (0..70_000_u32).flat_map(u32::to_le_bytes).collect()
 }
 
-/// An option's name, data that uses it, and part of the expected error if it is rejected.
+/// One test case: the name of a codec's format option, compressed data that uses the option, and
+/// part of the expected error message (`None` if the data must be accepted).
 type Row = (&'static str, Vec<u8>, Option<&'static str>);
 
 fn lz4_frame(options: impl FnOnce(&mut EncoderBuilder)) -> Vec<u8> {
@@ -31,15 +32,16 @@ fn lz4_frame(options: impl FnOnce(&mut EncoderBuilder)) -> Vec<u8> {
     frame
 }
 
-/// Builds a frame with these options and a valid header checksum, so that only the options can be
-/// wrong.
+/// Builds an LZ4 frame whose header has the descriptor bytes `options`. The header checksum is
+/// valid, so that a rejection can only be caused by the options.
 fn lz4_with(options: &[u8]) -> Vec<u8> {
     let frame = lz4_frame(|_| {});
     let checksum = (xxh32(options) >> 8) as u8;
     [&frame[..4], options, &[checksum], &frame[7..]].concat()
 }
 
-/// The input must be shorter than 16 bytes.
+/// Computes the xxHash32 checksum that LZ4 frame headers use. Handles only inputs shorter than 16
+/// bytes.
 fn xxh32(bytes: &[u8]) -> u32 {
     const PRIMES: [u32; 5] = [
         0x9E37_79B1,
@@ -187,7 +189,7 @@ fn lz4_rows() -> Vec<Row> {
     rows
 }
 
-/// One frame, `window_log` wide, with one block that is not compressed.
+/// Builds a zstd frame with a window of 2^`window_log` bytes and one uncompressed block.
 fn zstd_frame(flags: u8, window_log: u8, dictionary: &[u8]) -> Vec<u8> {
     let head = [0x28, 0xb5, 0x2f, 0xfd, flags, (window_log - 10) << 3];
     [&head, dictionary, &[1 | 5 << 3, 0, 0], b"hello"].concat()
@@ -354,7 +356,8 @@ fn what_one_client_cannot_read_is_refused_and_the_rest_is_taken() {
     }
 }
 
-/// Earlier releases accepted linked blocks, so existing logs may contain them.
+/// LZ4 frames with linked blocks are now rejected from producers. Earlier releases accepted them,
+/// so existing logs may contain them and they must still decompress.
 #[test]
 fn what_lies_in_a_log_can_be_read_though_it_would_not_be_taken_any_more() {
     let linked = lz4_frame(|options| {

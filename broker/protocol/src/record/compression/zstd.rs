@@ -26,8 +26,9 @@ pub(super) fn reader<'a, R: BufRead + 'a>(input: R) -> Result<Decoder<'a, R>, Co
     Ok(decoder)
 }
 
-/// Compresses `input` and records its size in the frame, so that librdkafka allocates only once and
-/// the zstd library allocates no more than it needs.
+/// Compresses `input` and records the uncompressed size in the frame header. With the size known,
+/// librdkafka allocates its output buffer only once, and the zstd library allocates no more than it
+/// needs.
 pub(super) fn compress(
     level: i32,
     input: &mut impl Read,
