@@ -48,8 +48,9 @@ const LISTED: &[&str] = &[
 /// The logger of `kuorum_partition`, which is not one of this crate's modules.
 const REPLICA_SET: &str = "kuorum_broker::replica_set";
 
-/// Modules that are also listed without their folder, as `kuorum_broker::salvage`. Operators'
-/// filters and scripts use these names.
+/// Modules whose logger also has a short name that omits the parent module, grouped by parent. For
+/// example, `kuorum_broker::salvage` stands for `kuorum_broker::replicas::salvage`. Operators'
+/// filters and scripts use the short names.
 const SHORT_NAMES: &[(&str, &[&str])] = &[
     ("api", &["dispatch", "handlers"]),
     ("cluster", &["event_reporter", "producer_ids", "watchdog"]),
@@ -209,7 +210,8 @@ impl Levels {
     }
 
     fn list(&self) -> Vec<(String, &'static str)> {
-        // Parsing fails only for span directives, which do not set any logger's level.
+        // Parsing the initial filter fails only if it has `tracing` span directives, which do not
+        // set any logger's level. INFO is then assumed as the default level.
         let initial = self
             .initial
             .parse()

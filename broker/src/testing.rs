@@ -152,7 +152,8 @@ impl TestBroker {
         let gone = RealDir::new(dir.path().join("gone"));
         let mut dirs = vec![AnyDir::new(data.clone())];
         if gone.as_path().exists() {
-            // A test has created this directory in order to make it unreadable.
+            // A second log directory, `gone`, is opened only if the test has created it, which
+            // tests do in order to make it unreadable.
             dirs.push(AnyDir::new(gone.clone()));
         }
         let log_dirs = LogDirs::open(dirs, CLUSTER, ME.0).expect("opened");
@@ -163,7 +164,8 @@ impl TestBroker {
              group.consumer.max.size=2\nreplica.fetch.response.max.bytes=1048576\n\
              max.incremental.fetch.session.cache.slots=10\nfetch.memory.max.bytes=1073741824\n{settings}",
             data.as_path().display(),
-            // Simulate a disk that failed before the broker started.
+            // The second log directory, `gone`, is always configured but normally does not exist.
+            // It simulates a disk that failed before the broker started.
             gone.as_path().display()
         );
         let values = config_def::BrokerConfig::load(&parse_properties(&text).expect("properties"))

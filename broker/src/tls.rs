@@ -72,12 +72,13 @@ impl Certificates {
         self.acceptors.get(listener).cloned()
     }
 
-    /// Returns the stores by the name of the listener that they serve or connect to.
+    /// Returns the TLS key and trust stores in use, each with the name of the listener that it
+    /// serves or connects to.
     pub(crate) fn stores(&self) -> Vec<(String, Stores)> {
         let acceptors = self.acceptors.iter();
         let acceptors = acceptors.map(|(name, it)| (name.clone(), it.stores().clone()));
-        // Only the controllers' connector is added, because the other connectors use the key stores
-        // of this broker's own listeners.
+        // Of the outgoing connectors, only the one for the controllers is listed. The others use
+        // the key stores of this broker's own listeners, which are listed already.
         let controllers = self.controllers.iter();
         let controllers = controllers.map(|it| ("CONTROLLER".to_owned(), it.stores().clone()));
         acceptors.chain(controllers).collect()

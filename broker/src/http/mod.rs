@@ -189,8 +189,8 @@ fn security_report(services: &BrokerServices) -> SecurityReport {
     )
 }
 
-/// Lists stray logs. The directories are read each time, so that a removed one is no longer
-/// reported.
+/// Lists stray logs: logs with records that the broker no longer uses, but keeps until an operator
+/// removes them. The directories are read on each request, so a removed log is no longer reported.
 async fn strays(State(services): WeakServices) -> Response {
     let Some(services) = services.upgrade() else {
         return shutting_down();

@@ -1,7 +1,8 @@
-//! Internal HTTP routes through which the controllers access salvaged items.
+//! Internal HTTP routes through which the controllers access salvaged items. An item is a saved
+//! copy of records that a replica truncated after an unclean election.
 //!
-//! Invariant: responses and concurrent readers are bounded, and contents are read on blocking
-//! threads. The only write is deleting an item, which requires this cluster's id.
+//! Invariant: response sizes and the number of concurrent readers are bounded, and contents are
+//! read on blocking threads. The only write is deleting an item, which requires this cluster's id.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -223,8 +224,9 @@ async fn segment(
     bytes.await
 }
 
-/// Returns records as a producer batch whose base sequence is the first record's index. The body is
-/// empty past the last record.
+/// Responds with a salvaged item's records, from index `query.from` on, encoded as a batch that an
+/// idempotent producer can send. That index is also the batch's base sequence. The body is empty if
+/// the index is past the item's last record.
 async fn batch(
     State(services): WeakServices,
     Path(id): Path<String>,

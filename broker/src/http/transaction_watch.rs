@@ -34,7 +34,8 @@ use crate::http::common::{
 
 /// Maximum number of transactional ids per response.
 const MAX_ITEMS: usize = 1_001;
-/// Maximum size of a request body, which is a list of producer lookups at its largest.
+/// Maximum size of a request body. The largest bodies are the lists of producers whose
+/// transactional ids are looked up.
 const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 
 /// Returns the transaction routes.

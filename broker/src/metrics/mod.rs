@@ -192,7 +192,8 @@ pub struct Metrics {
     pub throttles: Throttles,
     /// Client traffic by topic, served at `/metrics/partitions`.
     pub topics: Topics,
-    /// Exported as a gauge, because Kafka's name has no `_total` suffix.
+    /// The number of consumer group rebalances. It only grows, but is exported as a gauge: a
+    /// counter would get a `_total` suffix, which Kafka's name for this metric lacks.
     pub rebalances: Counter,
 }
 

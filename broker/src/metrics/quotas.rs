@@ -34,7 +34,7 @@ impl Default for Throttles {
 }
 
 impl Throttles {
-    /// Counts a request, or a connection, that exceeded `key`.
+    /// Records that a request or connection exceeded the quota `key` and was throttled for `time`.
     pub fn record(&self, key: QuotaKey, time: Duration) {
         self.add(key, 1, time);
     }

@@ -39,7 +39,8 @@ impl IsrProposals {
     /// Queues a proposal, replacing any older one for the partition. Proposal numbers decide which
     /// is older, because two threads may call this in either order.
     pub fn push(&self, hosted: &Arc<Hosted>, proposal: IsrProposal) {
-        // Compare now: the new ISR may arrive through the metadata log before the reply does.
+        // Determine now whether the proposal grows or shrinks the ISR. By the time the controller
+        // replies, the metadata log may already have replaced the old ISR with the proposed one.
         let grows = hosted.with(|partition, _| {
             partition.leader().map_or(Ordering::Equal, |leader| {
                 let present = leader.isr().committed().len();

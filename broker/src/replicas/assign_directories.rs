@@ -3,10 +3,10 @@
 //! At most one request is in flight. Unacknowledged assignments are retried with their current
 //! state.
 //!
-//! Invariant: an empty log is reported only once it would survive a power failure, because a
-//! reported replica that is missing counts as lost. If its directory fails before then, the replica
-//! is still reported, so that it is not mistaken for a working one. It is reported as lost if it
-//! held no records.
+//! Invariant: a new log is reported only once it would survive a power failure, because the
+//! controllers treat a reported replica whose log is missing as lost. There is one exception: if
+//! the log directory fails first, the replica is reported anyway, so that the controllers do not
+//! mistake it for a working one. If its log is still empty, it is then reported as lost.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use crate::replicas::replica_manager::ReplicaManager;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// How long no replica must have been added before new logs are synced; `MAX_LINGER` caps the wait.
-/// Topics are often created in bulk, and syncing their new logs keeps the disk busy. The delay is
-/// safe: an unreported replica has no promised data to lose.
+/// New logs are synced and reported once no replica has been added for this long, or after
+/// `MAX_LINGER` at the latest. Topics are often created in bulk, and syncing meanwhile would keep
+/// the disk busy. The delay is safe, because no acknowledged data depends on these syncs.
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_LINGER: Duration = Duration::from_secs(10);
 /// Maximum number of assignments per request. Logs are synced and reported in batches of this size.

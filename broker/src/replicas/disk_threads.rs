@@ -46,8 +46,8 @@ impl DiskThreads {
     }
 }
 
-/// Runs slow work, such as salvage, truncation or decompression, after moving this worker's other
-/// tasks to another thread.
+/// Runs slow, blocking work such as truncation or decompression on the current thread, after
+/// handing this Tokio worker's other tasks to another thread.
 pub(crate) fn run_blocking<R>(work: impl FnOnce() -> R) -> R {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => block_in_place(work),

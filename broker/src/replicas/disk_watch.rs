@@ -9,8 +9,8 @@ use std::time::Duration;
 /// The interval between checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// An operation seen in this many checks has taken at least 2.5 s and counts as hung. A sync of one
-/// or two seconds is merely slow.
+/// A disk operation that is still in flight in this many consecutive checks has taken at least 2.5
+/// s, and counts as hung. A sync of one or two seconds is merely slow.
 const CHECKS_PER_OPERATION: u32 = 11;
 
 /// The disk counts as hung after this many checks (5 s) with hung operations.
@@ -48,14 +48,16 @@ impl DiskWatch {
         } else if in_time > 0 {
             self.hung_checks = 0;
         } else if self.hung_checks > 0 && !under_way.is_empty() {
-            // Keep counting, because the next operation may hang too.
+            // An earlier operation hung, and none has completed in time since. Keep counting toward
+            // declaring the disk hung, because the operation now in flight may hang too.
             self.hung_checks += 1;
         } else {
-            // The disk is idle, or was not suspected.
+            // The disk is idle, or no operation has hung recently, so let the count decay.
             self.hung_checks = self.hung_checks.saturating_sub(1);
         }
         self.hangs = match self.hangs {
-            // Recovery requires an operation that completes in time. Being idle is not enough.
+            // A hung disk counts as healthy again only after an operation completes in time. Being
+            // idle is not enough.
             true => in_time == 0 || hung(&oldest),
             false => self.hung_checks >= CHECKS_UNTIL_HUNG,
         };
@@ -67,8 +69,8 @@ impl DiskWatch {
 mod tests {
     use super::*;
 
-    /// Simulates back-to-back syncs that take `each`. Returns the milliseconds until the disk
-    /// counts as hung.
+    /// Simulates back-to-back syncs that each last for the duration `each`. Returns the
+    /// milliseconds until the disk counts as hung, or `None` if it does not within `looks` checks.
     fn hangs_after(each: Duration, looks: u32) -> Option<u128> {
         let mut watch = DiskWatch::default();
         (1..=looks).find_map(|check| {
@@ -99,7 +101,8 @@ mod tests {
     fn one_long_sync_among_others_is_forgiven() {
         let mut watch = DiskWatch::default();
         for check in 0..200 {
-            // One sync at a time takes four seconds, while others complete.
+            // There is always one sync in flight that takes four seconds (16 checks), but other
+            // operations keep completing, so the disk must not count as hung.
             assert!(!watch.check(&[1_000 + check / 16], check * 5), "{check}");
         }
     }
@@ -120,7 +123,8 @@ mod tests {
     fn after_a_stop_of_the_process_nothing_hangs() {
         let mut watch = DiskWatch::default();
         assert!(!watch.check(&[1], 0));
-        // A pause of any length counts as one check.
+        // Time is measured in checks. However long the process pauses between two checks, an
+        // operation that spans the pause must not make the disk count as hung.
         assert!(!watch.check(&[1], 0));
         assert!(!watch.check(&[], 1));
     }

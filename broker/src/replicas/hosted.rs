@@ -33,7 +33,8 @@ use crate::replicas::throttle::{RateLimit, Throttle};
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{Effects, Partition, ReplicaStats, Truncation};
 
-/// The lock timeout for `try_with`: longer than an append, and shorter than a wait for the disk.
+/// How long `try_with` waits for the partition's lock. This is long enough to outwait an ordinary
+/// append, but not a lock holder that is blocked on the disk.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// A partition that has its log on this broker.
@@ -54,8 +55,8 @@ pub struct Hosted {
     pub(super) fetcher: Mutex<Option<Arc<Notify>>>,
     pub(super) flush: OnceLock<FlushHandle>,
     pub(super) background_flush: OnceLock<FlushHandle>,
-    /// Held during a flush. A flush writes by path, so it must finish before another log reuses the
-    /// path.
+    /// Held during a flush. A flush accesses files by path, so deleting this replica waits on this
+    /// lock before a new log may reuse the path.
     pub(super) flushing: Mutex<()>,
     /// Set once the partition is being deleted, after which it is no longer flushed.
     pub(super) removed: AtomicBool,
@@ -147,9 +148,10 @@ impl Hosted {
         (self.topic_id, self.index)
     }
 
-    /// Registers `fetch` to be woken once, with index `place`, at the next append or change of high
-    /// watermark, leader, ISR or log start. To avoid missed wakeups, register first, then read,
-    /// then wait.
+    /// Registers a waiting `fetch` to be woken once, at this partition's next append or change of
+    /// high watermark, leader, ISR or log start. `place` is this partition's index in the fetch,
+    /// and tells the fetch which partition changed. To avoid missed wakeups, register first, then
+    /// read, then wait.
     pub fn wake_on_change(&self, fetch: &Arc<ParkedFetch>, place: usize) {
         let mut parked = self.parked.lock();
         parked.retain(|(known, _)| known.strong_count() > 0);

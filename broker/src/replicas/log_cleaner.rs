@@ -21,7 +21,8 @@ use crate::replicas::replica_manager::ReplicaManager;
 /// The minimum sleep, both for I/O throttling and between passes.
 const MIN_SLEEP: Duration = Duration::from_millis(10);
 
-/// No further segment is scanned for tombstones in one pass after this time.
+/// The time limit for scanning old segments to learn when their tombstones expire. Once a cleaner
+/// pass has scanned for this long, it starts no further segment.
 const SCAN_TIME: Duration = Duration::from_secs(15);
 
 /// The `log.cleaner` settings.

@@ -160,8 +160,9 @@ fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecord
     told
 }
 
-/// Rate-limits deletion events, so that a large cluster's routine deletions do not push rare events
-/// out of the history.
+/// The number of retention deletions that may still be reported to the controllers' event history.
+/// The history is bounded, so without this limit a large cluster's routine deletions would push out
+/// rare events.
 #[derive(Debug)]
 struct EventBudget(usize);
 
@@ -171,8 +172,9 @@ impl EventBudget {
     /// The number of events added to the allowance at each retention check.
     const REFILL: usize = 4;
 
-    /// Keeps as many deletions as the allowance permits, preferring those with implausible
-    /// timestamps, then the largest.
+    /// Chooses which retention deletions to report as events. If they exceed the budget, prefers
+    /// those whose record timestamps seem to be in the wrong unit (which can make records expire
+    /// early), and then the largest.
     fn choose(&mut self, mut deletions: Vec<DeletedRecords>) -> Vec<DeletedRecords> {
         self.0 = (self.0 + Self::REFILL).min(Self::BURST);
         if deletions.len() > self.0 {

@@ -25,11 +25,13 @@ use crate::cluster::lifecycle::Membership;
 use crate::cluster::metadata_cache::MetadataCache;
 use crate::replicas::replica_manager::ReplicaManager;
 
-/// A feed sends a line at least once a second. After this much silence it is abandoned.
+/// How long a controller's metadata stream may be silent before the broker abandons it. A working
+/// controller sends a line at least once a second.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to follow a standby controller's feed before trying the active controller again.
+/// How long to stream metadata from a standby controller before trying the active controller again.
 const STANDBY_FOLLOW_TIME: Duration = Duration::from_secs(5);
-/// Maximum length of a feed line. It is large because a whole snapshot is one line.
+/// Maximum length of a line in a controller's metadata stream. It is large because a whole snapshot
+/// is sent as one line.
 const MAX_LINE_BYTES: usize = 1 << 30;
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
@@ -61,14 +63,16 @@ struct Progress {
     recorded: bool,
 }
 
-/// Why the broker stopped reading a feed.
+/// Why the broker stopped reading a controller's metadata stream (its "feed").
 #[derive(Debug)]
 enum FeedEnd {
     Stopping,
-    /// Another controller is active, and its feed delivers commits sooner.
+    /// The broker is switching to the active controller, whose metadata stream delivers commits
+    /// sooner.
     Switching,
     Failed(String),
-    /// The controller belongs to another quorum than this broker's logs.
+    /// The controller belongs to a different controller quorum than the one that created this
+    /// broker's logs.
     ForeignQuorum(String),
 }
 
@@ -87,19 +91,22 @@ impl MetadataFollower {
             let controller = self.choose(&mut turn);
             let left = self.follow(&controller, &mut progress, &stop).await;
             if !progress.accepted {
-                // The next controller may belong to another quorum, whose offsets are unrelated.
+                // The metadata received so far is not known to come from this broker's own
+                // controller quorum. Discard it, because the next controller may belong to a
+                // different quorum, whose offsets are unrelated.
                 progress = Progress::new();
             }
             match left {
                 FeedEnd::Stopping => return,
                 FeedEnd::Switching => {
-                    // Even attempts try the active controller first.
+                    // Round `turn` up to an even number, because `choose` picks the active
+                    // controller on even turns.
                     turn += turn % 2;
                     continue;
                 }
                 FeedEnd::ForeignQuorum(cause) => {
-                    // A controller that has just restarted can appear to belong to another quorum
-                    // until it catches up.
+                    // Keep retrying, and log only now and then: a controller that has just
+                    // restarted can appear to belong to another quorum until it catches up.
                     let due = said_foreign.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL);
                     if backoff >= MAX_BACKOFF && due {
                         said_foreign = Some(Instant::now());
@@ -201,8 +208,9 @@ impl MetadataFollower {
         }
     }
 
-    /// Accepts the image once it proves to come from the quorum that created this broker's logs,
-    /// and records that quorum's id. Fails if the whole metadata log has not proved it.
+    /// Checks that the metadata image comes from the controller quorum that created this broker's
+    /// logs. If so, marks the image as accepted and records the quorum's id in the log directories.
+    /// Fails if the whole metadata log has been read and still does not show this.
     async fn check_quorum(&self, progress: &mut Progress) -> Result<(), String> {
         if !progress.accepted {
             let recorded = self.replicas.log_dirs().quorum_id();
@@ -228,7 +236,9 @@ impl MetadataFollower {
         Ok(())
     }
 
-    /// Returns the owning quorum, according to the log directories when they were opened.
+    /// Returns what identifies the controller quorum that created this broker's logs: the quorum id
+    /// stored in the log directories or, if there is none, the directory and topic ids found at
+    /// startup.
     fn owner(&self) -> Owner {
         let log_dirs = self.replicas.log_dirs();
         let unrecorded = || Owner::Unrecorded {
@@ -259,9 +269,9 @@ impl MetadataFollower {
             return;
         }
         let image = Arc::new(progress.image.clone());
-        // An image that predates this process's registration may still list the previous
-        // incarnation's roles. A restarted leader must never resume its epoch, so apply nothing
-        // until the registration appears.
+        // Change no replica until the image contains this process's broker registration. An older
+        // image may still name this broker as a leader from before its restart, and a restarted
+        // leader must never resume its old leader epoch.
         if self.has_registration(progress.offset) {
             match progress.pending.replace(MetadataDelta::default()) {
                 Some(delta) => self.replicas.apply(&image, Some(delta)).await,
@@ -280,8 +290,8 @@ impl MetadataFollower {
             .is_some_and(|epoch| offset >= epoch.0)
     }
 
-    /// Returns whether the image contains this broker's registration and is still waiting to be
-    /// applied in full.
+    /// Returns whether the replicas can now be given their first metadata image: they have had none
+    /// yet, and the image contains this broker's registration.
     fn may_begin(&self, progress: &Progress) -> bool {
         progress.pending.is_none() && self.has_registration(progress.offset)
     }

@@ -51,7 +51,8 @@ const FETCHER: &str = "replica fetcher";
 /// The API versions used between brokers.
 const FETCH_VERSION: i16 = 18;
 const EPOCHS_VERSION: i16 = 4;
-/// How long ready partitions wait for flushing ones, so that one request can carry them all.
+/// How long a fetch for the partitions that are ready is delayed while other partitions finish
+/// flushing to disk, so that one request can carry them all.
 const FLUSH_LINGER: Duration = Duration::from_millis(4);
 /// How often to recheck partitions that are backing off, throttled or busy.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -60,17 +61,17 @@ const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// How long a leader may be silent beyond the fetch's maximum wait. A response that keeps arriving,
 /// however slowly, does not time out.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The target time for one response. Partitions with little data have to wait for the others'
-/// records in it.
+/// How long one Fetch response should take to arrive. The fetch size adapts to this, because a
+/// large response also delays the partitions that have only a few records in it.
 const TARGET_RESPONSE_TIME: Duration = Duration::from_secs(1);
 /// The minimum fetch size. A larger batch is still returned whole.
 const MIN_FETCH_BYTES: usize = 64 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of partitions in one OffsetForLeaderEpoch request.
 const MAX_EPOCH_PARTITIONS: usize = 4000;
-/// The maximum age of a fetch session, after which all partitions are listed again. Sessions are
-/// also renewed six times per `replica.lag.time.max.ms`, because the leader measures lag from a
-/// partition's last fetch.
+/// The maximum age of a fetch session. The next session lists all partitions again. Sessions also
+/// last at most a sixth of `replica.lag.time.max.ms`, because the leader measures a follower's lag
+/// from the last request that listed the partition.
 const MAX_SESSION_AGE: Duration = Duration::from_secs(5);
 
 /// The bounds of a follower's fetches.
@@ -94,9 +95,10 @@ pub struct FetchLimits {
     pub several_disks: bool,
 }
 
-/// How long clients are told that a partition has no leader after this broker loses its connection
-/// to that leader. By then the leader is fenced or reachable again. A leader that only this broker
-/// cannot reach is then advertised again.
+/// After this broker loses its connection to a leader, it tells clients for this long that the
+/// leader's partitions have no leader. That is normally enough for the controllers to fence a dead
+/// leader. The limit ensures that a healthy leader that only this broker cannot reach is soon
+/// advertised again.
 const UNREACHABLE_WINDOW: Duration = Duration::from_secs(1);
 
 /// All fetchers of this broker, one per leader that it follows.
@@ -153,8 +155,9 @@ impl Reachability {
         self.lost.get_or_insert_with(Instant::now);
     }
 
-    /// Returns when the leader became unreachable, if that was within `UNREACHABLE_WINDOW`. Checks the
-    /// connection itself, because clients may ask within a millisecond, between two fetches.
+    /// Returns when the leader became unreachable, if that was within `UNREACHABLE_WINDOW`.
+    /// Inspects the connection directly instead of waiting for a fetch to fail, because clients may
+    /// request metadata within a millisecond of the leader's crash.
     fn recently_unreachable(&mut self) -> Option<Instant> {
         if self.last.as_ref().is_some_and(Watch::is_broken) {
             self.broke();
@@ -306,8 +309,8 @@ enum LeaderResponse {
     Epochs(OffsetForLeaderEpochResponse),
 }
 
-/// The index of the lane (connection) for OffsetForLeaderEpoch. Lanes with lower indexes carry
-/// fetches.
+/// The index of the connection ("lane") that carries OffsetForLeaderEpoch requests to the leader.
+/// The connections with lower indexes carry Fetch requests.
 const EPOCHS_LANE: usize = 2;
 
 /// The adaptive fetch size: about as much as the leader's disk and network link deliver in
@@ -324,8 +327,10 @@ impl FetchSize {
         Self { bytes: most, most }
     }
 
-    /// Adjusts the size after `came` bytes arrived in `took`, of which the leader may have spent
-    /// `parked` waiting for data.
+    /// Adjusts the fetch size after a response: halves it if the response was slow, and doubles it
+    /// if the response was fast and at least half full. `came` is the response size in bytes,
+    /// `took` is the request's duration, and `parked` is how long the leader was allowed to wait
+    /// for data.
     fn learn(&mut self, came: usize, took: Duration, parked: Duration) {
         if took > parked + TARGET_RESPONSE_TIME {
             self.bytes = (self.bytes / 2).max(MIN_FETCH_BYTES).min(self.most);
@@ -338,7 +343,7 @@ impl FetchSize {
 /// One connection, with at most one request in flight.
 #[derive(Debug, Default)]
 struct Lane {
-    /// The session id of the request in flight.
+    /// The fetch session id of the request in flight, or `None` if the connection is free.
     busy: Option<i32>,
     connection: Option<Connection>,
 }
@@ -351,11 +356,13 @@ struct LeaderFetcher {
     fetch_size: FetchSize,
     network: Arc<dyn Dialing>,
     lanes: [Lane; 3],
-    /// The lane of the newest fetch, until its response arrives.
+    /// The index in `lanes` of the connection that carries the newest Fetch request. `None` once
+    /// its response has arrived.
     parked_on: Option<usize>,
     /// The partitions in the OffsetForLeaderEpoch request that is in flight.
     comparing: Vec<RequestedPartition>,
-    /// Whether the leader keeps pending fetches between requests. Older broker versions do not.
+    /// Whether the leader remembers the partitions that a Fetch response left unanswered, so that
+    /// the next request need not list them again. Older broker versions do not.
     leader_keeps_fetches: bool,
     /// The time to start a new session and list all partitions again.
     renew_at: Instant,
@@ -368,7 +375,8 @@ struct LeaderFetcher {
     supervisor: Supervisor,
     /// Partitions whose fetched records are being appended by another task.
     appending: Arc<Mutex<HashSet<Key>>>,
-    /// The time at which a ready partition was first held back to wait for a flush.
+    /// When the fetcher started to delay a due Fetch request in order to wait for partitions that
+    /// are still flushing.
     held_since: Option<Instant>,
     turn: usize,
 }
@@ -451,7 +459,8 @@ impl LeaderFetcher {
             self.comparing = due_requests.epochs;
             self.send(EPOCHS_LANE, fetches.session(), request);
         }
-        // The leader can answer pending fetches only while it holds a Fetch request.
+        // The leader can send records only in response to a Fetch request. If partitions still
+        // await records but no request is outstanding, send one even if it lists no new partition.
         let is_unheard = fetches.any_open() && self.parked_on.is_none();
         if due_requests.fetches.is_empty() && !is_unheard {
             self.held_since = None;
@@ -783,7 +792,9 @@ impl LeaderFetcher {
             let answer = (end.end_offset >= 0)
                 .then_some((LeaderEpoch(end.leader_epoch), Offset(end.end_offset)));
             run_blocking(|| {
-                // Read the clock for each partition, so that each gets the full salvage time limit.
+                // Truncating may first save a copy of the discarded records, under a time limit
+                // that counts from `now`. Read the clock anew for each partition, so that each gets
+                // the full limit.
                 let now = self.clock.now();
                 one.hosted.with(|partition, effects| {
                     partition.on_epoch_end(&ticket, answer, now, effects);
@@ -793,7 +804,8 @@ impl LeaderFetcher {
     }
 }
 
-/// A replica, the ticket of its request, and its part of the Fetch response.
+/// A replica, the ticket that matches the response to the replica's request, and the replica's part
+/// of the Fetch response.
 type FetchedPartition = (Arc<Hosted>, Ticket, PartitionData);
 
 /// Applies a leader's responses to partitions.
@@ -831,8 +843,9 @@ impl ResponseHandler {
         let act = || {
             hosted.with(|partition, effects| partition.on_fetched(ticket, &fetched, now, effects));
         };
-        // The leader's log may start inside a batch. This log then restarts with that batch, which
-        // blocks.
+        // If the leader's log starts at or after the fetch offset, its first batch may begin before
+        // that offset. The follower then resets its log to begin with that batch, which blocks on
+        // the disk.
         let begins_anew = !fetched.records.is_empty()
             && fetched.log_start > Offset::ZERO
             && fetched.log_start >= ticket.offset;

@@ -121,11 +121,12 @@ impl ReplicaManager {
         })
     }
 
-    /// See [`ReplicaSet::open_found`]. Blocks.
+    /// Opens the logs that were found on disk at startup. Blocks. See [`ReplicaSet::open_found`].
     pub fn open_found(&self) -> Opened {
         self.set.open_found(&self.hosts)
     }
 
+    /// Returns the state in which each log was found at startup, such as intact, behind or empty.
     /// See [`ReplicaSet::log_states`].
     pub fn log_states(&self, opened: &Opened, image: &MetadataImage) -> LogStates {
         self.set.log_states(&self.hosts, opened, image)
@@ -147,7 +148,8 @@ impl ReplicaManager {
         self.set.all_that(|hosted| !hosted.is_idle())
     }
 
-    /// See [`ReplicaSet::checkpoint`]. Blocks.
+    /// Writes the offset checkpoint files of the log directories. Blocks. See
+    /// [`ReplicaSet::checkpoint`].
     pub fn checkpoint(&self) {
         self.set.checkpoint(&self.hosts);
     }
@@ -195,9 +197,10 @@ impl ReplicaManager {
         newest
     }
 
-    /// Syncs the new logs and returns the placements that are final: the log would survive a power
-    /// failure, or its directory has failed. An empty log in a failed directory is reported as
-    /// lost, which loses no records.
+    /// Syncs the logs of new replicas, and returns the replica-to-directory assignments that can
+    /// now be reported to the controllers: those whose log is durable, and those whose directory
+    /// has failed. An empty log in a failed directory is assigned to `DirectoryId::LOST`, which
+    /// loses no records.
     pub async fn settled(self: &Arc<Self>, placements: Vec<Placement>) -> Vec<Placement> {
         let this = Arc::clone(self);
         let made = tokio::task::spawn_blocking(move || {
@@ -256,7 +259,8 @@ impl ReplicaManager {
         everywhere
     }
 
-    /// See [`Hosted::with`].
+    /// Runs a closure under a replica's lock, then carries out the effects that it requested. See
+    /// [`Hosted::with`].
     pub fn with<R>(
         &self,
         hosted: &Arc<Hosted>,
@@ -364,7 +368,8 @@ impl ReplicaManager {
                        "a log directory's disk is not responding; its leaderships move to other brokers until \
                         it recovers");
             } else if self.is_listed_online(directory) {
-                // The controllers have not seen the hang yet. Recovering now would skip the new
+                // The disk responds again, but the metadata does not list it as offline yet. Keep
+                // treating it as hung until it does, so that the controllers still start the new
                 // leader epochs that its partitions need.
                 continue;
             } else {

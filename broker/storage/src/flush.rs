@@ -45,8 +45,9 @@ impl<D: Dir> FlushJob<D> {
     }
 }
 
-/// A target of the flusher. It begins a flush under its lock, runs it without the lock, and
-/// finishes it under the lock again.
+/// Something that the flusher's threads can flush, such as a partition. An implementation prepares
+/// the flush under its own lock, syncs without the lock, and records the result under the lock
+/// again.
 pub trait Flushable: Send + Sync + 'static {
     /// Runs one group commit. The flusher never calls this concurrently for the same handle.
     fn flush(&self);
@@ -58,10 +59,11 @@ pub trait Flushable: Send + Sync + 'static {
 pub struct Flusher {
     /// One queue per log directory, so that a hung disk blocks only its own threads.
     queues: Vec<Arc<Queue>>,
-    /// One queue per log directory for flushes that no request waits for. These run one at a time,
-    /// because a sync that a producer waits for would queue behind all of them in the disk.
+    /// One queue per log directory for flushes that no request waits for. Each queue runs one flush
+    /// at a time, because many concurrent ones would fill the disk's queue and delay the syncs that
+    /// producers wait for.
     background: Vec<Arc<Queue>>,
-    /// Empty for a flusher created with `borrowed`.
+    /// The worker threads. Empty if the caller runs the flushes itself (see `Flusher::borrowed`).
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -226,11 +228,12 @@ impl DueFlush {
 }
 
 impl Flusher {
-    /// Starts `threads` threads (at least one) and one background thread for each of `directories`
-    /// log directories.
+    /// Starts a flusher for `directories` log directories. Each gets `threads` threads (at least
+    /// one), plus one thread for background flushes.
     ///
-    /// Each thread calls `essential` and holds the result until it exits, so that its exit can be
-    /// detected. This matters because a log whose flush panicked is never flushed again.
+    /// Each thread calls `essential` to get a guard, which it drops when it exits. This lets the
+    /// caller detect a dead thread, which matters because a log whose flush panicked is never
+    /// flushed again.
     ///
     /// # Errors
     /// If a thread cannot be spawned.
@@ -293,7 +296,8 @@ impl Flusher {
     /// Runs the queued flushes, then stops and joins the threads.
     pub fn shutdown(&mut self) {
         self.end();
-        // A flusher without threads still has its flushes queued.
+        // If this flusher has no threads, nothing has drained its queues, so run the remaining
+        // flushes here.
         for queue in &self.queues {
             queue.work();
         }

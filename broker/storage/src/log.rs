@@ -76,7 +76,9 @@ pub struct SegmentInfo {
 pub struct Log<D: Dir> {
     dir: D,
     config: LogConfig,
-    /// The health of the log directory. Once the log fails, a private copy that stays failed.
+    /// The health of the log directory, shared with its other logs. When this log fails, it is
+    /// replaced with a failed copy, so that the log stays failed even if the directory stays
+    /// online.
     health: Arc<DirHealth>,
     segments: Segments<D>,
     start: Start,
@@ -189,7 +191,8 @@ impl<D: Dir> Log<D> {
         let segments = self.segments.from(offset).iter();
         segments
             .map(|segment| {
-                // In the first segment, assume that all records have the same size.
+                // For the segment that contains `offset`, prorate its size as if all records were
+                // equally large. Later segments count in full.
                 let records = (segment.next.0 - segment.base.0).max(1) as u64;
                 let left = (segment.next.0 - offset.0.max(segment.base.0)).max(0) as u64;
                 (u128::from(segment.size) * u128::from(left) / u128::from(records)) as u64

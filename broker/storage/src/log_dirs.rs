@@ -163,8 +163,8 @@ type Listed = BTreeSet<(String, PartitionIndex)>;
 type ListedByFile = BTreeMap<&'static str, Listed>;
 
 fn listed_partitions(name: &str, lines: &[OffsetLine]) -> Listed {
-    // Skip the cleaner checkpoint: a name in it may belong to an earlier topic, so it is not relied
-    // on.
+    // Ignore the cleaner checkpoint. Its entries are not relied on anyway, because they may belong
+    // to an earlier topic of the same name.
     let says_something = lines
         .iter()
         .filter(|(_, _, offset)| offset.0 > 0 && name != CLEANED);
@@ -259,7 +259,8 @@ impl<D: Dir> LogDirs<D> {
         }
     }
 
-    /// Lists the stray logs that hold records, in the online directories.
+    /// Lists the stray logs (no longer used, but kept until an operator removes them) that hold
+    /// records, in the online directories.
     ///
     /// # Errors
     /// If a directory cannot be read.
@@ -283,7 +284,8 @@ impl<D: Dir> LogDirs<D> {
         directories.filter(|directory| directory.health.check().is_ok() && !directory.dir.is_hung())
     }
 
-    /// Returns whether [`Self::settle`] was called.
+    /// Returns whether the controller has been told which logs were found damaged at startup, as
+    /// recorded by [`Self::settle`].
     pub fn is_settled(&self) -> bool {
         self.settled.load(Ordering::Acquire)
     }
@@ -488,8 +490,8 @@ impl<D: Dir> LogDirs<D> {
         }
         dir.create()?;
         if is_told_of {
-            // Override the checkpoints, which describe an earlier log of this name until they are
-            // rewritten.
+            // The checkpoint files still hold the offsets of an earlier log with this name. Write a
+            // truncation floor and a log start of zero, which recovery prefers to the checkpoints.
             FLOOR.write(&dir, Offset::ZERO)?;
             START.write(&dir, Offset::ZERO)?;
         }
@@ -499,9 +501,9 @@ impl<D: Dir> LogDirs<D> {
         Ok(dir)
     }
 
-    /// Renames an existing directory called `name` to a stray, since nothing here shows that its
-    /// topic was deleted. Fails if it has the same topic id, because that log should have been
-    /// opened rather than created.
+    /// Moves an existing directory called `name` out of the way by giving it the `-stray` suffix.
+    /// It is not deleted, since nothing here shows that its topic was deleted. Fails if it has the
+    /// same topic id, because that log should have been opened rather than created.
     fn rename_conflicting(
         &self,
         directory: &Directory<D>,
@@ -546,9 +548,9 @@ impl<D: Dir> LogDirs<D> {
         Ok(renamed.map(|name| PendingDeletion { directory, name }))
     }
 
-    /// Renames a log to a stray and keeps its files, which may hold the only copy of their records.
-    /// Returns the new directory name, or `None` if there is no such log. Kuorum never deletes a
-    /// stray.
+    /// Takes a log out of use by giving its directory the `-stray` suffix. Kuorum never deletes
+    /// such a directory, because it may hold the only copy of its records. Returns the new
+    /// directory name, or `None` if there is no such log.
     ///
     /// # Errors
     /// `Storage`; the directory is then offline.
@@ -783,7 +785,8 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     let was_clean = dir.read_file(CLEAN_SHUTDOWN)?.is_some();
     let same_boot = was_clean || dir.read_file(BOOT_ID)? == Some(boot_id(dir)?);
     if was_clean {
-        // After a clean shutdown everything is on disk, so the current boot id is safe to record.
+        // The stored boot id lets the next start detect a reboot, which may have lost unsynced
+        // data. After a clean shutdown there is no such data, so the old id can be overwritten now.
         keep_boot_id(dir)?;
         take_clean_mark(dir)?;
     }

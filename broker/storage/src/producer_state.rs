@@ -168,7 +168,8 @@ impl ProducerStates {
         self.transactions.settle(offset);
     }
 
-    /// Returns the ended transactions that are not settled yet, in marker order.
+    /// Returns the ended transactions whose markers are not yet known to be both replicated and
+    /// flushed, in marker order.
     pub(crate) fn ended(&self) -> impl ExactSizeIterator<Item = &EndedTransaction> {
         self.transactions.ended()
     }
@@ -204,8 +205,8 @@ impl ProducerStates {
                 }
                 Some(last.plus(1))
             }
-            // Only a marker is known, and its transaction's batches may have been deleted, so
-            // accept any sequence.
+            // In this epoch, only a transaction marker is known for the producer. Its batches may
+            // have been deleted, so its last sequence is unknown and any sequence is accepted.
             None if producer.marked => None,
             None => Some(Sequence(0)),
         };

@@ -136,14 +136,16 @@ impl<D: Dir> Recoverer<'_, D> {
                 None
             }
             Marked::At(floor) => Some(floor),
-            // An unreadable floor forces a scan of the whole log.
+            // The file that records the last truncation is unreadable, so no offset is known to be
+            // flushed. Zero makes recovery scan the whole log.
             _ => Some(Offset::ZERO),
         };
         let marked_start = match read_mark(dir, &START)? {
             Marked::At(start) => Some(start),
             Marked::Damaged => {
-                // Fall back to the checkpoint, which is no newer than the damaged mark. At worst an
-                // intact log is fetched again.
+                // The `log-start` file is damaged, so use the checkpointed log start, which may be
+                // older. At worst, recovery then thinks that segments are missing and an intact log
+                // is fetched again.
                 START.write(dir, known.log_start)?;
                 Some(known.log_start)
             }
@@ -195,10 +197,12 @@ impl<D: Dir> Recoverer<'_, D> {
         let opened = aborted::open(self.dir, entries, &segments, &mut producers, self.now)?;
         let (aborted, read_bytes) = opened;
         self.recovery.scanned_bytes += read_bytes;
-        // A log from an older version has no start mark, so its first segment must bound the start.
+        // A log from an older version has no `log-start` file and its checkpoint may be stale, so
+        // raise the start to the first segment's base offset if that is higher.
         let start = self.claims.start.max(segments.first().base).min(end);
         if self.marked_start.is_none() {
-            // The mark becomes durable with the first flush, and nothing is deleted before then.
+            // The new `log-start` file needs no sync here. It becomes durable with the first flush,
+            // and no segment is deleted before then.
             START.create(self.dir, start)?;
         }
         // Unless it shut down cleanly, the previous process may not have synced the directory
@@ -277,8 +281,9 @@ impl<D: Dir> Recoverer<'_, D> {
     /// predecessor.
     fn open_segments(&mut self, entries: &[Entry]) -> io::Result<Vec<Segment<D>>> {
         let log_start = self.claims.start;
-        // Keep segments between the start mark and a higher checkpointed start, since their
-        // producer state is still needed.
+        // Delete only the segments below the offset in the `log-start` file. The checkpointed log
+        // start may be higher, but the segments in between are still needed to rebuild the producer
+        // state.
         let deleted_below = self.marked_start.unwrap_or(log_start);
         let mut bases = self.drop_below_start(&bases(entries), deleted_below)?;
         if self.marked_start.is_some()

@@ -261,12 +261,13 @@ pub(crate) struct Source<'a, D: Dir> {
     pub(crate) epochs: &'a LeaderEpochs,
     pub(crate) first: Offset,
     pub(crate) end: Offset,
-    /// If false, only whole segments are kept, as hard links.
+    /// Whether records may be copied. If false, only whole segments are saved, as hard links.
     pub(crate) may_copy: bool,
 }
 
-/// Saves `source` as an item in `into`, skipping any prefix that existing items already hold. If a
-/// bound leaves a gap, the whole segments after it become separate items.
+/// Saves the records of `source` as a salvaged item in the directory `into`, skipping any prefix
+/// that existing items already hold. If the size or time limit forces part of a segment to be
+/// skipped, the whole segments after it become separate items.
 pub(crate) fn salvage<D: Dir>(
     source: &Source<'_, D>,
     cause: &Cause<'_>,
@@ -291,7 +292,8 @@ pub(crate) fn salvage<D: Dir>(
     all
 }
 
-/// Saves one item. If a bound leaves a gap, sets `next` to where another item can start.
+/// Saves one contiguous range of records as an item. If the size or time limit forces some records
+/// to be skipped, sets `next` to the offset after them at which another item can start.
 fn try_salvage<D: Dir>(
     source: &Source<'_, D>,
     cause: &Cause<'_>,
@@ -400,8 +402,9 @@ fn keep_unreadable<D: Dir>(dir: &D, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Links or copies the batches into `dir`, oldest first, until one cannot be kept. Returns the base
-/// offset of the following segment if that still fits the size bound.
+/// Hard-links or copies the segments of `source` into `dir`, oldest first, and stops at the first
+/// that cannot be saved in full. In that case, returns the base offset of the segment after it,
+/// where a new item can start, provided that segment fits within the size limit.
 fn fill<D: Dir>(
     source: &Source<'_, D>,
     dir: &D,

@@ -41,8 +41,8 @@ pub(super) fn routes() -> Router<Weak<HttpServices>> {
         .route(PATH_ABORT_HANGING, post(abort))
 }
 
-/// Returns up to `MAX_SILENT` silent transactions, ordered by start offset. They hold back
-/// `read_committed` consumers.
+/// Returns the open transactions whose producer has not written for `SILENT_MS`, ordered by start
+/// offset and limited to `MAX_SILENT`. Such transactions hold back `read_committed` consumers.
 pub(crate) fn silent_transactions(
     producers: &ProducerStates,
     now: Timestamp,
@@ -145,7 +145,8 @@ async fn end(services: Arc<BrokerServices>, hanging: AbortHangingRequest) -> Res
                 partition_indexes: vec![hanging.partition],
             }],
             coordinator_epoch: coordinator_epoch.max(0),
-            // Use the producer's current epoch, since no coordinator has bumped it.
+            // With version 0, the abort marker may carry the producer's current epoch. Version 2
+            // expects a bumped epoch, but no coordinator takes part in this abort to bump it.
             transaction_version: 0,
         }],
     };

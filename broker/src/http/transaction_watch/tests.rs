@@ -37,7 +37,7 @@ async fn take(broker: &TestBroker, ask: Request) -> transaction::Response {
     taken.expect("the transactions are loaded in time")
 }
 
-/// `shop` has an open transaction that has written to `orders-0`.
+/// Opens a transaction for the transactional id `shop`, and writes to `orders-0` in it.
 async fn open_transaction(broker: &TestBroker) -> i64 {
     let init = Request::Init(Init {
         timeout_ms: 60_000,

@@ -20,8 +20,9 @@ pub(super) struct FetcherSession<R> {
     /// Partitions with a pending fetch. Every followed partition is either here or in `idle`.
     open: HashMap<Key, Ticket>,
     idle: BTreeSet<Key>,
-    /// Pending fetches of earlier sessions. Their responses are still accepted, because on a slow
-    /// link every response might outlive its session.
+    /// The unanswered fetches of earlier sessions, by session id. Their responses are still
+    /// accepted, because on a slow link every response might arrive only after its session was
+    /// replaced.
     earlier: HashMap<i32, HashMap<Key, Ticket>>,
 }
 
@@ -137,7 +138,8 @@ mod tests {
         }
     }
 
-    /// Both partitions have a pending fetch, in session 1 and leader epoch 5.
+    /// Returns a follower's fetch session with id 1, in which two partitions have a pending fetch
+    /// in leader epoch 5.
     fn asked() -> FetcherSession<char> {
         let mut fetches = FetcherSession::default();
         for (key, name) in [(A, 'a'), (B, 'b')] {

@@ -168,7 +168,8 @@ async fn one_bad_partition_in_a_response_delays_no_other() {
         let expected = with_bad((1, 1), (2, 2));
         assert_eq!(places(&broker), expected, "partition {bad} is bad");
 
-        // The others keep fetching while it compares leader epochs.
+        // The healthy partitions keep fetching, while the one that failed to append sends
+        // OffsetForLeaderEpoch.
         let next = due_requests(&mut fetcher).await;
         let bad_index = i32::try_from(bad).expect("a few");
         let others: Vec<i32> = (0..3).filter(|index| *index != bad_index).collect();
@@ -180,7 +181,8 @@ async fn one_bad_partition_in_a_response_delays_no_other() {
     }
 }
 
-/// A DeleteRecords request may be waiting for this replica's new start offset.
+/// A follower fetches again at once after advancing its log start offset, because a DeleteRecords
+/// request on the leader may be waiting to learn that offset.
 #[tokio::test]
 async fn a_follower_reports_a_deletion_at_once() {
     let broker = TestBroker::with(&[Topic {
@@ -204,7 +206,9 @@ async fn a_follower_reports_a_deletion_at_once() {
     );
 }
 
-/// A leader that keeps pending fetches returns the session id. An older leader has dropped them.
+/// A leader that echoes the session id remembers the partitions that its response left unanswered,
+/// so the follower need not request them again. An older leader returns session id 0, and the
+/// follower must request them all again.
 #[tokio::test]
 async fn unanswered_partitions_fetch_again_unless_the_leader_keeps_fetches() {
     let broker = TestBroker::with(&[Topic {
@@ -229,7 +233,8 @@ async fn unanswered_partitions_fetch_again_unless_the_leader_keeps_fetches() {
     }
 }
 
-/// This applies between fetches too, so that Metadata responses stop naming that leader.
+/// A broken connection marks the leader as unreachable even when no fetch is in flight, so that
+/// Metadata responses stop naming that leader at once.
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_unreachable_when_its_connection_breaks() {
     let connected = || {
@@ -272,7 +277,7 @@ async fn a_leader_is_unreachable_when_its_connection_breaks() {
     );
 }
 
-/// Without its fetcher, a replica would silently stop following.
+/// A fetcher's panic must be reported, or its replicas would silently stop following their leader.
 #[tokio::test]
 async fn a_fetcher_that_panics_is_reported() {
     let broker = TestBroker::with(&[Topic {
@@ -300,8 +305,9 @@ async fn a_fetcher_that_panics_is_reported() {
 fn the_fetch_size_adapts_to_the_link() {
     let (most, parked) = (10 << 20, Duration::from_millis(500));
     let mut fetch_size = FetchSize::new(most);
-    // Each row is a run of responses: their count, the share of the fetch size received, the
-    // milliseconds taken, and the resulting fetch size.
+    // Each row is a series of identical responses: how many there are, the divisor that gives their
+    // size from the current fetch size, the milliseconds that each takes, and the fetch size
+    // expected afterwards.
     for (times, share, millis, then) in [
         (1, 1, 40_000, most / 2),
         (20, 1, 2_000, MIN_FETCH_BYTES),

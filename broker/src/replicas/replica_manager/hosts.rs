@@ -1,5 +1,6 @@
-//! The production `Shell` for the replica set: gives each replica a lock, an effect handler and a
-//! place in its disk's flush queues.
+//! Connects the `ReplicaSet`, which decides which replicas exist, to the real broker by
+//! implementing its `Shell` trait. Gives each replica a lock, an effect handler and a place in its
+//! disk's flush queues.
 //!
 //! It makes no decisions, and only passes the replica set's notifications on to the components
 //! concerned.
@@ -113,7 +114,8 @@ impl Shell for Hosts {
     fn on_assigned(&self, hosted: &Arc<Hosted>, image: &MetadataImage, partition: &PartitionImage) {
         hosted.note_throttle(image, partition, self.me);
         match partition.leader {
-            // Do not fetch yet. This is called again when the wait for AlterReplicaLogDirs ends.
+            // This new replica must not fetch yet, because an AlterReplicaLogDirs request may still
+            // move it to another directory. This method is called again when that wait ends.
             Some(leader)
                 if leader != self.me && hosted.awaits_dir_request.load(Ordering::Relaxed) => {}
             Some(leader) if leader != self.me => {
@@ -131,7 +133,8 @@ impl Shell for Hosts {
     fn on_removed(&self, hosted: &Arc<Hosted>) {
         self.dependencies.fetchers.leave(hosted);
         hosted.removed.store(true, Ordering::Release);
-        // Wait for a running flush, which writes by path. No new one starts after this.
+        // Wait for a running flush to finish, because it accesses files by a path that a new log
+        // may reuse. No new flush starts after this.
         drop(hosted.flushing.lock());
     }
 }

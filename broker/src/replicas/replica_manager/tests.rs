@@ -87,7 +87,9 @@ async fn data_loss_found_at_startup_persists_until_the_controllers_know() {
     }
 }
 
-/// The machine has rebooted, and this many bytes of the log survived.
+/// Checks the state that a broker reports for a log after a power cut. Each row has the topic's
+/// durability setting, the number of records written, the bytes of the log that survive (`None` for
+/// all), and the expected state.
 #[tokio::test]
 async fn what_a_power_cut_left_of_a_log() {
     let rows = [
@@ -95,7 +97,8 @@ async fn what_a_power_cut_left_of_a_log() {
         ("flushed", 2, Some(70), LogState::Behind),
         ("flushed", 2, Some(0), LogState::Empty),
         ("flushed", 0, None, LogState::Intact),
-        // The broker cannot know which records were lost with the page cache.
+        // With page-cache durability, the broker cannot know whether the power cut lost records, so
+        // it never reports the log as intact.
         ("page.cache", 2, None, LogState::Behind),
         ("page.cache", 2, Some(0), LogState::Empty),
         ("page.cache", 0, None, LogState::Empty),
@@ -182,7 +185,7 @@ async fn a_log_is_recreated_only_if_it_is_known_to_be_gone() {
     for some_unread in [false, true] {
         let broker = TestBroker::with(&[]).await.killed(|data| {
             if some_unread {
-                // The description of the second directory cannot be read.
+                // Make the second directory's `meta.properties` unreadable.
                 let description = data.with_file_name("gone").join("meta.properties");
                 std::fs::create_dir_all(description).expect("a folder");
             }
@@ -240,8 +243,8 @@ async fn a_removed_replica_has_no_log_and_starts_empty_when_it_returns() {
         assert_eq!(appended.expect("it leads").until.0, 2, "round {round}");
         drop(hosted);
         assert!(found() && end() == 2);
-        // The replica stays assigned during the reassignment, is then removed, and is at once added
-        // again.
+        // Simulate a reassignment: broker 2 takes over as leader while this broker stays a replica.
+        // This broker's replica is then removed, and at once added again.
         let epoch = 3 * round + 1;
         broker
             .apply_metadata(vec![replicas(&[2, 1], 2, epoch)])

@@ -1,5 +1,6 @@
-//! A sled index that caches the summaries of salvaged items, so that startup need not read them
-//! all.
+//! An index, stored in the sled embedded database, that caches a summary of each salvaged item (a
+//! saved copy of records truncated after an unclean election), so that startup need not read every
+//! item.
 //!
 //! Invariant: the index is only a cache, and its errors never reach callers. Entries that do not
 //! match the files are rebuilt from them. A damaged index is moved aside with a warning.

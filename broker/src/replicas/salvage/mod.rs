@@ -37,15 +37,18 @@ use kuorum_partition::{Salvager, Stopwatch};
 const MAX_ITEMS: usize = 10_000;
 /// Maximum number of concurrent reads of item contents.
 const READERS: usize = 4;
-/// Maximum number of characters of an error message in an event, whose limit is 256 bytes.
+/// An error message that is quoted in an event is cut to this many characters, because the event's
+/// text is limited to 256 bytes.
 const MAX_REASON_CHARS: usize = 60;
 
-/// The broker-wide limits on salvage.
+/// The broker-wide limits on salvage, which saves the records that replicas truncate after an
+/// unclean election.
 #[derive(Clone, Copy, Debug)]
 pub struct SalvageLimits {
-    /// `salvage.max.bytes`.
+    /// `salvage.max.bytes`: the maximum total size of the saved records on this broker.
     pub total_bytes: u64,
-    /// `salvage.copy.max.ms`.
+    /// `salvage.copy.max.ms`: how long a truncation may be delayed to copy the records that it
+    /// removes.
     pub copy_max: Duration,
 }
 
@@ -116,7 +119,8 @@ impl Salvage {
         })
     }
 
-    /// Returns the salvager for the replicas in `directory`.
+    /// Returns the handle with which the replicas in `directory` save records before truncating
+    /// them.
     pub fn salvager(&self, directory: DirectoryId) -> Option<Salvager<AnyDir>> {
         let clock = self.clock.clone();
         Some(Salvager {
@@ -132,7 +136,8 @@ impl Salvage {
         found.map(|(_, dir)| dir)
     }
 
-    /// Logs and reports the outcome of a replica's salvage attempt.
+    /// Logs the outcome of a replica's attempt to save the records that it truncates, and reports
+    /// it to the controllers as an event.
     pub fn was_set_aside(
         &self,
         topic_id: TopicId,
@@ -257,7 +262,8 @@ impl Salvage {
             let why = if keep.is_some_and(|keep| age > keep) {
                 "it has expired (salvage.retention.ms)"
             } else if most.is_some_and(|most| with_it > most.unsigned_abs()) {
-                // Also delete all older items of the partition, even if they would fit.
+                // Items are visited newest first. Mark the partition's size limit as used up, so
+                // that all its older items are deleted too, even if they would fit.
                 *share = u64::MAX;
                 "its partition has newer ones (salvage.retention.bytes)"
             } else if total.saturating_add(item.bytes) > self.limits.total_bytes
@@ -332,8 +338,8 @@ fn count(catalogue: &mut Option<Catalogue>, dir: &AnyDir, item: Item) -> io::Res
     if catalogue.is_none()
         && let Some(path) = dir.as_path()
     {
-        // Store the catalogue next to the first items found, so that it is lost only together with
-        // them.
+        // Create the summary cache in the first directory that holds an item, so that the cache
+        // depends only on a disk that already holds items.
         *catalogue = Catalogue::open(&path.join(catalogue::DIRECTORY));
     }
     let catalogue = catalogue.as_ref();

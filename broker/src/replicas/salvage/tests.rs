@@ -16,8 +16,8 @@ use kuorum_partition::Effects;
 
 const TOPIC: &str = "telemetry-logs";
 
-/// Creates a broker that led in epoch 0. The unclean leader of epoch 1 has only `known` of its
-/// records.
+/// Creates a broker that wrote `records` records as the leader of epoch 0, and then lost an unclean
+/// election to a replica that has only the first `known` of them.
 async fn after_an_unclean_election(records: usize, known: i64) -> TestBroker {
     let broker = TestBroker::with(&[Topic {
         name: TOPIC,
@@ -227,7 +227,7 @@ async fn the_oldest_goes_first() {
         keeps(vec![set("salvage.retention.ms", "-1".to_owned())]).await,
         1
     );
-    // With a smaller limit, this item alone exceeds it.
+    // With a size limit one byte below the item's size, retention deletes the item.
     let less = (bytes - 1).to_string();
     assert_eq!(keeps(vec![set("salvage.retention.bytes", less)]).await, 0);
     assert!(!salvage.delete(&item.item().id()).unwrap());

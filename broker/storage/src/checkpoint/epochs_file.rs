@@ -23,8 +23,9 @@ pub(crate) struct EpochsFile {
     known: LeaderEpochs,
     /// The file is accurate for offsets below this.
     accurate_below: Offset,
-    /// The recovery point that the log was opened with. A damaged log may end below it, and
-    /// recovery would then trust the file for records appended since.
+    /// The recovery point that the log was opened with. Recovery trusts the epoch file below this
+    /// offset. A damaged log may end below it, so the file must be rewritten before records that
+    /// are appended in that range count as flushed.
     trusted_below: Offset,
 }
 
@@ -75,8 +76,9 @@ impl EpochsFile {
         Ok(())
     }
 
-    /// Handles a flush up to `end`. Writes the file if it is out of date for flushed offsets below
-    /// the old recovery point, since recovery would trust it there.
+    /// Called after the log is flushed up to `end`. Rewrites the epoch file if it is out of date
+    /// below both `end` and the recovery point that the log was opened with, because recovery would
+    /// trust the file for those offsets.
     pub(crate) fn flushed<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         self.write_below(dir, end.min(self.trusted_below))
     }

@@ -1,4 +1,8 @@
-//! Tracks a log's flushed end and how much the on-disk checkpoints may claim is flushed.
+//! Tracks the offset up to which a log is flushed, and how much the on-disk checkpoints may claim
+//! is flushed.
+//!
+//! A checkpoint can be stale after a truncation. The "truncation floor", an offset in a small file
+//! beside the segments, corrects it: recovery treats nothing at or above the floor as flushed.
 //!
 //! Invariant: the truncation floor is lowered before truncating anything that a checkpoint may
 //! claim is flushed.
@@ -14,7 +18,7 @@ use crate::disk::dir::Dir;
 pub(crate) struct Flushed {
     /// The offset below which all records are durable.
     pub(crate) end: Offset,
-    /// The highest offset that a checkpoint may claim is flushed.
+    /// An upper bound on the recovery point that the checkpoint file on disk may currently hold.
     checkpoint_limit: Offset,
     /// The truncation floor. Nothing at or above it counts as flushed, regardless of checkpoints.
     floor: Option<Offset>,
@@ -38,8 +42,9 @@ impl Flushed {
         self.checkpoint_limit = self.checkpoint_limit.max(end);
     }
 
-    /// Durably lowers the truncation floor to `end` if a checkpoint may claim that later offsets
-    /// are flushed.
+    /// Prepares for truncating the log to `end`. If a checkpoint may claim that later offsets are
+    /// flushed, durably records `end` as the truncation floor, above which recovery ignores such
+    /// claims.
     pub(crate) fn lower_floor<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         if end
             < self.floor.map_or(self.checkpoint_limit, |floor| {
@@ -52,7 +57,8 @@ impl Flushed {
         Ok(())
     }
 
-    /// Records that the checkpoints are up to date, and removes the truncation floor.
+    /// Records that the checkpoints are up to date, and removes the truncation floor file, which is
+    /// only needed to override checkpoints that predate a truncation.
     pub(crate) fn checkpointed<D: Dir>(&mut self, dir: &D) -> io::Result<()> {
         self.checkpoint_limit = self.end;
         match self.floor.take() {

@@ -14,7 +14,7 @@ use crate::disk::dir::{Dir, DirFile};
 
 const VERSION: u16 = 1;
 
-/// One kind of mark, with its file name and magic bytes.
+/// One kind of mark (a small file that stores a single offset), with its file name and magic bytes.
 #[derive(Debug)]
 pub(crate) struct Mark {
     pub(crate) name: &'static str,
@@ -35,7 +35,7 @@ pub(crate) const START: Mark = Mark {
     magic: b"KULS",
 };
 
-/// The result of reading a mark.
+/// The result of reading a mark, which is a small file that stores a single offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Marked {
     /// There is no such file.
@@ -59,13 +59,13 @@ impl Mark {
         bytes
     }
 
-    /// Atomically and durably replaces the mark.
+    /// Atomically and durably replaces this file with one that stores `offset`.
     pub(crate) fn write<D: Dir>(&self, dir: &D, offset: Offset) -> io::Result<()> {
         write_atomically(dir, self.name, &self.bytes(offset))
     }
 
-    /// Creates a mark where no valid one exists. A crash may leave it damaged or absent until both
-    /// the file and the directory are synced.
+    /// Writes this file without syncing it, for use when no valid one exists. A crash may leave it
+    /// damaged or absent until both the file and the directory are synced.
     pub(crate) fn create<D: Dir>(&self, dir: &D, offset: Offset) -> io::Result<()> {
         dir.create_file(self.name)?.write_at(&self.bytes(offset), 0)
     }
@@ -102,18 +102,21 @@ impl Mark {
     }
 }
 
-/// The log start offset. It is persisted in the mark before anything below it is deleted.
+/// The log start offset. It is persisted in the `log-start` file before anything below it is
+/// deleted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Start {
     /// The first offset that may be read.
     pub(crate) at: Offset,
-    /// The offset in the mark. Below `at` if the start has since been raised in memory only.
+    /// The offset stored in the `log-start` file. Below `at` if the start has since been raised in
+    /// memory only.
     pub(crate) marked: Offset,
 }
 
 impl Start {
-    /// Durably sets the log start to `to`. Rewrites an unchanged mark if `outlasts` is false,
-    /// meaning that it may not survive a power loss.
+    /// Durably sets the log start to `to`. `outlasts` says whether the existing `log-start` file is
+    /// known to survive a power loss. If it is not, the file is rewritten even if it already holds
+    /// `to`.
     pub(crate) fn settle<D: Dir>(&mut self, dir: &D, to: Offset, outlasts: bool) -> io::Result<()> {
         if self.marked != to || !outlasts {
             START.write(dir, to)?;

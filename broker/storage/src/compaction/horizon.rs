@@ -1,4 +1,5 @@
-//! Finds the delete horizon of a segment whose batches recovery did not read.
+//! Finds a segment's delete horizon (the time at which its tombstones may be removed) by reading
+//! its batches. This is needed after a restart, because recovery does not read flushed batches.
 
 use std::io;
 use std::sync::Arc;

@@ -9,7 +9,8 @@ use std::ops::Range;
 
 use kuorum_protocol::Offset;
 
-/// The most offset ranges in [`Survivors`], which uses one bit for each.
+/// The maximum number of bits in the [`Survivors`] bitmap. If there are more offsets than this,
+/// each bit stands for a range of several offsets.
 const MAX_RANGES: i64 = 1 << 25;
 /// The size of one entry, including the hash table's control byte.
 const ENTRY_BYTES: usize = size_of::<(Hashed, Offset)>() + 1;
@@ -84,8 +85,8 @@ impl Keys {
         self.last.get(&self.hashed(key)).copied()
     }
 
-    /// Builds the bitmap of latest offsets within `noted`. Every keyed record in that range must
-    /// have been recorded.
+    /// Builds a bitmap of the offsets in the range `noted` that hold the latest record of some key.
+    /// Every keyed record in that range must already have been added to this map.
     pub(super) fn survivors(&self, noted: Range<Offset>) -> Survivors {
         let offsets = noted.end.0 - noted.start.0;
         let width = offsets / MAX_RANGES + 1;

@@ -77,8 +77,8 @@ pub struct Compaction<D: Dir> {
     pub(crate) is_due: bool,
     /// Whether a source has expired tombstones.
     pub(crate) has_expired: bool,
-    /// Whether the sources are only the compacted segments with expired tombstones, rather than a
-    /// prefix of the log.
+    /// Whether this round only rewrites already compacted segments to remove their expired
+    /// tombstones. A normal round rewrites all segments from the start of the log.
     pub(crate) is_expiry_only: bool,
     pub(crate) may_remove_tombstones: bool,
 }
@@ -89,8 +89,10 @@ pub struct Rewriting<D: Dir> {
     round: Compaction<D>,
     keys: Keys,
     survivors: Survivors,
-    /// The gap that a source leaves if none of its records survive, keyed by its base offset. Only
-    /// holds sources with a single epoch, no marker and no producer's last batch.
+    /// The input segments that can be dropped without being read again if all their records are
+    /// superseded. Maps each one's base offset to the offset range that it would leave empty. A
+    /// segment qualifies if it has a single leader epoch, no transaction marker and no producer's
+    /// last batch.
     plain: HashMap<Offset, Gap>,
     /// Nothing at or above this offset is removed.
     until: Offset,
@@ -229,7 +231,8 @@ impl<D: Dir> Rewriting<D> {
         self.until
     }
 
-    /// Returns the `history` value that the log must have for this round to be valid.
+    /// Returns the expected value of the log's `history` counter, which counts truncations and
+    /// segment swaps. If the log's value differs, the log has changed and this round is invalid.
     pub(crate) fn history(&self) -> u64 {
         self.round.history
     }
@@ -254,8 +257,9 @@ impl<D: Dir> Rewriting<D> {
         compacted.map(Some)
     }
 
-    /// Takes the next source. With `into`, an output segment and the end of its sources so far,
-    /// only takes a source that is adjacent and fits.
+    /// Takes the next segment to compact. `into` holds the output segment and the end offset of the
+    /// segments already merged into it. If it is given, the next segment is taken only if it starts
+    /// at that offset and fits into the output.
     fn next_source(&mut self, into: Option<(&Output<D>, Offset)>) -> Option<Source<D>> {
         let source = self.round.sources.front()?;
         let fits = into.is_none_or(|(output, end)| {
@@ -296,7 +300,8 @@ impl<D: Dir> Rewriting<D> {
         }
         output.finish()?;
         let history = self.round.history;
-        // Installing the segment increments the log's `history`.
+        // The log increments its `history` change counter when it installs this segment. Do the
+        // same here, so that the round's next segment is not rejected as stale.
         self.round.history += 1;
         Ok(Compacted {
             segment: output.segment,
@@ -375,8 +380,8 @@ impl<D: Dir> Rewriting<D> {
         batch: &BatchView<'_>,
     ) -> Result<Retained, CompactionError> {
         let is_needed = self.round.outcomes.is_needed(batch) || batch.base_offset() >= self.until;
-        // Keep the marker in an expiry-only round, because records of its transaction may lie in a
-        // segment that the round does not read.
+        // Also keep the marker if this round only removes expired tombstones. Such a round skips
+        // segments, which may still hold records of the marker's transaction.
         if is_needed || self.round.is_expiry_only || EndMarker::of(batch).is_none() {
             return Ok(Retained::Unchanged);
         }

@@ -46,7 +46,8 @@ pub(crate) struct Plan {
     pub(crate) dirty_bytes: DirtyBytes,
     /// Whether the dirty ratio or `max.compaction.lag.ms` calls for compaction.
     pub(crate) is_due: bool,
-    /// Whether a dirty segment has expired tombstones, which a follower can copy from its leader.
+    /// Whether a segment that is not compacted yet has expired tombstones. This happens when a
+    /// follower copies batches in which the leader's compaction has already set a delete horizon.
     pub(crate) has_expired_dirty: bool,
 }
 

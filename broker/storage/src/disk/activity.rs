@@ -14,7 +14,8 @@ pub struct DiskActivity {
     /// The number of each in-flight operation, or 0 for a free slot.
     slots: [AtomicU64; SLOTS],
     started: AtomicU64,
-    /// The number of completed syncs, which the page cache alone cannot serve.
+    /// The number of completed syncs. Unlike a read or write, which the page cache may serve, a
+    /// completed sync proves that the disk responds.
     completed_syncs: AtomicU64,
     is_hung: AtomicBool,
 }

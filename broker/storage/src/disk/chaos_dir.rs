@@ -72,7 +72,8 @@ enum Line {
         before: u64,
         saved: Option<(u64, String)>,
     },
-    /// Everything about this file or directory in the first `lines` lines is durable.
+    /// A completed sync of the file or directory with inode `node`. It made durable all changes to
+    /// that inode that are recorded in the journal's first `lines` lines.
     Synced {
         node: u64,
         lines: u64,

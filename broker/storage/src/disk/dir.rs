@@ -99,8 +99,9 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     }
 }
 
-/// An open file. The implementation decides when it holds a descriptor. After removal, the file
-/// stays usable only while it is in use or has unsynced changes.
+/// An open file. The implementation may close its descriptor while it is idle and reopen it by
+/// path. A deleted file therefore stays usable only while it is in use or has unsynced changes,
+/// which keep the descriptor open.
 pub trait DirFile: Send + Sync + Debug + 'static {
     /// Reads at a position and returns the byte count, which may be short. Returns 0 at the end of
     /// the file.
@@ -118,8 +119,8 @@ pub trait DirFile: Send + Sync + Debug + 'static {
     fn evict(&self) {}
     /// Writes all of `buf` at a position, growing the file if need be.
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()>;
-    /// Like `write_at`, for data that readers validate and can rebuild, so that losing it need not
-    /// be reported.
+    /// Like `write_at`, for data such as indexes, which readers validate and can rebuild. Losing
+    /// such a write is harmless, so the descriptor may be closed before the write is synced.
     fn write_hint_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
         self.write_at(buf, at)
     }

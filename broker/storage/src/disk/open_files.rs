@@ -311,7 +311,9 @@ impl Shared {
                 let code = error.raw_os_error().unwrap_or(Errno::IO.raw_os_error());
                 self.lost.store(code, Ordering::Relaxed);
                 match is_shortage(&error) {
-                    // Do not report this as transient, since it is unknown what was written.
+                    // A resource shortage normally counts as transient. After a failed sync it is
+                    // unknown what reached the disk, so return the permanent error from `check`
+                    // instead.
                     true => self.check(),
                     false => Err(error),
                 }
@@ -354,12 +356,15 @@ impl CachedFile {
         self.shared.check()?;
         let changed = self.with(|file| {
             let changed = act(file);
-            // Count the change only afterwards, because a concurrent sync may have missed it.
+            // Count the change only after making it. Otherwise a concurrent sync could count it as
+            // synced although the sync ran before the write.
             self.shared.written.fetch_add(1, Ordering::Release);
             changed
         });
         changed.map_err(|error| match is_removed(&error) {
-            // Deliberately removed files are never written to, so this error is not transient.
+            // For a read, a removed file is a transient error. But the broker never writes to a
+            // file that it has deleted, so for a write it is a real failure. Convert it to an error
+            // that does not count as transient.
             true => {
                 let path = self.shared.path.display();
                 io::Error::new(io::ErrorKind::NotFound, format!("{path} is gone"))
@@ -371,14 +376,16 @@ impl CachedFile {
     /// Makes all changes so far durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
         match self.with(|file| self.shared.sync(file)) {
-            // The descriptor had been closed, so the file was fully synced before it was removed.
+            // The file was deleted and cannot be reopened. That is not an error here: its
+            // descriptor was only closed because all its changes were already synced.
             Err(error) if is_removed(&error) => Ok(()),
             synced => synced,
         }
     }
 
-    /// Prepares for the file's deletion. Holding it open keeps its space allocated until
-    /// [`reclaim`] frees it.
+    /// Prepares a large file for deletion, by keeping its descriptor open. Deleting it then does
+    /// not free all its space at once, which would stall the disk, and [`reclaim`] can free it
+    /// gradually.
     pub(crate) fn retire(&self) {
         if let Ok(metadata) = self.with(File::metadata)
             && metadata.nlink() == 1

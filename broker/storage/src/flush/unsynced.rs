@@ -14,10 +14,10 @@ use crate::disk::dir::{Dir, DirFile};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Names {
     None,
-    /// The entries of files in the log's directory.
+    /// The directory entries of the files in the log's directory need a sync.
     Files,
-    /// Also the directory's own entry, and the contents of the partition metadata and log start
-    /// files.
+    /// The log is new. Besides its files' entries, the log directory's own entry in its parent
+    /// needs a sync, and so do the contents of `partition.metadata` and `log-start`.
     Directory,
 }
 

@@ -119,7 +119,8 @@ impl<D: Dir> Log<D> {
         let end = self.end_offset();
         let mut expected = end;
         let mut last = self.epochs.known().latest().unwrap_or(LeaderEpoch::UNKNOWN);
-        // If `DeleteRecords` moved the log start into a batch, the leader sends that whole batch.
+        // An empty log accepts a first batch that begins before its end offset: if `DeleteRecords`
+        // moved the leader's log start into a batch, the leader still sends that whole batch.
         let mut may_begin_before = self.is_empty();
         for batch in batches(records) {
             let corrupt = |reason| AppendError::Corrupt {

@@ -19,8 +19,8 @@ use crate::segment::scan::{BatchHeader, Scan, Step};
 
 /// The most segments that one step may scan.
 const MAX_SEGMENTS: usize = 64;
-/// The size of the largest batch that is read merely to learn the timestamp of a record in its
-/// middle.
+/// If a consumer's position is inside a batch of up to this many bytes, the batch is read to get
+/// the exact timestamp of the record there. For a larger batch, its header's timestamp is used.
 const SMALL_BATCH: u64 = 64 * 1024;
 
 /// The records from some offset on, as far as they have been counted.
@@ -38,8 +38,8 @@ struct Origin {
     from: Offset,
     history: u64,
     cleaned: Offset,
-    /// The size of the compacted data. It reveals tombstone removal, which changes none of the
-    /// other fields.
+    /// The size of the log's compacted part. A compaction that only removes tombstones changes none
+    /// of the other fields, so this is how it is detected.
     compacted_bytes: u64,
 }
 
@@ -73,8 +73,8 @@ impl Backlog {
             return Ok(());
         }
         let skipped = (self.origin.from.0 - batch.base_offset().0).max(0);
-        // After compaction, the header no longer determines the record offsets or the first
-        // timestamp.
+        // If compaction has rewritten the batch, its header no longer tells which offsets hold
+        // records or what the first timestamp is, so the records must be read.
         let is_compacted =
             count <= i64::from(batch.last_offset_delta()) || batch.has_delete_horizon();
         let (count, timestamp) = if is_compacted || (skipped > 0 && header.size <= SMALL_BATCH) {

@@ -190,8 +190,9 @@ impl<D: Dir> Log<D> {
         }
         let mut from = CLEANED;
         if !others.is_empty() {
-            // After this rename, recovery completes the swap if we crash. Remove the other segments
-            // before the final rename, or two segments would hold the same offsets.
+            // Rename the compacted segment to the swap suffix, so that recovery completes the swap
+            // after a crash. Then remove the other merged segments before giving it its final name,
+            // or two segments would hold the same offsets.
             self.dir.rename(&name(LOG, CLEANED), &name(LOG, SWAP))?;
             self.dir.sync()?;
             for other in others {
@@ -218,9 +219,10 @@ impl<D: Dir> Log<D> {
         Ok(())
     }
 
-    /// Removes the snapshots and aborted index entries that refer to the transactions of `markers`,
-    /// before the markers leave the log. Otherwise a reader would never see an aborted transaction
-    /// end, and a replay would leave a snapshot's open transaction open.
+    /// Called before compaction removes the transaction markers at the offsets in `markers`.
+    /// Deletes their aborted transaction index entries, or a consumer would wait for an abort
+    /// marker that never comes. Also deletes the producer snapshots up to the last marker, or a
+    /// replay from one would leave those transactions open.
     fn forget_markers(&mut self, markers: &[Offset]) -> io::Result<()> {
         let Some(last) = markers.last() else {
             return Ok(());

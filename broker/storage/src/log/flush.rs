@@ -126,8 +126,9 @@ impl<D: Dir> Log<D> {
     pub fn checkpointed(&mut self, point: RecoveryPoint) -> Result<(), LogError> {
         self.usable()?;
         let start = self.start.at;
-        // Keep the floor if the batch containing the start offset may be unflushed. A checkpoint
-        // cannot express that, even when it claims nothing above the start.
+        // The truncation floor is a file that tells recovery not to treat later offsets as flushed.
+        // Keep it if the batch that contains the log start may be unflushed, because recovery would
+        // otherwise conclude from the checkpointed log start that this batch was flushed.
         let is_more = self.flushed.end <= start && self.segments.first().base < start;
         if point.history != self.history || is_more {
             return Ok(());

@@ -24,7 +24,8 @@ pub(crate) struct Producers {
     pub(crate) states: ProducerStates,
     /// Offset of the newest snapshot.
     snapshot_at: Option<Offset>,
-    /// The base offsets of the aborted transaction indexes listed in the loaded snapshot.
+    /// The aborted transaction index files that existed when the loaded snapshot was written, by
+    /// base offset. Recovery uses the list to notice a missing file.
     pub(crate) indexes: Vec<Offset>,
 }
 
@@ -86,15 +87,16 @@ impl Producers {
             return Ok(());
         }
         let file = Arc::new(dir.create_file(&file_name(end, SNAPSHOT))?);
-        // Written as a hint, so that thousands of idle logs do not each hold the file open until
-        // their next flush.
+        // Unlike `write_at`, `write_hint_at` lets the descriptor be closed before the next flush.
+        // Otherwise thousands of idle logs would each hold their snapshot open.
         file.write_hint_at(&self.states.to_snapshot(&aborted.bases()), 0)?;
         unsynced.add_files([file]);
         self.snapshot_at = Some(end);
         Ok(())
     }
 
-    /// Durably writes a snapshot at `end`, superseding one that lists indexes that no longer exist.
+    /// Durably writes a producer snapshot at `end`. Used when the previous snapshot lists aborted
+    /// transaction index files that no longer exist.
     pub(crate) fn correct<D: Dir>(
         &mut self,
         dir: &D,
@@ -176,9 +178,9 @@ pub(super) fn remove_old_snapshots<D: Dir>(dir: &D, segments: &Segments<D>) -> i
     Ok(())
 }
 
-/// Ensures that a durable snapshot exists at `first` before earlier segments are deleted. Syncs the
-/// snapshot taken at the roll, in case no flush has covered it. If a power loss destroyed it,
-/// rebuilds it while the batches still exist.
+/// Ensures that a durable producer snapshot exists at offset `first`, before the segments below it
+/// are deleted. Normally one was written when the segment at `first` was created, and only needs a
+/// sync. If a power loss destroyed it, it is rebuilt from the batches that are about to be deleted.
 pub(super) fn keep_snapshot<D: Dir>(
     dir: &D,
     segments: &Segments<D>,
@@ -192,6 +194,7 @@ pub(super) fn keep_snapshot<D: Dir>(
         return dir.sync();
     }
     let (producers, _) = Producers::load(dir, segments, first, now)?;
-    // List no indexes, since all those below `first` are about to be deleted.
+    // The snapshot lists no aborted transaction index files, since all those below `first` are
+    // about to be deleted.
     write_atomically(dir, &name, &producers.states.to_snapshot(&[]))
 }

@@ -108,8 +108,9 @@ impl<D: Dir> Log<D> {
         }))
     }
 
-    /// Returns the segment that contains `wanted.from` and, if gaps are skipped, the following ones
-    /// up to the first that is known to hold a record.
+    /// Returns the segments that a read may need, starting with the one that contains
+    /// `wanted.from`. A consumer's read skips the empty batches that compaction leaves, so it also
+    /// gets the following segments, up to the first that is known to hold a record.
     fn segments_for(&self, wanted: &Wanted) -> io::Result<Vec<PlannedSegment<D>>> {
         let mut planned = Vec::new();
         let segments = self.segments.from(wanted.from).iter();

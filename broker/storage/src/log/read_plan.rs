@@ -42,11 +42,12 @@ impl<D: Dir> PlannedSegment<D> {
 #[derive(Debug)]
 pub struct ReadPlan<D: Dir> {
     pub(crate) wanted: Wanted,
-    /// The segment that contains `wanted.from`, followed by those into which a compaction gap may
-    /// extend. Records come from only one of them.
+    /// The segment that contains `wanted.from`, followed by those that the read may move on to if
+    /// compaction has removed all records before them. The result comes from only one segment.
     pub(crate) segments: Vec<PlannedSegment<D>>,
-    /// The leader epochs, for correcting batches that this process did not write. Empty if there
-    /// are no such batches.
+    /// The log's leader epochs. No checksum covers a batch's epoch field, so the read uses these to
+    /// correct it in batches that were written before this process started. Empty if the read
+    /// covers no such batches.
     pub(crate) epochs: LeaderEpochs,
     /// The log's `history` counter when the read was planned. A truncation changes it.
     pub(crate) history: u64,
@@ -145,9 +146,9 @@ impl<D: Dir> ReadPlan<D> {
         })
     }
 
-    /// Builds an empty batch that moves a consumer's position to the end of a gap that no record
-    /// follows. It carries the epoch of `last`, the gap's last batch, which the consumer uses to
-    /// validate that position.
+    /// Builds an empty batch that moves a consumer's position past offsets that compaction has
+    /// emptied, when no record follows them. `last` is the last batch in that range. The result
+    /// carries its leader epoch, which the consumer uses to validate its new position.
     fn end_of_gap(&self, last: &BatchHeader) -> Bytes {
         let last = last.view();
         let epoch = self.epochs.epoch_of(&last).unwrap_or(last.leader_epoch());

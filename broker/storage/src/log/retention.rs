@@ -138,8 +138,9 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Deletes the segments below the log start before a removal that works newest first. Otherwise
-    /// a crash midway could leave a log that ends before its start.
+    /// Deletes any segments that remain below the log start. Must be called before an operation
+    /// that removes segments newest first, such as a truncation. Otherwise a crash midway could
+    /// leave only those old segments, and so a log that ends before its start.
     pub(super) fn settle_raised_start(&mut self) -> io::Result<()> {
         let start = self.start.at;
         match self.segments.first().base < start {

@@ -698,8 +698,9 @@ fn append_when(log: &mut Log<impl Dir>, wall: u64, mut batch: Vec<u8>) {
 #[test]
 fn records_without_a_time_live_from_when_they_were_written() {
     const DAY: u64 = 24 * 3_600 * 1_000;
-    // The write time in days since 1970, the record's timestamp, and then the times at which it is
-    // retained.
+    // Each row has a name, the batches with the day (since 1970) on which each is written, and the
+    // days on which retention is checked. `seconds` is a batch whose timestamp is mistakenly in
+    // seconds.
     let seconds = builder(1, 10, 1, 20_000 * 24 * 3_600).build().to_vec();
     let recent = |day: u64| builder(1, 10, 1, (day * DAY) as i64).build().to_vec();
     let rows = [
@@ -1012,8 +1013,8 @@ fn damage_below_the_flushed_point_is_not_a_torn_tail() {
     }
 }
 
-/// Deletion never goes beyond the high watermark, so a start that the log does not reach proves
-/// that records are missing.
+/// Recovery must report corruption if the log ends below its checkpointed start offset. The start
+/// never passes the high watermark, so the log once reached that offset and has lost records.
 #[test]
 fn a_log_that_ends_before_its_start_is_not_what_it_was() {
     let dir = SimDir::new(1);
@@ -1075,8 +1076,8 @@ fn a_log_without_its_oldest_segment_is_not_what_it_was() {
     }
 }
 
-/// If the start mark is damaged, the checkpoint gives the log start, and a missing segment is still
-/// detected.
+/// If the `log-start` file is damaged, recovery takes the log start from the checkpoint, and still
+/// detects a missing segment.
 #[test]
 fn a_damaged_mark_is_not_one_that_never_was() {
     for (lost, corrupt) in [(false, false), (true, true)] {
@@ -1110,8 +1111,8 @@ fn a_damaged_mark_is_not_one_that_never_was() {
     }
 }
 
-/// Older versions wrote no start mark. The existing segments are trusted once, and the mark is
-/// written.
+/// Older versions wrote no `log-start` file. Recovery then trusts the existing segments once, and
+/// writes the file.
 #[test]
 fn a_log_of_an_older_version_begins_where_its_first_segment_does() {
     let dir = SimDir::new(1);
@@ -1149,7 +1150,8 @@ fn epochs_that_do_not_cover_the_log_are_learnt_again() {
         "0\n2\n0 8\n1 30\n",
         "0\n1\n1 30\n",
         "0\n0\n",
-        // Valid batches are never truncated because of this file alone.
+        // The following epoch files contradict the batches. Recovery must not truncate valid
+        // batches because of that.
         "0\n2\n0 0\n7 30\n",
         "0\n1\n7 0\n",
         "0\n1\n0 0\n",
@@ -1315,7 +1317,8 @@ fn an_epoch_that_nobody_has_led_in_is_disowned() {
     }
 }
 
-/// Nothing is overwritten unless exactly one flipped bit explains the epochs.
+/// If a log has epochs above the newest that the controllers know, and a single flipped bit does
+/// not explain them, the repair must leave the batches and epochs unchanged.
 #[test]
 fn records_of_epochs_that_the_controllers_have_forgotten_stay_what_they_are() {
     for written in [[1, 130, 130], [1, 1, 7], [0, 0, 3]] {
@@ -1332,7 +1335,8 @@ fn records_of_epochs_that_the_controllers_have_forgotten_stay_what_they_are() {
     }
 }
 
-/// The epochs begin at the log start, which may be inside a batch.
+/// A flipped bit in a batch's leader epoch is repaired even if the log start is inside that batch,
+/// where the epoch file covers only the batch's later offsets.
 #[test]
 fn a_batch_that_the_log_begins_in_gets_its_epoch_back_too() {
     let dir = SimDir::new(1);
@@ -1490,7 +1494,8 @@ fn a_producer_is_known_whenever_the_power_goes_while_its_batches_are_deleted() {
     }
 }
 
-/// The leader may be gone when the log is reopened, and the deleted records would then reappear.
+/// Closing a log persists a start offset that was only raised in memory. After reopening there may
+/// be no leader to learn it from again, and the deleted records would reappear.
 #[test]
 fn a_start_that_was_only_raised_is_settled_by_closing_the_log() {
     let dir = SimDir::new(1);
@@ -1508,8 +1513,8 @@ fn a_start_that_was_only_raised_is_settled_by_closing_the_log() {
     );
 }
 
-/// After an unclean election, the new leader's records have a lower epoch than those that were
-/// here.
+/// After an unclean election, a follower may reset its log and then receive records with a lower
+/// leader epoch than it had before. Those records must survive a kill, despite the old epoch file.
 #[test]
 fn a_log_that_begins_anew_in_an_older_epoch_survives_a_kill() {
     let dir = SimDir::new(1);
@@ -1537,8 +1542,9 @@ fn a_log_that_begins_anew_in_an_older_epoch_survives_a_kill() {
     assert_eq!(log.leader_epochs().epoch_at(Offset(200)), Some(EPOCH));
 }
 
-/// Until the next checkpoint, the recovery point from before the damage lies above the records that
-/// are fetched again.
+/// A damaged log is cut back below its checkpointed recovery point, and then fetches records again.
+/// Recovery trusts the epoch file below that point, so the new records' epochs must be written to
+/// it without waiting for the next checkpoint.
 #[test]
 fn epochs_that_a_damaged_log_gets_anew_do_not_wait_for_a_checkpoint() {
     let dir = SimDir::new(1);
@@ -1567,7 +1573,8 @@ fn epochs_that_a_damaged_log_gets_anew_do_not_wait_for_a_checkpoint() {
     assert_eq!(*log.leader_epochs(), epochs);
 }
 
-/// The log keeps changing while a checkpoint file is being written.
+/// A log is reset to a lower offset while checkpoints with its old offsets are being written.
+/// Recovery must not take those stale checkpoints as evidence of lost data.
 #[test]
 fn a_log_that_begins_anew_below_while_its_checkpoints_are_written_is_not_measured_by_them() {
     let dir = SimDir::new(1);
@@ -1699,7 +1706,8 @@ fn tell(log: &mut Log<SimDir>, told: &mut CheckpointedState) -> Result<(), LogEr
     log.checkpointed(point)
 }
 
-/// The start offset of a new or emptied log is as durable as the log itself.
+/// Resetting a new log to the start offset that it already has must still make the `log-start` file
+/// durable, although its contents do not change.
 #[test]
 fn a_mark_that_says_the_same_is_made_durable_too() {
     for seed in 0..20 {
@@ -1905,7 +1913,8 @@ fn indexes_epochs_and_snapshots_are_rebuilt() {
     }
 }
 
-/// The clean shutdown marker is present, but the files are in an earlier state.
+/// The clean shutdown marker is present, but the segment has lost its last batch. The log must
+/// still open, and recovery must report the loss.
 #[test]
 fn a_clean_marker_over_an_older_file_is_tolerated_and_told() {
     let dir = SimDir::new(1);
@@ -2006,7 +2015,8 @@ fn life(dir: &SimDir, flushed: &mut Vec<u8>) -> Result<(), LogError> {
     let mut written = Vec::new();
     for fill in 0..30 {
         if fill == 17 {
-            // The caller knows that the truncated records were never acknowledged.
+            // Truncate midway through the workload. The truncated records count as never
+            // acknowledged, so remove them from the expected contents too.
             let end = Offset(11);
             let keep: usize = batches(&written)
                 .map(|batch| batch.unwrap())
@@ -2281,8 +2291,9 @@ impl Model {
         self.check();
     }
 
-    /// Losing records below a durable log start is harmless, but the model would have to know which
-    /// producers they belonged to.
+    /// Flushes the log if its start is above the flushed end. A crash could otherwise lose records
+    /// below the start. That is harmless, but the model could not predict the resulting producer
+    /// state.
     fn flush_up_to_start(&mut self) {
         if self.durable < self.start {
             self.run(&Step::FinishFlush);
@@ -2357,8 +2368,8 @@ impl Model {
     }
 }
 
-/// If the start was raised only in memory, a restart deleted the batches below it, along with their
-/// producer state.
+/// Regression cases from the property test. When the log start had been raised only in memory, a
+/// restart used to delete the batches below it and lose their producers' state.
 #[test]
 #[rustfmt::skip] // Keeps each history in one row.
 fn producers_of_deleted_batches_are_remembered_after_these_histories() {
@@ -2509,8 +2520,9 @@ fn the_layout_on_disk() {
     assert_eq!(read("00000000000000000032.snapshot")[..6], *b"KUPS\0\x05");
 }
 
-/// After a leadership change, many partitions begin an epoch at once while writes wait for their
-/// flush.
+/// The first flush in a new leader epoch must not need an extra sync for the epoch file, because
+/// after a leadership change many partitions flush at once while producers wait. The file is
+/// written later, before the recovery point moves into the epoch.
 #[test]
 fn a_new_epoch_makes_no_flush_longer_and_is_written_before_a_recovery_point_passes_it() {
     let dir = SimDir::new(1);
@@ -2529,8 +2541,9 @@ fn a_new_epoch_makes_no_flush_longer_and_is_written_before_a_recovery_point_pass
     assert_eq!(text, format!("0\n2\n{EPOCH} 0\n{next} 1\n"));
 }
 
-/// Recovery checks neither the base offset nor the last offset delta in flushed data, and the CRC
-/// does not cover the base offset.
+/// A read must report a batch whose base offset or last offset delta is corrupt, instead of
+/// skipping it. Recovery does not catch this, because it does not check those fields in flushed
+/// data.
 #[test]
 fn a_batch_whose_place_was_changed_is_refused_and_not_passed_over() {
     const BASE_OFFSET: u64 = 0;

@@ -35,7 +35,8 @@ impl<D: Dir> Log<D> {
         let boundary = self.boundary(end);
         let end = boundary.map_err(|error| self.fail_segment("truncate", error))?;
         if end <= self.start.at {
-            // The batch that straddles `end` also contains the log start.
+            // `end` was rounded down to a batch boundary, which is at or below the log start. No
+            // record remains, so empty the log.
             let start = self.start.at;
             self.reset_to(start)?;
             return Ok(start);
@@ -46,12 +47,13 @@ impl<D: Dir> Log<D> {
         Ok(self.end_offset())
     }
 
-    /// Durably salvages the records that are about to be truncated, starting with the batch that
-    /// contains `from`, or at the log start if that is higher. The log is not modified.
+    /// Durably saves a copy of ("salvages") the records that are about to be truncated, starting
+    /// with the batch that contains `from`, or at the log start if that is higher. The log is not
+    /// modified.
     ///
-    /// Returns no items if there is nothing to truncate, and several if a size bound left a gap. A
-    /// failure to copy is reported in the result rather than as an error, because it must not block
-    /// the truncation.
+    /// Returns one outcome per saved range of records: none if there is nothing to truncate, and
+    /// several if a size limit left a gap. A failure to copy is reported as an outcome rather than
+    /// as an error, because it must not block the truncation.
     ///
     /// # Errors
     /// `Corrupt` if the truncation point cannot be found, or `Storage` if the log's own data cannot
@@ -72,8 +74,8 @@ impl<D: Dir> Log<D> {
         let first = boundary
             .map_err(|error| self.fail_segment("salvage records", error))?
             .max(self.start.at);
-        // Sync first: after a power loss, only synced bytes are certain to be found under the
-        // salvaged file's name.
+        // Segments are saved by hard-linking them, which does not make their contents durable. Sync
+        // their unflushed data first, so that the saved records survive a power loss.
         let mut unflushed = self.segments.from(first.max(self.flushed.end)).iter();
         let synced = unflushed.try_for_each(|segment| segment.log.sync_data());
         synced.map_err(|cause| self.fail("salvage records", cause))?;
@@ -88,9 +90,10 @@ impl<D: Dir> Log<D> {
         Ok(salvage::salvage(&source, cause, into, bounds))
     }
 
-    /// Deletes and returns the items in the salvage directory `dir` whose records are all still in
-    /// this log, because the process exited between salvaging and truncating. They are salvaged
-    /// again when the truncation happens. Called after the log is opened.
+    /// Deletes and returns the redundant items in the salvage directory `dir`. An item is a copy of
+    /// records saved just before a truncation. It is redundant if the process exited before
+    /// truncating, so that this log still has all its records. They are saved again when the
+    /// truncation happens. Called after the log is opened.
     ///
     /// # Errors
     /// If the disk fails.
@@ -182,8 +185,9 @@ impl<D: Dir> Log<D> {
     }
 
     /// Replaces all segments with an empty one at `base` and sets the log start to `start`. A crash
-    /// midway may leave any prefix of the old log, even if the new start is above it, so the
-    /// truncation floor is lowered first.
+    /// midway may leave any prefix of the old log. So that recovery does not take this for lost
+    /// data, first lowers the truncation floor, the offset above which recovery ignores what the
+    /// checkpoints claim is flushed.
     pub(super) fn restart_at(&mut self, base: Offset, start: Offset) -> io::Result<()> {
         self.settle_raised_start()?;
         let lowest = base.min(self.start.at);

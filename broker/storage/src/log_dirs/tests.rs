@@ -107,7 +107,8 @@ fn a_directory_must_be_formatted_ours_and_free() {
     LogDirs::open(vec![dir.clone()], "cluster", 1).unwrap();
 }
 
-/// A directory that was replaced is configured again, with its old contents.
+/// Two log directories hold a log of the same partition, as when a replaced disk is configured
+/// again with its old contents. Opening them must fail if both logs have records.
 #[test]
 fn of_two_logs_of_a_partition_neither_is_believed() {
     for written in [
@@ -264,7 +265,8 @@ fn a_checkpoint_that_is_gone_or_garbage_takes_no_record() {
                 assert_eq!(place, (Offset(2), Offset(6)), "{story}");
                 assert_eq!(everything(&log), written, "{story}");
 
-                // The next checkpoint is used again.
+                // Checkpoints that are written after the damage must take effect as usual at the
+                // next restart.
                 append(&mut log).unwrap();
                 flush(&mut log).unwrap();
                 open_dirs.checkpoint_recovery_points(id, &line(7)).unwrap();
@@ -346,7 +348,8 @@ fn what_was_closed_in_an_orderly_way_outlasts_a_boot() {
     disk.crash();
     let unheard = open(&dirs);
     assert!(unheard.was_clean() && unheard.same_boot());
-    // Nothing was written, so the earlier clean shutdown still holds.
+    // Close without having reported the logs' state to the controller. Nothing was written since
+    // the last clean shutdown, so this one must count as clean too.
     unheard.close().unwrap();
     let killed = open(&dirs);
     assert!(killed.was_clean());
@@ -545,12 +548,13 @@ fn new_partitions_cost_a_bounded_number_of_flushes() {
     let first = disk.sync_count() - before;
     append(&mut logs[0]).unwrap();
     flush(&mut logs[0]).unwrap();
-    // The files include the start mark.
+    // A new log's first flush takes five syncs, because it also covers `partition.metadata`,
+    // `log-start` and two directories. The next flush takes only one.
     assert_eq!((first, disk.sync_count() - before - first), (5, 1));
 }
 
-/// Once a log is reported, its absence counts as data loss. So even an empty log must survive a
-/// power cut.
+/// Once a broker has reported a log to the controllers, its absence counts as data loss. So even an
+/// empty log must survive a power cut after its first flush.
 #[test]
 fn an_empty_log_that_is_named_outlasts_a_power_cut() {
     type Way = fn(&SimDir, &[SimDir], LogDirs<SimDir>, Log<SimDir>) -> Log<SimDir>;
@@ -609,8 +613,8 @@ fn a_log_without_a_topic_stands_in_the_way_of_none() {
     assert_eq!(with_topic, ["/b/t-0"]);
 }
 
-/// Checkpoints identify a log by topic name and partition. Their entries outlive a topic if they
-/// cannot be rewritten when it is deleted.
+/// Checkpoints identify a log by topic name and partition, and may still list a topic after it is
+/// deleted. A new topic with the same name must not inherit those offsets.
 #[test]
 fn what_checkpoints_say_of_a_deleted_topic_is_not_said_of_the_next_one_of_its_name() {
     for seed in 0..20 {

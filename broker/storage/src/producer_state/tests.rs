@@ -211,7 +211,8 @@ fn it_is_forgotten_by_when_it_was_appended() {
     let producer = read(&bytes);
     assert_eq!(producer.last_timestamp, Timestamp(1_000));
     assert_eq!(producer.last_append, Timestamp(5_000_000));
-    // Version 1 of the snapshot lacks this field.
+    // Convert the snapshot to older versions. Version 1 has no append time, so loading it must use
+    // the current time instead.
     for (version, appended) in [(1, 7_000_000), (2, 5_000_000), (4, 5_000_000)] {
         let mut body = bytes[10..bytes.len() - 4].to_vec();
         if version == 1 {

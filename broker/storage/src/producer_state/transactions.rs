@@ -1,8 +1,9 @@
 //! Tracks a log's open transactions, and ended ones whose markers may not be fully replicated yet.
 //! Does no I/O.
 //!
-//! Invariant: the state is determined by replaying the log's batches, except that each replica
-//! settles ended transactions at its own pace.
+//! Invariant: the state is determined by replaying the log's batches, with one exception. Each
+//! replica forgets ("settles") an ended transaction at its own pace, once it knows that the marker
+//! is replicated and flushed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,22 +17,25 @@ pub struct EndedTransaction {
     pub first: Offset,
     /// The offset of its marker.
     pub marker: Offset,
-    /// A lower bound on the first offset of every transaction that ends later.
+    /// The last stable offset once this transaction has ended. Every transaction that ends later
+    /// starts at or after this offset.
     pub stable: Offset,
     /// Whether the transaction committed rather than aborted.
     pub committed: bool,
 }
 
-/// The open and the unsettled ended transactions of one log.
+/// The open transactions of one log, and the ended ones whose markers are not yet known to be both
+/// replicated and flushed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Transactions {
     /// Open transactions, keyed by first offset.
     open: BTreeMap<Offset, ProducerId>,
-    /// Ended transactions that are not settled yet, in marker order.
+    /// Ended transactions whose markers are not yet known to be both replicated and flushed, in
+    /// marker order.
     ended: VecDeque<EndedTransaction>,
 }
 
-/// Compares only the open transactions, since replicas settle ended ones at different times.
+/// Compares only the open transactions, since replicas forget ended ones at different times.
 impl PartialEq for Transactions {
     fn eq(&self, other: &Self) -> bool {
         self.open == other.open
@@ -89,7 +93,8 @@ impl Transactions {
         self.ended.drain(..settled);
     }
 
-    /// Returns the ended transactions that are not settled yet, in marker order.
+    /// Returns the ended transactions whose markers are not yet known to be both replicated and
+    /// flushed, in marker order.
     pub(crate) fn ended(&self) -> impl ExactSizeIterator<Item = &EndedTransaction> {
         self.ended.iter()
     }

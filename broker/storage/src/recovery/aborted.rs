@@ -32,8 +32,8 @@ pub(super) fn open<D: Dir>(
         let (mut all, before) = Producers::load(dir, segments, from, now)?;
         read_bytes = before + replay(segments, from, end, now, &mut all.states)?;
         aborted.restore(dir, all.states.ended(), end, segment_of)?;
-        // Rewrite the snapshot, or the next restart would again look for indexes that compaction
-        // made unnecessary.
+        // Rewrite the producer snapshot, which lists the index files that should exist. Otherwise
+        // the next restart would again try to rebuild files that compaction made unnecessary.
         producers.correct(dir, end, &aborted)?;
     } else {
         aborted.restore(dir, producers.states.ended(), end, segment_of)?;

@@ -1,8 +1,9 @@
-//! What the checkpoints and marks claim about a log, and which claimed data is missing after
+//! What the files on disk claim about a log's offsets, and which claimed data is missing after
 //! recovery. Does no I/O.
 //!
-//! The log's own marks take precedence over the directory's checkpoints, which may predate a
-//! truncation.
+//! The claims come from the log directory's checkpoints, and from the log's own "marks": two small
+//! files that hold its start offset and the offset of its last truncation. The marks take
+//! precedence, because the checkpoints may predate a truncation.
 
 use kuorum_protocol::Offset;
 
@@ -13,8 +14,9 @@ use crate::log::CheckpointedState;
 pub(super) struct Claims {
     /// The log start offset.
     pub(super) start: Offset,
-    /// The checkpointed log start, which the log's records are known to have reached. A start that
-    /// is only in the mark may be above the flushed end.
+    /// The checkpointed log start. The log once had records up to this offset, so ending below it
+    /// means that data was lost. This is not true of `start`, which may come from the `log-start`
+    /// file and lie above the flushed end.
     reached: Offset,
     /// Recovery need not read below this offset.
     pub(super) recovery_point: Offset,
@@ -23,8 +25,9 @@ pub(super) struct Claims {
 }
 
 impl Claims {
-    /// Combines the checkpoints with the log start mark and `floor`, the offset of any later
-    /// truncation.
+    /// Combines the checkpoints with the log's own files. `marked` is the offset in its `log-start`
+    /// file, and `floor` is the offset to which it was truncated after the checkpoints were
+    /// written.
     pub(super) fn new(
         known: &CheckpointedState,
         marked: Option<Offset>,
@@ -32,7 +35,8 @@ impl Claims {
     ) -> Self {
         let limit = floor.unwrap_or(Offset(i64::MAX));
         let reached = match marked {
-            // After a reset, the log may start below its checkpointed start.
+            // The log may have been reset to a lower offset since the checkpoint was written, so
+            // cap the checkpointed start at the truncation offset.
             Some(_) => known.log_start.min(limit),
             None => known.log_start,
         };

@@ -19,8 +19,9 @@ use crate::segment::{LOG, Segment, file_name};
 const LEADER_EPOCH_AT: u64 = 12;
 
 impl<D: Dir> Recoverer<'_, D> {
-    /// Runs [`walk_all`](Self::walk_all). After an epoch mismatch, runs it again if the batch could
-    /// be repaired or there is no usable epoch file.
+    /// Scans all segments with [`walk_all`](Self::walk_all). If the scan stops at a batch with an
+    /// unexpected leader epoch, tries to repair that batch. Scans a second time if the repair
+    /// succeeded or there is no usable epoch file.
     pub(super) fn walk_and_repair(
         &mut self,
         bases: &[Offset],
@@ -47,7 +48,8 @@ impl<D: Dir> Recoverer<'_, D> {
             let possible = match (self.epoch_on_file(&batch.view()), next) {
                 (Some(recorded), _) => recorded..=recorded,
                 (None, Some(next)) if least <= next => least..=next,
-                // There is no next batch, or the next batch is the suspect one.
+                // The neighbours cannot bound this batch's epoch: either there is no next batch, or
+                // its epoch is out of order, which makes it the suspect instead.
                 (None, _) => return,
             };
             if !possible.contains(&batch.view().leader_epoch()) && odd.len() < 2 {

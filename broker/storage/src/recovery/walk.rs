@@ -94,12 +94,14 @@ impl<D: Dir> Recoverer<'_, D> {
         if learn_epochs && !self.epochs_lost {
             self.epochs.truncate_from_end(expected);
         }
-        // Ignore epoch entries before the log's first batch, since they may predate a reset.
+        // Take the preceding epoch from the epoch file, unless the scan starts at the log's very
+        // first batch. Entries before that batch may be left over from before the log was reset.
         let before = self.epochs.epoch_at(expected.plus(-1));
         let mut last_epoch = before
             .filter(|_| position > 0 || !is_first)
             .unwrap_or(LeaderEpoch::UNKNOWN);
-        // A mismatch with the epoch file alone must not cause truncation.
+        // Track whether `last_epoch` came from the epoch file rather than from a batch. The file
+        // may be wrong, so a batch that only contradicts the file must not be truncated.
         let mut is_from_file = !self.epochs_lost;
         let file_end = segment.allocated;
         let log = Arc::clone(&segment.log);
@@ -162,8 +164,8 @@ impl<D: Dir> Recoverer<'_, D> {
     ) -> io::Result<Ending> {
         let rest = remainder(&*segment.log, segment.size, file_end, expected)?;
         if rest.used == 0 {
-            // Only zeros follow, which is preallocated space. In a sealed segment this means the
-            // trim was lost.
+            // Only zeros follow the last batch, which is preallocated space. A sealed segment
+            // should have none, so a crash must have undone its trimming. Trim it again.
             if top.is_some() {
                 segment.trim()?;
             }

@@ -13,8 +13,9 @@ fn fetch<D: Dir>(log: &Log<D>, from: i64, until: Offset, max_bytes: usize) -> Fo
     found.expect("the log has not changed")
 }
 
-/// The offsets that a consumer gets which, like kafkajs, advances by records only. Every response
-/// must hold a new record and no empty batch, until one empty batch covers the rest of the log.
+/// Returns the offsets read by a consumer that, like kafkajs, advances its position only past
+/// records that it receives. Asserts that every response holds a new record and no empty batch. The
+/// only exception is a final response with one empty batch that reaches `until`.
 pub(super) fn consume(log: &Log<SimDir>, from: i64, until: Offset, max_bytes: usize) -> Vec<i64> {
     let (mut position, mut offsets) = (from, Vec::new());
     while position < until.0 {
@@ -46,7 +47,8 @@ pub(super) fn consume(log: &Log<SimDir>, from: i64, until: Offset, max_bytes: us
 fn every_fetch_makes_progress_from_any_offset_with_any_size() {
     let dir = SimDir::new(1);
     let (mut log, _) = open(&dir, CheckpointedState::default());
-    // Batches that lose their last records, producers' emptied batches, and whole segments of gaps.
+    // Write data in which compaction will leave every kind of gap: batches without their last
+    // records, empty batches kept for their producer's state, and segments without any record.
     for key in 10..14 {
         append(&mut log, &[(Some(key), Some(1)), (Some(1), None)], None, 1);
         let batch = [(Some(key + 10), Some(1)), (Some(1), None), (Some(1), None)];
@@ -87,7 +89,8 @@ fn every_fetch_makes_progress_from_any_offset_with_any_size() {
 
 #[test]
 fn a_batch_that_only_looks_empty_is_not_skipped() {
-    // The base offset, which no checksum covers, the last offset, and the record count.
+    // Corrupt one header byte of a batch at a time. Byte 7 is in the base offset (which no checksum
+    // covers), byte 26 in the last offset delta, and byte 60 in the record count.
     for byte in [7, 26, 60] {
         let dir = SimDir::new(1);
         let (mut log, _) = open(&dir, CheckpointedState::default());
@@ -107,7 +110,7 @@ fn a_batch_that_only_looks_empty_is_not_skipped() {
 
 #[test]
 fn only_ranges_without_gaps_are_sent_unread() {
-    // Not every file system supports non-blocking reads.
+    // Use tmpfs, because not every file system supports non-blocking reads.
     let home = tempfile::tempdir_in("/dev/shm").expect("a directory");
     let dir = crate::disk::dir::RealDir::new(home.path());
     let opened = Log::open(

@@ -49,7 +49,8 @@ fn records_of(log: &Log<SimDir>, key: u8) -> Vec<Option<u8>> {
     all.map(|(_, record)| record.1).collect()
 }
 
-/// A value and its tombstone, among so many other keys that a restart does not read them.
+/// Writes a value and its tombstone, followed by enough other keys that recovery, which reads only
+/// the tail of a segment, does not see the tombstone.
 fn write(log: &mut Log<SimDir>, timestamp: i64) {
     append(log, &[(Some(7), Some(1))], None, timestamp);
     append(log, &[(Some(7), None), (Some(8), Some(1))], None, timestamp);

@@ -32,7 +32,8 @@ fn act(log: &mut Log<SimDir>, act: &Act, time: i64) {
             appended.expect("it is appended");
         }
         Act::End(_, committed) => {
-            // Producer 3 ends its transactions as older clients do.
+            // Producer 3 uses transaction version 1, as older clients do, so its markers do not
+            // bump its epoch.
             let version = if id.0 == 3 { 1 } else { 2 };
             let end = TransactionEnd {
                 producer_id: id,
