@@ -65,7 +65,8 @@ fn range(
     members: &[Subscriber<'_>],
     topics: &BTreeMap<TopicId, PartitionIndex>,
 ) -> Vec<Partitions> {
-    // Sort static members first and by instance id, so that a new member id moves no partitions.
+    // Sort static members first, by instance id. A static member that restarts under a new member
+    // id then keeps its place in the order, and so its partitions.
     let mut order: Vec<_> = (0..members.len()).collect();
     order.sort_by_key(|index| {
         let member = &members[*index];
@@ -125,7 +126,8 @@ fn uniform(
             readers.insert((load + 1, reader));
         }
     }
-    // This terminates because each move reduces the imbalance.
+    // Move partitions between members until no topic can be balanced further. The loop terminates
+    // because each move reduces the imbalance.
     while topics
         .keys()
         .any(|topic| balance(*topic, members, &mut loads, &mut assigned))

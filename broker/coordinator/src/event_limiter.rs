@@ -1,7 +1,8 @@
-//! Rate limiting of recurring events, since the cluster retains only a limited number.
+//! Rate limiting of recurring cluster events, such as rebalances. The cluster retains only a
+//! limited number of events, so a noisy source would push out the others.
 //!
-//! Invariant: the last event before a suppression says so. Otherwise the problem would seem to have
-//! stopped.
+//! Invariant: the last event before the limit takes effect announces that further ones are
+//! suppressed. Otherwise the problem would seem to have stopped.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -112,7 +112,8 @@ impl Translator<'_> {
                 '\\' => self.escape()?,
                 _ => self.literal(next.into()),
             }
-            // RE2/J counts a literal brace as an operator too.
+            // RE2/J rejects a repetition operator that directly follows another. For that rule it
+            // counts `{` as an operator even where the brace is only a literal.
             after_operator = matches!(next, '*' | '+' | '?' | '{');
         }
         self.open_groups.is_empty().then_some(self.out)
@@ -154,7 +155,9 @@ impl Translator<'_> {
     fn repeat(&mut self, operator: &str, after_operator: bool) -> Option<()> {
         let start = self.operand.filter(|_| !after_operator)?;
         self.eat("?");
-        // A repetition can be repeated after something empty, as in `a+(?i)?`.
+        // Two repetition operators can apply to one atom if something that emits no output
+        // separates them, as the flags do in `a+(?i)?`. Wrap the first repetition in a group, so
+        // that the regex crate does not read the two as one operator (`+?`).
         if self.out.ends_with(['*', '+', '?', '}']) {
             self.out.insert_str(start, "(?:");
             self.out.push(')');
@@ -163,7 +166,8 @@ impl Translator<'_> {
         Some(())
     }
 
-    /// Consumes `n}`, `n,}` or `n,m}`. Before anything else, a brace is a literal.
+    /// Parses the rest of a counted repetition after its `{`: `n}`, `n,}` or `n,m}`. Returns the
+    /// minimum and the maximum. If anything else follows, returns `None`, and the `{` is a literal.
     fn counts(&mut self) -> Option<(u32, Option<u32>)> {
         let count = |digits: &str| {
             let is_number = !digits.is_empty() && !digits.contains(',');
@@ -265,7 +269,8 @@ impl Translator<'_> {
                 self.rest = rest;
                 is_negated ^= name.starts_with('^');
                 let name = name.strip_prefix('^').unwrap_or(name);
-                // RE2/J's case table for this one category lacks all other ASCII letters.
+                // Copy a quirk of RE2/J: when case is ignored, `\p{Ll}` (lower-case letters)
+                // matches `a` to `z`, but only `K` and `S` among the upper-case ASCII letters.
                 if name == "Ll" && self.flags.ignore_case {
                     return Some(Class::of("azKKSS").negated_if(is_negated));
                 }
@@ -275,7 +280,8 @@ impl Translator<'_> {
         Some(self.with_case(class).negated_if(is_negated))
     }
 
-    /// The code of an escape, of which the backslash and `first` are consumed.
+    /// Parses an escape such as `\n` or `\x41` and returns its code point. The caller has already
+    /// consumed the backslash and `first`, the character after it.
     fn escaped_character(&mut self, first: char) -> Option<u32> {
         Some(match first {
             'a' => 0x07,

@@ -31,8 +31,8 @@ pub struct TransactionalProducer {
     pub epoch: ProducerEpoch,
 }
 
-/// The output of one or more calls. `T` identifies a pending request, `A` is a response and `E` an
-/// event.
+/// The responses, log writes and events that a coordinator produces for its caller to act on. `T`
+/// identifies a pending request, `A` is a response and `E` an event.
 #[must_use]
 #[derive(Debug)]
 pub struct Effects<T, A, E> {

@@ -1,4 +1,5 @@
-//! Read-only summaries of a shard's groups for operators, and detection of stuck groups.
+//! Read-only summaries of the groups in one `__consumer_offsets` partition, for operators, and
+//! detection of stuck groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,10 +14,8 @@ use crate::group::rebalance_history::Rebalances;
 use crate::shard::{GroupDescription, MemberDescription, Shard};
 use crate::subscription::{self, CONSUMER};
 
-/// How long a group may make no progress, and the window within which [`TRACKED_REBALANCES`] rebalances
-/// count as stuck.
-///
-/// [`TRACKED_REBALANCES`]: crate::group::rebalance_history::TRACKED_REBALANCES
+/// A group counts as stuck if it has lag but makes no progress for this long, or if it rebalances
+/// `TRACKED_REBALANCES` times within this period.
 const STUCK_AFTER: Duration = Duration::from_secs(5 * 60);
 
 /// A summary of one group.
@@ -62,7 +61,8 @@ impl<T> Shard<T> {
             .map(|group| self.overview_of_group(group))
     }
 
-    /// Returns a group's overview, or `None` if this shard does not have the group.
+    /// Returns a group's overview, or `None` if this `__consumer_offsets` partition does not have
+    /// the group.
     pub fn overview_of(&self, group: &str) -> Option<Overview> {
         self.groups
             .get(group)
@@ -75,7 +75,8 @@ impl<T> Shard<T> {
         let readers = described.as_ref().map(readers).unwrap_or_default();
         let mut subscriptions = members.subscriptions().filter(|_| !members.is_empty());
         if let Some(topics) = &mut subscriptions {
-            // An assignor may assign topics that no member subscribes to.
+            // Count assigned topics as subscribed too, because a client-side assignor may assign
+            // topics that no member subscribes to.
             topics.extend(readers.keys().map(|(topic, _)| topic.clone()));
         }
         Overview {
@@ -202,11 +203,12 @@ mod tests {
         let rows: [(usize, Ages, Option<Stuck>); 11] = [
             (2, [Some(9), Some(9), Some(9), None], reads_nothing(9)),
             (2, [Some(7), Some(60), Some(9), None], reads_nothing(7)),
-            // A recent commit, a recent state change, and a recent record.
+            // The group is not stuck if the last commit, the last state change or the oldest unread
+            // record is recent.
             (2, [Some(1), Some(9), Some(9), None], None),
             (2, [Some(9), Some(1), Some(9), None], None),
             (2, [Some(9), Some(9), Some(1), None], None),
-            // No lag, no commit so far, and no members.
+            // The group is not stuck if it has no lag, has never committed, or has no members.
             (2, [Some(9), Some(9), None, None], None),
             (2, [None, Some(9), Some(9), None], None),
             (0, [Some(9), Some(9), Some(9), None], None),

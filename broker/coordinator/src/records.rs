@@ -13,7 +13,7 @@ use consumer::ConsumerRecord;
 /// The key version identifies the record type.
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
-/// The versions of values that are written.
+/// The schema versions in which this release writes record values.
 const OFFSET_VALUE: i16 = 4;
 /// The only version of an offset's value that has an expiry time.
 const EXPIRING_OFFSET_VALUE: i16 = 1;
@@ -101,7 +101,8 @@ pub struct MemberValue {
 }
 
 impl Entry {
-    /// Returns a no-op record: a tombstone for the empty group id, which cannot be joined.
+    /// Returns a record that changes nothing: a tombstone for the empty group id, which no member
+    /// can join. Committing it proves that this coordinator still leads its partition.
     pub fn nothing() -> Self {
         Self::Group {
             group: String::new(),

@@ -103,8 +103,9 @@ impl GroupConfigs for GroupOverrides {
 }
 
 impl Settings {
-    /// Returns these settings with a group's overrides applied. The overrides may have been checked
-    /// against other limits, so they are clamped to the current ones, as in Kafka.
+    /// Returns these settings with a group's overrides applied. The broker's minimum and maximum
+    /// may have changed since the overrides were validated, so they are clamped to the current
+    /// range, as in Kafka.
     pub fn with(&self, overrides: GroupOverrides) -> Cow<'_, Self> {
         let clamp = |value: Duration, limits: &RangeInclusive<Duration>| {
             value.max(*limits.start()).min(*limits.end())
@@ -189,8 +190,8 @@ mod tests {
         let seconds = Duration::from_secs;
         let mut settings = Settings::default();
         settings.consumer.session_timeouts = seconds(4)..=seconds(60);
-        // The configured session timeout and heartbeat interval, the expected error, and the two
-        // effective values.
+        // Each row has the group's overrides of the session timeout and the heartbeat interval, the
+        // expected validation error, and the timeout and interval that take effect, in seconds.
         for (session, heartbeat, refusal, applied) in [
             (None, None, None, (45, 5)),
             (Some(60), Some(15), None, (60, 15)),

@@ -64,7 +64,8 @@ pub struct MemberDescription {
     pub session_timeout: Duration,
     pub metadata: Bytes,
     pub assignment: Bytes,
-    /// The assignment, also kept during a rebalance, as DescribeGroups shows it.
+    /// The member's latest assignment, for DescribeGroups. Unlike `assignment`, it is not emptied
+    /// while the group rebalances.
     pub last_assignment: Bytes,
 }
 
@@ -120,8 +121,8 @@ impl<T> Shard<T> {
         self.configs = configs;
     }
 
-    /// Applies a committed record to a live group, whose in-memory membership is newer than the
-    /// record.
+    /// Applies a record whose write has just committed. Membership records do not overwrite the
+    /// group's members, because the state in memory is already at least as new.
     #[cfg_attr(feature = "mutations", without(StagedOffsetsCount => let producer = None))]
     fn apply(&mut self, entry: Entry, producer: Option<ProducerId>, now: Now) {
         let id = entry.group().to_owned();
@@ -251,8 +252,9 @@ impl<T> Shard<T> {
                     then,
                 });
             }
-            // Encoding can fail here: a string from a request always fits its length field, but one
-            // that the coordinator has extended may not.
+            // Encoding fails if a string is too long for its length field. Strings from a request
+            // always fit, but one that the coordinator has lengthened, such as a generated member
+            // id, may not.
             Err(_) => refuse(then, ErrorCode::InvalidRequest, fx),
         }
     }
@@ -381,12 +383,14 @@ impl<T> Shard<T> {
         })
     }
 
-    /// Returns a group's protocol, or `None` if this shard does not have the group.
+    /// Returns a group's protocol, or `None` if this `__consumer_offsets` partition does not have
+    /// the group.
     pub fn kind(&self, group: &str) -> Option<Kind> {
         self.groups.get(group).map(|group| group.members.kind())
     }
 
-    /// Describes a group, or returns `None` if this shard does not have it.
+    /// Describes a group, or returns `None` if this `__consumer_offsets` partition does not have
+    /// it.
     pub fn describe(&self, group: &str) -> Option<GroupDescription> {
         let members = match &self.groups.get(group)?.members {
             Members::Classic(members) => members,

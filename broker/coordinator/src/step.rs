@@ -64,8 +64,8 @@ impl FoundOffsets {
         unstable.is_some_and(|partitions| partitions.contains(&partition))
     }
 
-    /// Whether the response has partitions and all are unstable, so that no consumer can start from
-    /// it.
+    /// Whether an open transaction may still change the offset of every partition in the response,
+    /// so that the client gets no usable offset. False if there are no partitions.
     pub(crate) fn is_all_unstable(&self) -> bool {
         !self.unstable.is_empty()
             && self.topics.iter().all(|(topic, partitions)| {
@@ -75,7 +75,8 @@ impl FoundOffsets {
     }
 }
 
-/// The output of one or more calls. The events are rebalances, with their group ids.
+/// The responses, log writes and events that the group coordinator produces for its caller to act
+/// on. Each event is a rebalance with its group id.
 pub type Effects<T> = machine::Effects<T, Response, (String, Rebalance)>;
 
 /// What to do when a write commits or fails.
@@ -83,9 +84,9 @@ pub type Effects<T> = machine::Effects<T, Response, (String, Rebalance)>;
 pub(crate) enum Then<T> {
     /// Respond to this request.
     Response(T),
-    /// Respond with the offsets that are committed once this write has completed.
+    /// Answer this OffsetFetch, looking up its offsets only after the write has committed.
     Find { token: T, wanted: OffsetsQuery },
-    /// The members of this generation wait for their assignment.
+    /// Answer the SyncGroup requests of this generation, whose assignment the write stores.
     Assign { generation: i32 },
     /// Respond to a static member that rejoined under a new id without a rebalance.
     Return { token: T, joined: Joined },
@@ -93,8 +94,8 @@ pub(crate) enum Then<T> {
     Applied {
         responses: Vec<(T, Response)>,
         undo: Vec<ConsumerRecord>,
-        /// The group as it was before this write changed its protocol. `undo` applies to this
-        /// earlier group.
+        /// If this write converts the group between classic and KIP-848, the membership from before
+        /// the conversion. On failure it is restored first, and `undo` is then applied to it.
         previous: Option<Box<Members<T>>>,
     },
     /// No request is waiting.

@@ -38,7 +38,8 @@ impl Subscription {
             topics,
             ..Self::default()
         };
-        // kafka-go announces version 1 and sends only the fields of version 0.
+        // Check that bytes remain, because kafka-go announces version 1 but sends only the fields
+        // of version 0.
         if version >= 1 && input.remaining() > 0 {
             this.owned = get_partitions(&mut input)?;
         }
@@ -63,8 +64,8 @@ fn get_topics(input: &mut Decoder) -> Option<(i16, BTreeSet<String>)> {
     Some((version, topics.collect::<Option<_>>()?))
 }
 
-/// Decodes a consumer's assigned partitions by topic, or returns `None` if they cannot be read. A
-/// consumer has no partitions between two generations.
+/// Decodes a consumer's assigned partitions by topic, or returns `None` if the bytes are malformed.
+/// Empty bytes, which a consumer has during a rebalance, decode as no partitions.
 pub fn assigned(assignment: &Bytes) -> Option<NamedPartitions> {
     parse_assignment(assignment).map(|(partitions, _)| partitions)
 }

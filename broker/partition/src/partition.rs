@@ -66,12 +66,15 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     high_watermark: Offset,
     /// Produces that wait for the high watermark.
     waiters: Waiters<Offset, T>,
-    /// Sequence errors that are held back until the controllers confirm this leader, by proposal
-    /// number.
+    /// Produces rejected for a sequence gap, whose error is held back until the controllers confirm
+    /// that this replica still leads. Each is keyed by the number of the ISR proposal that serves
+    /// as its confirmation.
     held_errors: Waiters<u64, T>,
     /// Pending transaction verifications in the current leader epoch.
     verifications: Verifications,
-    /// Follower generations and proposal numbers never repeat in the life of a process.
+    /// The counter that tags a follower's requests, so that stale responses can be ignored. Like
+    /// `next_proposal`, which numbers ISR proposals, it is kept across role changes so that no
+    /// value repeats within this process.
     generation: u64,
     next_proposal: u64,
     /// The last high watermark received from the leader. `None` until the first fetch response in
@@ -81,7 +84,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     dirty_since: Option<Monotonic>,
     /// The recovery point in the on-disk checkpoint, if this process wrote it.
     checkpointed: Option<Offset>,
-    /// Saves records before an unclean election truncates them. `None` disables salvage.
+    /// Copies records aside ("salvages" them) before an unclean election truncates them, so that an
+    /// operator can recover them. `None` disables this.
     salvager: Option<Salvager<D>>,
     salvage_policy: SalvagePolicy,
     /// The latest leader epoch in which this process led, or confirmed that its log matches the
@@ -280,8 +284,9 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn become_leader(&mut self, assignment: &Assignment, now: Now, fx: &mut Effects<T>) {
         self.leave_role(assignment, fx);
         if !self.led_by_this_process(assignment.leader_epoch) {
-            // The log already has this epoch, so a previous incarnation led in it and it must not
-            // be resumed. This process's registration makes the controllers start a new one.
+            // The log already has this epoch, so this broker led in it before it restarted, and
+            // must not resume it. Stay leaderless: the controllers start a new epoch in response to
+            // this process's registration.
             self.role = Role::Leaderless;
             return;
         }
@@ -367,10 +372,10 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Prepares for the log's deletion after a reassignment removed this replica.
     ///
-    /// If the log has not been compared with a leader's since the last unclean election, it is
-    /// unknown which of its records the other replicas have, so the whole log is salvaged. Returns
-    /// whether the log may be deleted, which is `false` if the replica has failed or a required
-    /// salvage did not complete.
+    /// If the log has not been compared with a leader's since the last unclean election, it may
+    /// hold records that no other replica has, so all of it is first salvaged (copied aside for
+    /// recovery). Returns whether the log may be deleted, which is `false` if the replica has
+    /// failed or a required salvage did not complete.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         DeletedWithoutSalvage => !matches!(self.role, Role::Failed(_))
@@ -407,7 +412,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Updates the topic's salvage policy.
+    /// Updates the topic's policy for salvage, which copies records aside before an unclean
+    /// election truncates them.
     pub fn set_salvage_policy(&mut self, policy: SalvagePolicy) {
         self.salvage_policy = policy;
     }

@@ -33,7 +33,7 @@ pub trait Shell: Debug + Send + Sync {
     type Dir: Dir;
     /// The token that is parked with a waiting produce.
     type Token: Debug + Send;
-    /// A replica together with the shell's state for it.
+    /// A replica together with the state that the host (the broker or the simulation) keeps for it.
     type Hosted: Debug + Send + Sync;
 
     /// Returns the current time.

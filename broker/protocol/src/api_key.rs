@@ -169,7 +169,8 @@ impl ApiKey {
             | Self::DeleteTopics
             | Self::OffsetForLeaderEpoch
             | Self::DescribeConfigs => 2,
-            // The remaining APIs up to DeleteGroups had only version 0 before KIP-219.
+            // The remaining APIs with keys up to DeleteGroups had only version 0 before KIP-219, so
+            // their clients throttle themselves from version 1. APIs added later always do.
             api if api <= Self::DeleteGroups => 1,
             _ => 0,
         };

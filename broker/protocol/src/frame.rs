@@ -105,9 +105,10 @@ pub fn encode_response<M: Message>(
     response(version, correlation_id, message, Vec::new()).map(Encoder::finish_parts)
 }
 
-/// Encodes a response frame with gaps for records that the caller sends from files. `gaps` has one
-/// entry for each bytes field, in order: the length of its gap, or `None` if the message holds the
-/// bytes. Returns the parts before the first gap, followed by the parts after each gap.
+/// Encodes a response frame, leaving gaps for records that the caller sends directly from files.
+/// `gaps` has one entry for each bytes field of the message, in order: the length of the gap to
+/// leave, or `None` to encode the field normally. Returns the runs of buffers between the gaps, so
+/// the caller sends the first run, the first gap's records, the second run, and so on.
 pub fn encode_response_with_gaps<M: Message>(
     version: i16,
     correlation_id: i32,

@@ -105,8 +105,9 @@ identifier! {
     DirectoryId
 }
 impl DirectoryId {
-    /// Marks a replica whose directory failed before its newly created log became durable (Kafka's
-    /// `DirectoryId.LOST`). The log was empty, so no data was lost.
+    /// Marks a replica whose log directory failed before the replica's newly created log became
+    /// durable (Kafka's `DirectoryId.LOST`). Despite the name, no records were lost, because the
+    /// log was still empty.
     pub const LOST: Self = Self(Uuid::from_u128(1));
 }
 identifier! {

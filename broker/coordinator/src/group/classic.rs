@@ -41,7 +41,8 @@ pub struct Join {
     pub rebalance_timeout: Duration,
     pub protocol_type: String,
     pub protocols: Vec<Protocol>,
-    /// A new member must come back with the id that it is given (v4+).
+    /// Whether a new member is first given an id with MEMBER_ID_REQUIRED, and must then join again
+    /// with that id (JoinGroup v4+).
     pub id_required: bool,
     /// Whether the client supports `skip_assignment` as a returning static leader (v9+).
     pub may_skip_assignment: bool,
@@ -125,12 +126,13 @@ enum Phase {
         until: Monotonic,
         first: Option<InitialDelay>,
     },
-    /// Each member must send SyncGroup by `until`. `None` once that has passed and only the write
-    /// is pending.
+    /// The group waits for SyncGroup requests, which each member must send by `until`. `until` is
+    /// `None` once that deadline has passed and the group waits only for the assignment's write to
+    /// commit.
     Completing {
         until: Option<Monotonic>,
-        /// The leader's assignment is being written. Later ones in this generation are ignored,
-        /// since they may differ.
+        /// Whether the leader's assignment is already being written. If the leader sends another
+        /// one in this generation, it is ignored, because it may differ from the one being written.
         is_assigned: bool,
     },
     Stable,
@@ -417,7 +419,9 @@ impl<T> Classic<T> {
         let member = &self.members[&join.member_id];
         let is_leader = self.leader.as_ref() == Some(&join.member_id);
         let unchanged = member.protocols == join.protocols;
-        // The member missed the response or has not changed, so resend it without rebalancing.
+        // Decide whether to resend this generation's JoinGroup response instead of rebalancing.
+        // That is enough if the member's protocols are unchanged, unless the leader of a stable
+        // group rejoins, which is how it asks for a rebalance.
         let again = match self.phase {
             Phase::Completing { .. } => unchanged,
             Phase::Stable => unchanged && !is_leader,
@@ -493,12 +497,15 @@ impl<T> Classic<T> {
             self.rebalances.note(member_id, Change::Rejoined);
             return self.rebalance(now, settings, step);
         }
-        // Only the member id changed. Commit it before responding.
+        // Only the static member's id changed, so no rebalance is needed. The response waits until
+        // the group record with the new id is committed.
         let mut joined = self.joined(member_id);
         if may_skip {
             joined.skip_assignment = self.leader.as_deref() == Some(member_id);
         } else {
-            // An older client would reassign as leader, so report the previous leader id.
+            // A client without `skip_assignment` would compute a new assignment if it saw itself
+            // named as leader. Report the leader id from before the replacement, which cannot be
+            // this member's new id.
             joined.leader = leader_before.unwrap_or_default();
             joined.members.clear();
         }
@@ -600,7 +607,8 @@ impl<T> Classic<T> {
         }
         let joining = |(_, member): &(&String, &Member<T>)| member.is_joining();
         let Some((first, _)) = self.members.iter().find(joining) else {
-            // Only absent static members remain. They may still return within their sessions.
+            // No member has rejoined, so only absent static members remain. Extend the join phase,
+            // because they may still return before their sessions expire.
             self.phase = Phase::Preparing {
                 until: now.monotonic + self.rebalance_timeout(),
                 first: None,
@@ -712,8 +720,9 @@ impl<T> Classic<T> {
         }
         let differs =
             |given: &Option<String>, own: &Option<String>| given.is_some() && given != own;
-        // The protocol name is compared only if the group has a leader. Otherwise the member joined
-        // under KIP-848, and was told its own first protocol instead of the group's.
+        // Compare the protocol name only if the group has a leader. A group without one was just
+        // downgraded from KIP-848. There, JoinGroup told each member its own preferred protocol,
+        // which may differ from the one that the group now uses.
         if differs(&sync.protocol_type, &self.protocol_type)
             || self.has_leader() && differs(&sync.protocol, &self.protocol)
         {
@@ -800,7 +809,8 @@ impl<T> Classic<T> {
         }
     }
 
-    /// The latest connection over which a member has committed.
+    /// Returns the id of the newest connection on which the member has committed offsets, for the
+    /// caller to compare and update.
     pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
         let member = self.members.get_mut(member_id)?;
         Some(&mut member.commit_connection)
@@ -855,7 +865,9 @@ impl<T> Classic<T> {
             .iter()
             .map(|who| self.leave_one(who, step))
             .collect();
-        // The rebalance may have been waiting for a pending member id.
+        // Advance the rebalance if a member was removed. Also do so during the join phase if none
+        // was, because the request may have removed a pending member id that the phase was waiting
+        // for.
         if self.members.len() < before || matches!(self.phase, Phase::Preparing { .. }) {
             self.members_left(now, settings, step);
         }

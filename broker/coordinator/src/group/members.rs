@@ -78,7 +78,7 @@ impl<T> Members<T> {
         }
     }
 
-    /// The generation, or the group's epoch.
+    /// Returns the generation of a classic group, or the group epoch of a KIP-848 group.
     #[must_use]
     pub fn generation(&self) -> i32 {
         match self {
@@ -144,7 +144,8 @@ impl<T> Members<T> {
         }
     }
 
-    /// The latest connection over which a member has committed.
+    /// Returns the id of the newest connection on which the member has committed offsets, for the
+    /// caller to compare and update.
     pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
         match self {
             Self::Classic(members) => members.commit_connection(member_id),

@@ -51,7 +51,8 @@ fn obstacle_to_classic_members(settings: &ConsumerSettings) -> Option<MigrationE
 }
 
 impl<T> Group<T> {
-    /// Why a member of the other protocol cannot join now.
+    /// Returns the reason, if any, why the group cannot admit a member of the protocol that it does
+    /// not currently use (classic or KIP-848).
     pub(crate) fn migration_obstacle(
         &self,
         topics: &dyn Topics,
@@ -136,8 +137,9 @@ impl<T> Group<T> {
         for waiting in classic.take_all_waiting() {
             step.respond(waiting, Err(ErrorCode::RebalanceInProgress));
         }
-        // Restart the sessions: members with pending requests have sent no heartbeats, and this
-        // classic group is restored if the write fails.
+        // Restart the sessions of the classic group, because it is restored if the upgrade's write
+        // fails. Members that were blocked in JoinGroup or SyncGroup sent no heartbeats, and could
+        // otherwise expire at once.
         classic.begin_sessions(now);
         let previous = replace(&mut self.members, Members::Consumer(members));
         let tombstone = previous.protocol_type().and(previous.tombstone(&self.id));
@@ -152,7 +154,8 @@ impl<T> Group<T> {
             .push((tombstone.into_iter().chain(records).collect(), then));
     }
 
-    /// Writes a decision of a KIP-848 group, and downgrades the group if it is ready for that.
+    /// Writes the records of a change to a KIP-848 group. Also downgrades the group to the classic
+    /// protocol if only classic members remain and they are ready.
     pub(super) fn record(
         &mut self,
         changes: Changes,
@@ -198,9 +201,10 @@ impl<T> Group<T> {
         match &mut self.members {
             Members::Classic(members) => {
                 members.tick(now, settings, step);
-                // Check for unassigned partitions here: after a downgrade no leader watches for new
-                // partitions, and a new coordinator does not know that a rebalance was due. This
-                // runs at least once per session timeout.
+                // Normally the group leader notices new partitions and triggers a rebalance. A
+                // group that was downgraded from KIP-848 has no leader yet, so the coordinator
+                // checks for unassigned partitions itself, at least once per session timeout. This
+                // also recovers a rebalance that was due before a failover.
                 let is_unwatched = members.state() == State::Stable && !members.has_leader();
                 if is_unwatched && !is_fully_assigned(members, topics) {
                     members.rebalance(now, settings, step);

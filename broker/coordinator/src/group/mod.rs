@@ -43,8 +43,8 @@ impl Committer {
     }
 }
 
-/// A placeholder connection id for members loaded from another coordinator, whose connections here
-/// may all be stale.
+/// The connection id stored for a member that was loaded from the log after a failover. The
+/// member's newest connection is unknown, so this value makes any connection count as older.
 pub(crate) const UNKNOWN_CONNECTION: u64 = u64::MAX;
 
 /// Converts a timeout in a record, in milliseconds, to a duration.
@@ -65,8 +65,8 @@ pub struct Group<T> {
     pub offsets: Offsets,
     /// The group's next timer deadline.
     pub(crate) due: Option<Monotonic>,
-    /// Keeps an emptied group until the next expiry check. As in Kafka, a tool can then delete its
-    /// offsets first and the group afterwards.
+    /// Whether to keep the group until the next expiry check although it has no members or offsets.
+    /// As in Kafka, a tool can then delete a group's offsets first and the group itself afterwards.
     pub(crate) is_kept: bool,
 }
 
@@ -158,7 +158,8 @@ impl<T> Group<T> {
                 .is_none_or(|topics| topics.contains(topic))
     }
 
-    /// Whether offsets of a topic can be deleted now.
+    /// Checks that OffsetDelete is allowed: the group must be empty, or use the `consumer` protocol
+    /// type so that its subscriptions can be read.
     pub(crate) fn may_delete_offsets(&self) -> Result<(), ErrorCode> {
         let members = &self.members;
         match members.state() == State::Empty || members.protocol_type() == Some(CONSUMER) {

@@ -18,7 +18,8 @@ pub struct Commit {
     pub offset: Offset,
     pub leader_epoch: LeaderEpoch,
     pub metadata: String,
-    /// The retention in OffsetCommit 2 to 4, unless it is left to the broker.
+    /// The retention that the client requested (OffsetCommit v2 to v4), or `None` for the broker's
+    /// default.
     pub retention_ms: Option<i64>,
 }
 
@@ -42,8 +43,8 @@ impl PartitionOffsets {
         !self.staged.is_empty()
     }
 
-    /// Ends a producer's transaction. On commit, its offset takes effect and supersedes the offsets
-    /// staged before it.
+    /// Ends a producer's transaction. If it committed, the producer's pending offset becomes the
+    /// committed one, and other producers' pending offsets from earlier in the log are dropped.
     fn end(&mut self, producer: ProducerId, committed: bool) {
         let found = self
             .staged
@@ -67,7 +68,8 @@ pub struct Offsets {
 }
 
 impl Offsets {
-    /// Applies a committed record, which supersedes all offsets staged before it.
+    /// Applies a non-transactional offset record, or a tombstone if `value` is `None`. It
+    /// supersedes the partition's pending offsets from open transactions.
     pub fn replay(&mut self, topic: String, partition: i32, value: Option<CommittedOffset>) {
         if value.is_some() {
             *self.partition_mut(topic, partition) = PartitionOffsets {
@@ -121,7 +123,7 @@ impl Offsets {
         self.partition(topic, partition)?.committed.as_ref()
     }
 
-    /// Whether nothing is committed, and nothing staged.
+    /// Whether there are no committed offsets, and none pending in an open transaction.
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }

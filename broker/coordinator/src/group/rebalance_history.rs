@@ -125,7 +125,8 @@ impl Rebalance {
 pub struct Rebalances {
     causes: Vec<(String, Change)>,
     more: usize,
-    /// Start times of the last [`TRACKED_REBALANCES`] rebalances that may indicate trouble.
+    /// Start times of the last [`TRACKED_REBALANCES`] rebalances, not counting routine ones such as
+    /// a member leaving cleanly. They are used to detect a group that rebalances too often.
     began: VecDeque<Timestamp>,
     /// The members that joined in the last rebalance.
     newcomers: Vec<String>,
@@ -167,8 +168,9 @@ impl Rebalances {
         }
     }
 
-    /// Whether the causes are routine for consumers that start and close cleanly. Each start still
-    /// counts once, so that restart loops are detected.
+    /// Whether a rebalance with these causes is routine, and so does not count towards a group that
+    /// rebalances too often. A clean leave is routine, and so is a new member's immediate rejoin. A
+    /// first join is not, so that restart loops are still detected.
     fn is_routine(&self, causes: &[(String, Change)]) -> bool {
         let is_routine = |(id, change): &(String, Change)| match change {
             Change::Left => true,
@@ -185,8 +187,9 @@ impl Rebalances {
         self.count
     }
 
-    /// Returns the start of the oldest of the last [`TRACKED_REBALANCES`] suspicious rebalances, or `None`
-    /// if there were fewer.
+    /// Returns when the oldest of the last [`TRACKED_REBALANCES`] rebalances began, not counting
+    /// routine ones such as a member leaving cleanly. Returns `None` if there have not been that
+    /// many.
     #[must_use]
     pub fn tenth_last(&self) -> Option<Timestamp> {
         let first = self.began.front().copied();
@@ -253,8 +256,8 @@ mod tests {
 
     #[test]
     fn a_consumer_that_is_started_and_closed_again_is_no_trouble() {
-        // (the number of other members, how often one member joins and leaves, whether that is
-        // suspicious)
+        // Each row has the number of other members, how many times one member joins and leaves, and
+        // whether the group should then count as rebalancing too often.
         for (others, times, is_trouble) in [(0, 4, false), (3, 9, false), (0, 10, true)] {
             let mut rebalances = Rebalances::default();
             for _ in 0..times {

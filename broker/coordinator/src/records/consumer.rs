@@ -20,8 +20,8 @@ const CURRENT_KEY: i16 = 8;
 const EXPRESSION_KEY: i16 = 16;
 /// The only version of the values; it has compact lengths and tagged fields.
 const VALUE: i16 = 0;
-/// The tag of the assignment epochs beside a topic's partitions. Versions that do not know it skip
-/// it, so it is written at every feature level.
+/// The tagged field, next to a topic's partitions, that stores the epoch in which each was
+/// assigned. Older releases skip unknown tags, so writing it needs no feature level check.
 const ASSIGNMENT_EPOCHS: u32 = 0;
 /// The tag of a member's [`ClassicMetadata`].
 const CLASSIC_METADATA: u32 = 0;
@@ -29,7 +29,7 @@ const CLASSIC_METADATA: u32 = 0;
 /// Partitions by topic. The sets are never empty.
 pub type Partitions = BTreeMap<TopicId, BTreeSet<PartitionIndex>>;
 
-/// A member epoch for each partition.
+/// For each partition of a member, the member epoch in which it was assigned.
 pub type AssignmentEpochs = BTreeMap<(TopicId, PartitionIndex), i32>;
 
 /// Every partition of a set.
@@ -353,7 +353,8 @@ fn get_current(mut input: Decoder) -> Result<Current, WireError> {
     let previous_epoch = input.get_i32()?;
     input.get_i8()?;
     let mut assignment_epochs = AssignmentEpochs::new();
-    // Without a stored epoch, the member is only known to own the partition in its current one.
+    // A record may lack the epoch in which a partition was assigned. Fall back to the member's
+    // current epoch, the only one in which it is known to own the partition.
     let mut note = |partition, stored: Option<i32>| {
         assignment_epochs.insert(partition, stored.unwrap_or(epoch.max(0)));
     };

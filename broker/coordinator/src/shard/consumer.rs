@@ -1,4 +1,4 @@
-//! Shard operations for KIP-848 groups.
+//! The group coordinator's operations on KIP-848 groups.
 //!
 //! Invariant: changes apply in memory immediately, so that the next request sees them, but
 //! responses wait until they are committed.
@@ -107,7 +107,8 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Why a member of the other protocol cannot join this group now.
+    /// Returns the reason, if any, why the group cannot admit a member of the protocol that it does
+    /// not currently use (classic or KIP-848).
     pub fn migration_obstacle(&self, group: &str, now: Now) -> Option<MigrationError> {
         let group = self.groups.get(group)?;
         group.migration_obstacle(&*self.topics, now, &self.settings.consumer)

@@ -29,7 +29,8 @@ impl<T> Machine for Shard<T> {
                     Some(value) => {
                         *members = Members::Classic(Classic::of_record(&group, value, now));
                     }
-                    // The group may have changed its protocol since the write was issued.
+                    // This tombstone deletes only a classic group. If the group has switched to
+                    // KIP-848 by this point in the log, keep its members.
                     None if members.kind() == Kind::Consumer => {}
                     None => *members = Members::new(&group, now),
                 }
@@ -187,7 +188,8 @@ impl<T> Machine for Shard<T> {
     }
 }
 
-/// A write that is pending when the coordinator resigns may never be committed (KAFKA-20634).
+/// Fails the request behind a pending write with NOT_COORDINATOR when the coordinator resigns. It
+/// must not succeed, because the write may never be committed (KAFKA-20634).
 #[cfg_attr(feature = "mutations", without(
     AnswerOutlivesCoordinator if let Then::Response(token) = then
         => fx.responses.push((token, Ok(Response::Done)))

@@ -1,4 +1,4 @@
-//! Shard operations on committed offsets.
+//! The group coordinator's operations on committed offsets.
 //!
 //! Invariant: a delayed commit never rewinds a group, and deletions and expiry take effect only
 //! through the log. Stable offsets are returned only by a coordinator that was still the leader
@@ -53,9 +53,9 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Whether the member has already committed on a newer connection, which makes this request
-    /// stale. A new coordinator does not know the member's latest connection, so it treats the
-    /// first request as stale, and a retry succeeds.
+    /// Whether this commit arrived on an older connection than one on which the member has already
+    /// committed, so that it may be a delayed request. After a failover the member's newest
+    /// connection is unknown, so this is true for its first commit and false for a retry.
     fn is_superseded(&mut self, group: &str, who: &Committer) -> bool {
         let group = self.groups.get_mut(group);
         let Some(newest) = group.and_then(|group| group.members.commit_connection(&who.member_id))
@@ -95,8 +95,8 @@ impl<T> Shard<T> {
     }
 
     /// Handles OffsetFetch. A deposed coordinator could return stale offsets and cause
-    /// reprocessing, so `stable` offsets are returned only after a write issued after the request
-    /// has committed.
+    /// reprocessing. So if the client requires stable offsets, the coordinator first proves that it
+    /// still leads: it writes a no-op record, and responds once that is committed.
     #[cfg_attr(feature = "mutations", without(
         OffsetsUnconfirmed
             => fx.responses.push((token, self.find_offsets(group, &wanted).map(Response::Offsets)))
@@ -173,12 +173,12 @@ impl<T> Shard<T> {
         now.is_none_or(|(id, _)| offset.is_of(id))
     }
 
-    /// Deletes the offsets of topics that the group does not subscribe to. Returns one result per
-    /// partition.
+    /// Handles OffsetDelete for the partitions in `which`, and returns one result per partition.
+    /// Offsets of topics that the group subscribes to are not deleted.
     ///
     /// # Errors
-    /// If the group does not exist, or its members' subscriptions are unknown. `token` still gets a
-    /// response.
+    /// If the group does not exist, or its members' subscriptions are unknown. The error is also
+    /// queued in `fx` as the response to `token`.
     pub fn delete_offsets(
         &mut self,
         group: &str,
@@ -215,8 +215,9 @@ impl<T> Shard<T> {
         Ok(deleted.unwrap_or_default())
     }
 
-    /// Deletes the offsets of deleted topics, even if they were recreated. An offset without a
-    /// topic id is deleted if its topic's name is in `deleted`.
+    /// Deletes the offsets that belong to deleted topics. If a topic of the same name exists again,
+    /// an offset's topic id shows whether it belongs to the old one. An offset without a topic id
+    /// is then deleted only if the name is in `deleted`.
     pub fn forget_deleted(&mut self, deleted: &BTreeSet<String>, fx: &mut Effects<T>) {
         let topics = Arc::clone(&self.topics);
         let is_there = |name: &str, offset: &CommittedOffset| match topics.find(name) {

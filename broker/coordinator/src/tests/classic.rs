@@ -135,7 +135,7 @@ fn a_leave_that_removes_nobody_begins_no_rebalance() {
     }
 }
 
-/// Checks which requests are fenced in a stable group of generation g.
+/// A stable group rejects requests from unknown members and from any generation but its own.
 #[test]
 fn who_is_not_of_the_generation_is_refused() {
     let mut world = World::new();
@@ -307,7 +307,9 @@ fn who_waits_when_leadership_ends_is_sent_to_the_next_coordinator() {
     assert_eq!(world.committed(), None, "its record was not in the log");
 }
 
-/// The connection on which a member committed is not persisted.
+/// After a failover, the new coordinator cannot tell whether a commit comes from a connection that
+/// the member has abandoned. If the member's first commit lowers its offset, it is refused once,
+/// and the retry succeeds.
 #[test]
 fn a_member_tells_a_new_coordinator_twice_that_it_goes_back() {
     let refused = Err(ErrorCode::RequestTimedOut);
@@ -327,8 +329,8 @@ fn a_member_tells_a_new_coordinator_twice_that_it_goes_back() {
     }
 }
 
-/// After a pause, the coordinator receives commits from connections that their clients have
-/// abandoned.
+/// A commit that arrives late, on a connection that its member has since replaced, is refused if it
+/// would lower the group's offset. Other commits are accepted.
 #[test]
 fn a_connection_that_a_member_gave_up_cannot_take_the_group_back() {
     let mut world = World::new();

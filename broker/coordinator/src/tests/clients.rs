@@ -51,8 +51,8 @@ pub struct Client {
     unsure: bool,
     next: Next,
     protocol: Option<String>,
-    /// The number of partitions that this client assigned as leader. It rejoins if the topic has a
-    /// different number.
+    /// The topic's partition count when this client last computed the assignment as group leader.
+    /// The client rejoins if the count changes.
     led: Option<usize>,
 }
 
@@ -85,8 +85,8 @@ impl Client {
         }
     }
 
-    /// Sends its next request, or handles the pending response. `unique` is used for a new member
-    /// id.
+    /// Makes the client send its next request or handle its pending response. `unique` is used to
+    /// build a new member id. If `is_heard` is false, the response is lost.
     pub fn step(&mut self, world: &mut World, unique: String, is_heard: bool) {
         match self.style {
             Style::Consumer => self.consumer_step(world, unique, is_heard),

@@ -19,7 +19,8 @@ fn code(world: &mut World, token: u32) -> ErrorCode {
     world.outcome(token).unwrap().err().unwrap_or(Accepted)
 }
 
-/// Sends each request of each row to a group of its own.
+/// Checks the four expected responses of each row. `group` builds a fresh group for each commit, so
+/// that the requests do not affect each other.
 fn check(group: impl Fn() -> World, rows: &[Row<'_>]) {
     for &(member_id, instance_id, generation, expected) in rows {
         let committer = |classic_only| Committer {
@@ -170,8 +171,8 @@ fn the_empty_group_id_can_store_offsets() {
     shard.commit("", &who("", -1), commits, 0, now, &mut fx);
     world.take(fx);
     assert_eq!(code(&mut world, 0), Accepted);
-    // A stable OffsetFetch writes a tombstone for the empty group id, which must not delete this
-    // group's offsets.
+    // An OffsetFetch that requires stable offsets confirms leadership by writing a no-op record, a
+    // tombstone for the empty group id. That must not delete the offsets stored under this id.
     world.ask_offset(true);
     for _ in 0..2 {
         assert_eq!(world.shard.offset("", "t", 0).unwrap().offset.0, 7);

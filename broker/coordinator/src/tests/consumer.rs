@@ -102,7 +102,8 @@ fn a_partition_moves_only_when_it_was_given_back() {
     assert_eq!(world.shard.describe(GROUP).unwrap().state, State::Stable);
 }
 
-/// Checks which heartbeats are fenced in a group where member `a` has epoch e.
+/// A heartbeat with an unknown member id, a wrong epoch or an invalid field gets the matching error
+/// code.
 #[test]
 fn who_may_not_speak_is_told_why() {
     let (mut world, topic) = world();
@@ -527,7 +528,8 @@ fn an_empty_group_and_its_offsets_expire_after_the_retention() {
     assert!(world.shard.is_empty());
 }
 
-/// The members' subscriptions, and how many partitions each is assigned.
+/// Each row has an assignor, the topics that each member subscribes to, and the number of
+/// partitions that each member should receive.
 #[test]
 fn assignors_share_everything_out_and_evenly() {
     let topic = |n: u128| TopicId(uuid::Uuid::from_u128(n));

@@ -85,7 +85,8 @@ impl Run {
         self.world.learn();
     }
 
-    /// Whether a client's transactions may commit a partition.
+    /// Whether the group would accept a transactional offset commit for `partition` from this
+    /// client.
     pub fn may_commit(&self, client: &Client, partition: i32) -> bool {
         let commits = [Commit {
             partition,

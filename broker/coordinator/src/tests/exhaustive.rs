@@ -134,8 +134,8 @@ impl Run {
     }
 
     fn check(&self, events: &[Event]) {
-        // Each member's assignment is its own id, so no other member may receive it in the same
-        // generation.
+        // No two members may hold the same assignment in one generation. The test's leader gives
+        // each member its own id as its assignment, so a duplicate means that one was misdelivered.
         let distinct: BTreeSet<_> = self.told.iter().collect();
         for (generation, assignment) in &distinct {
             let owners = self

@@ -76,7 +76,8 @@ fn a_rolling_restart_moves_a_group_both_ways_and_fails_no_commit() {
                 run.step(event);
                 for _ in 0..20 {
                     run.round(&[event]);
-                    // A classic group starts a rebalance anew after a failover, in any version.
+                    // Fail over only while the group uses KIP-848. A classic group would restart
+                    // its rebalance after a failover, which has nothing to do with migration.
                     if fails_over && kind(&run.world) == Kind::Consumer {
                         run.step(Event::FailOver);
                     }
@@ -84,8 +85,9 @@ fn a_rolling_restart_moves_a_group_both_ways_and_fails_no_commit() {
                         assert_eq!(client.fenced, 0, "{case:?} {event:?}");
                         let mut owned = client.owned.iter();
                         let commits = owned.all(|partition| run.may_commit(client, *partition));
-                        // In a classic group, a new generation begins before its members learn of
-                        // it.
+                        // Members must always be able to commit the partitions that they own. A
+                        // classic group is exempt, because its new generation begins before the
+                        // members learn of it.
                         let is_classic = kind(&run.world) == Kind::Classic;
                         assert!(commits || is_classic, "{case:?} {event:?} {client:?}");
                     }
@@ -137,7 +139,8 @@ fn a_new_coordinator_finishes_the_rebalance_of_a_downgrade() {
 fn a_downgrade_waits_until_the_classic_members_share_an_epoch() {
     let mut run = group(&[Style::Eager, Style::Cooperative], false);
     let passing = run.world.stand(joins("passing")).unwrap();
-    // Only the first classic member has rejoined when the other protocol's member leaves again.
+    // Let only the first classic member rejoin before the KIP-848 member leaves. The two classic
+    // members then have different epochs, so the group must not be downgraded yet.
     (0..3).for_each(|_| run.step(Event::Beat(0)));
     assert!(run.clients[0].epoch > run.clients[1].epoch);
     let leaves = Heartbeat {
@@ -178,8 +181,9 @@ fn an_upgrade_tells_waiting_members_to_join_again() {
 fn the_policy_and_the_feature_level_decide_which_conversions_happen() {
     use MigrationError::{FeatureLevel, Policy};
     use MigrationPolicy::{Bidirectional, Disabled, Downgrade, Upgrade};
-    // The error for a KIP-848 member that joins a classic group, the error for a classic member
-    // that joins a KIP-848 group, and that group's type after its KIP-848 member has left.
+    // Each row has the migration policy, whether the feature level allows mixed groups, and three
+    // expectations: the error for a KIP-848 member joining a classic group, the error for a classic
+    // member joining a KIP-848 group, and the latter group's type once its KIP-848 member has left.
     for (policy, level_allows, upgrade, entry, after) in [
         (Bidirectional, true, None, None, Kind::Classic),
         (Upgrade, true, None, None, Kind::Consumer),
@@ -289,7 +293,8 @@ fn mixed() -> World {
 #[test]
 fn classic_requests_to_a_mixed_group_are_validated() {
     use ErrorCode::{FencedInstanceId, IllegalGeneration, RebalanceInProgress, UnknownMemberId};
-    // The response to Heartbeat and SyncGroup, and to OffsetCommit v8.
+    // Each row has a request's member id, instance id and generation, then the error expected from
+    // both Heartbeat and SyncGroup, and the result expected from OffsetCommit v8.
     for (id, instance, generation, expected, commit) in [
         ("one-c", None, 1, RebalanceInProgress, Ok(())),
         ("one-c", Some("one"), 1, RebalanceInProgress, Ok(())),

@@ -30,7 +30,8 @@ fn what_is_committed_is_seen_when_it_is_in_the_log_and_survives_a_failover() {
     assert_eq!(world.shard.offset(GROUP, "t", 0).cloned(), before);
 }
 
-/// A replaced coordinator that is unaware of it may have older offsets than its successor.
+/// A deposed coordinator may not know that its offsets are stale. So an OffsetFetch that requires
+/// stable offsets gets them only after a write has confirmed the coordinator's leadership.
 #[test]
 fn who_begins_at_an_offset_hears_it_from_who_still_coordinates() {
     use ErrorCode::{CoordinatorNotAvailable, NotCoordinator, UnstableOffsetCommit};
@@ -176,7 +177,8 @@ fn offsets_expire_only_when_nobody_needs_them() {
 
 #[test]
 fn the_retention_of_a_commit_replaces_that_of_the_broker() {
-    // The commit's retention, and for how many whole minutes of the next ten its offset is kept.
+    // Each row has the retention that the commit requests, and the number of whole minutes for
+    // which its offset should survive. The test observes ten minutes.
     for (retention_ms, minutes) in [
         (None, 2),
         (Some(330_000), 5),
@@ -258,7 +260,8 @@ fn a_deleted_topic_leaves_no_offsets_whoever_looked_after_the_group() {
         (true, true, Some(1), Some(5)),
         (false, true, Some(2), None),
         (false, false, None, None),
-        // Earlier releases stored the offset without a topic id.
+        // This offset has no topic id, as in earlier releases, and the coordinator missed the
+        // deletion. It cannot tell that the topic was recreated, so the offset survives.
         (false, false, Some(2), Some(5)),
     ] {
         let mut world = World::new();

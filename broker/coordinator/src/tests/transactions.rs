@@ -45,7 +45,8 @@ fn happen(world: &mut World, event: Event, offset: i64) {
     }
 }
 
-/// The log position of each committed or pending record, and whether it is committed.
+/// Returns the log position of each record that was not aborted, with `true` if it is committed and
+/// `false` if its transaction is still open.
 fn candidates(log: &[Logged]) -> Vec<(usize, bool)> {
     let ended = |producer: &ProducerId, from: usize| {
         log[from..].iter().find_map(|logged| match logged {
@@ -148,8 +149,8 @@ fn a_member_that_its_group_has_given_up_commits_in_no_transaction() {
         let expected = refused.map_or(Ok(Response::Done), Err);
         assert_eq!(world.outcome(asked), Some(expected), "{who:?}");
     }
-    // The next generation begins only when every member has rejoined. Until then they own their
-    // partitions.
+    // While a rebalance waits for members to rejoin, they still own their partitions, so a
+    // transactional commit from the old generation must succeed.
     world.join(member("late"));
     let during = world.stage(1, &of(&ids[0], generation), 6);
     assert_eq!(world.outcome(during), Some(Ok(Response::Done)));
@@ -188,7 +189,8 @@ fn what_an_open_transaction_may_change_does_not_expire() {
     assert!(world.shard.groups.is_empty());
 }
 
-/// A topic is deleted and recreated, while a transaction has an offset of the new topic.
+/// A topic is deleted and recreated, and an open transaction commits an offset for the new topic.
+/// Cleaning up the old topic's offsets must not remove that one.
 #[test]
 fn a_deleted_topic_takes_no_offset_of_its_successor_along() {
     let mut world = World::new();

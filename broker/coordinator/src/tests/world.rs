@@ -55,7 +55,7 @@ pub struct World {
     pub log: Vec<Logged>,
     pub responses: Vec<(u32, Outcome)>,
     pub rebalances: Vec<Rebalance>,
-    /// Writes that wait while `held`.
+    /// The writes that the test is holding back. If `None`, writes commit at once.
     pub held: Option<Vec<Write>>,
     pub topics: Cluster,
     next: u32,
@@ -333,8 +333,9 @@ impl World {
             .collect();
         let mut joined = Vec::new();
         let mut waiting = tokens;
-        // With a delay of 0, the first member completes a rebalance alone and then rejoins, as a
-        // client does.
+        // With no initial rebalance delay, the first member completes a generation alone before the
+        // others join. Make members rejoin, as real clients do, until all are in the same
+        // generation.
         for _ in 0..=count {
             for token in std::mem::take(&mut waiting) {
                 match self.outcome(token) {

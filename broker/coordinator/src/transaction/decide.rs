@@ -9,8 +9,9 @@ use super::{
     LAST_EPOCH, NO_EPOCH, Partitions, Producer, RAISES_EPOCHS, Settings, State, Transaction,
 };
 
-/// A request to the transaction coordinator. `fresh` is an unused producer id; without one the
-/// result may be [`Response::NeedsId`].
+/// A request to the transaction coordinator. `Init` and `End` may need a new producer id, which the
+/// caller supplies in their `fresh` field. If it is needed but absent, the result is
+/// [`Response::NeedsId`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Init(Init),
@@ -94,8 +95,9 @@ pub enum Response {
     NeedsId,
 }
 
-/// For this long after a transaction, an empty commit gets CONCURRENT_TRANSACTIONS, as in Kafka
-/// while it writes the markers.
+/// For this many milliseconds after a transaction ends, a commit with no open transaction gets the
+/// retriable CONCURRENT_TRANSACTIONS instead of a fatal error. Kafka responds that way while it is
+/// still writing the previous transaction's markers.
 const JUST_ENDED_MS: std::ops::Range<i64> = 0..1000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -165,8 +167,8 @@ impl Transaction {
         let is_last = expected.epoch == self.last_epoch;
         match expected.id == self.producer.id {
             true => is_last || expected.epoch == self.producer.epoch,
-            // The old id's epochs are exhausted, and the response with the new id may have been
-            // lost.
+            // Also accept the previous producer id if its epochs ran out. The producer may have
+            // missed the response that gave it the new id.
             false => is_last && expected.id == self.previous_id && expected.epoch >= LAST_EPOCH,
         }
     }
@@ -181,8 +183,8 @@ impl Transaction {
     fn init(&self, init: &Init, now: Timestamp) -> Decision {
         let is_fenced = match init.expected {
             None => false,
-            // Require the exact epoch, so that a delayed request from before the transaction cannot
-            // abort it.
+            // InitProducerId aborts an open transaction, so require the exact epoch. A delayed
+            // request from before the transaction began must not abort it.
             Some(expected) if self.state == State::Ongoing => expected != self.producer,
             Some(expected) => !self.is_of(expected),
         };
@@ -208,7 +210,8 @@ impl Transaction {
         };
         let is_current = init.expected.is_none_or(|expected| expected == current);
         if !is_current && current.epoch <= LAST_EPOCH {
-            // A retry after a lost response: keep the epoch.
+            // The producer sent its previous epoch, so it is retrying after a lost response. The
+            // epoch was already bumped for it, and is not bumped again.
         } else if current.epoch >= LAST_EPOCH {
             let Some(id) = init.fresh else {
                 return Decision::Response(Ok(Response::NeedsId));
@@ -255,8 +258,10 @@ impl Transaction {
         })
     }
 
+    /// Checks that `producer` has the current id and epoch of this transactional id.
+    ///
     /// # Errors
-    /// If the producer id or epoch is not the current one.
+    /// INVALID_PRODUCER_ID_MAPPING for another id; PRODUCER_FENCED for another epoch.
     pub(super) fn is_from(&self, producer: Producer) -> Result<(), ErrorCode> {
         if producer.id != self.producer.id {
             Err(ErrorCode::InvalidProducerIdMapping)
@@ -286,7 +291,8 @@ impl Transaction {
         let is_over = !self.state.is_prepared() && self.state.outcome().is_some();
         let is_again = match asks.id == current.id {
             true => asks.epoch.0.checked_add(1) == Some(current.epoch.0),
-            // The previous id's epochs were exhausted, and the current id replaced it.
+            // A request with another producer id is a retry only if the original EndTxn used up
+            // that id's last epoch, so that the current id replaced it.
             false => {
                 is_over
                     && (asks.id, asks.epoch) == (self.previous_id, LAST_EPOCH)
@@ -297,18 +303,20 @@ impl Transaction {
             return Decision::refuse(ErrorCode::InvalidProducerIdMapping);
         }
         match self.state.outcome() {
-            // A newer producer or an operator ended the transaction.
+            // The request looks like a retry because it is one epoch behind. But a newer producer
+            // or an operator caused that epoch bump, so this producer is fenced.
             Some(_) if is_again && asks.epoch != self.last_epoch => {
                 Decision::refuse(ErrorCode::ProducerFenced)
             }
             Some(outcome) if is_again && outcome == end.is_commit => self.is_ended_already(end),
             Some(_) if is_again => Decision::refuse(ErrorCode::InvalidTxnState),
             _ if asks != current => Decision::refuse(ErrorCode::ProducerFenced),
-            // The request ends a transaction that never began here, while the previous one is still
-            // completing.
+            // The previous transaction's markers are still being written. This request already has
+            // the new epoch, so it ends a next transaction that has no partitions, and must wait.
             _ if self.state.is_prepared() => Decision::Wait,
-            // Right after a transaction, Java's producer can send the next commit ahead of its
-            // records. After a retriable error, it sends the records first.
+            // Right after a transaction ends, the Java producer can send the next commit before
+            // that transaction's records, so no transaction is open yet. Return a retriable error,
+            // which makes it send the records first and then commit again.
             Some(_)
                 if end.is_commit && JUST_ENDED_MS.contains(&now.millis_since(self.updated_at)) =>
             {
@@ -378,8 +386,9 @@ impl Transaction {
         end.version >= RAISES_EPOCHS
     }
 
-    /// Aborts the open transaction and bumps the epoch. If `goes_on`, the producer can obtain the
-    /// new epoch by presenting its old one, in InitProducerId or a version 2 abort.
+    /// Aborts the open transaction and bumps the epoch. If `goes_on` is true, the same producer may
+    /// continue: it obtains the new epoch by sending its old one in InitProducerId, or in an EndTxn
+    /// abort under transaction version 2.
     pub(super) fn fence(&self, goes_on: bool, now: Timestamp) -> Self {
         let mut next = self.clone();
         next.state = State::PrepareAbort;

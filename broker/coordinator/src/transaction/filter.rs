@@ -14,8 +14,8 @@ use crate::expression::{Alphabet, compile};
 pub struct Filter {
     pub states: Vec<State>,
     pub producers: Vec<ProducerId>,
-    /// Matches ids whose last transaction began longer ago than this, or that have had none, as in
-    /// Kafka.
+    /// Matches ids whose latest transaction began more than this long ago. As in Kafka, ids that
+    /// have never had a transaction match too.
     pub open_for: Option<Duration>,
     /// A regex that must match the whole id.
     pub pattern: Option<Regex>,

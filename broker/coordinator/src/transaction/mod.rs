@@ -95,7 +95,8 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub producer: Producer,
-    /// The id with which the last transaction ended.
+    /// The producer id with which the last transaction ended. If a new id has replaced it since,
+    /// this identifies retries that still carry the old one.
     pub previous_id: ProducerId,
     /// The producer id to switch to after this transaction, because the current id's epochs are
     /// exhausted.

@@ -19,14 +19,15 @@ use super::{
 use crate::event_limiter::EventLimiter;
 use crate::machine::{self, Machine, Write};
 
-/// How long a request waits for the previous operation before it fails with
-/// CONCURRENT_TRANSACTIONS. A client's retry would take longer.
+/// How long a request waits for the previous operation on its transactional id before it fails with
+/// CONCURRENT_TRANSACTIONS. A short wait here is faster than the client's backoff and retry.
 const MAX_WAIT: Duration = Duration::from_millis(100);
 
 /// Maximum tombstones per batch when ids expire.
 const EXPIRY_BATCH_SIZE: usize = 1000;
 
-/// The output of one or more calls.
+/// The responses, log writes and events that the transaction coordinator produces for its caller to
+/// act on.
 pub type Effects<T> = machine::Effects<T, Response, Event>;
 
 /// Requests that wait for the previous operation. Those that add partitions for the same producer
@@ -42,7 +43,8 @@ struct Waiting<T> {
 #[derive(Clone, Debug)]
 enum Then<T> {
     Response(Vec<T>, Response),
-    /// Process this request again, now that the blocking transaction is being aborted.
+    /// The write began aborting an open transaction that blocked this request. Process the request
+    /// again.
     Retry(Waiting<T>),
     /// Report the producer as fenced, and respond to any abort requests.
     Fence(FenceReason, Vec<T>),
@@ -164,8 +166,8 @@ impl<T> Shard<T> {
         let Request::Add(add) = &waiting.request else {
             return entry.waiting.push(waiting);
         };
-        // Partition leaders send these concurrently when a transaction begins, so merge them into
-        // one write.
+        // When a transaction begins, several partition leaders send AddPartitionsToTxn for it at
+        // once. Merge requests from the same producer, so that they need only one write.
         for other in &mut entry.waiting {
             if let Request::Add(known) = &mut other.request
                 && (known.producer, known.version) == (add.producer, add.version)
@@ -226,13 +228,15 @@ impl<T> Shard<T> {
                     .extend(tokens.map(|token| (token, Ok(response))));
             }
             (Then::Retry(waiting), [(id, aborted), ..]) => {
-                // A producer that bumps its own epoch is not reported as fenced.
+                // Report the old producer as fenced only if a new one took over, which sends no
+                // producer id. Otherwise the producer merely bumped its own epoch.
                 if waiting.request.producer().is_none()
                     && let Some(aborted) = aborted
                 {
                     self.report_fenced(id, aborted.fenced(), FenceReason::TakenOver, now, fx);
                 }
-                // Queue this request ahead of later ones, whose producer it may be about to fence.
+                // Put this InitProducerId at the front of the queue. Requests that arrived later
+                // may come from the producer that it is about to fence.
                 self.with_waiters.insert(id.clone());
                 let entry = self.ids.entry(id.clone()).or_default();
                 entry.waiting.insert(0, waiting);
@@ -355,8 +359,9 @@ impl<T> Shard<T> {
         let Some(complete) = known.map(|known| known.complete(now.wall)) else {
             return;
         };
-        // The next transaction's first request is often waiting already. Opening that transaction
-        // here saves a replicated write.
+        // The next transaction's AddPartitionsToTxn is often waiting already. If so, open that
+        // transaction in the same write that completes this one, which saves a replication round
+        // trip.
         let first = entry.waiting.first().map(|waiting| &waiting.request);
         let add = first.filter(|request| matches!(request, Request::Add(_)));
         let opening = add.map(|add| decide(Some(&complete), add, now.wall));
@@ -505,7 +510,8 @@ impl<T> Machine for Shard<T> {
             Ok(()) => self.follow(&changes, then, now.wall, fx),
             Err(error) => refuse(then, error, fx),
         }
-        // Each id is processed once, with its last change.
+        // One write can change a transactional id twice, by completing a transaction and opening
+        // the next. Keep only the last change for each id.
         let mut latest = BTreeMap::new();
         latest.extend(changes);
         for (id, next) in latest {

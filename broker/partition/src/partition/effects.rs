@@ -41,7 +41,8 @@ pub struct Effects<T = ProduceToken> {
     pub replicas_changed: bool,
     /// A truncation to report as an event.
     pub truncated: Option<Truncation>,
-    /// The outcomes of salvaging records before a truncation or deletion.
+    /// The results of copying records aside for recovery (salvage) before a truncation or deletion
+    /// removed them.
     pub set_aside: Vec<SalvageOutcome>,
     /// An error to log: the leader's records did not fit this log and were not appended. The
     /// follower checks for divergence again.

@@ -41,8 +41,9 @@ pub enum ProduceError {
 }
 
 impl ProduceError {
-    /// Whether the batch was rejected for a sequence gap. Only a confirmed leader may report this,
-    /// because a deposed leader's log may be missing batches.
+    /// Whether the batch was rejected for a gap in its producer's sequence numbers. The client may
+    /// be told so only after the controllers confirm that this replica still leads, because a
+    /// deposed leader's log may lack batches that its successor accepted.
     pub fn is_gap(&self) -> bool {
         matches!(self, Self::Refused(AppendError::OutOfOrderSequence { .. }))
     }

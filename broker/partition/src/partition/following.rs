@@ -129,9 +129,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.reconciled_epoch = Some(follower.leader_epoch());
         self.learn_high_watermark(fetched.high_watermark, fx);
         let log_start = fetched.log_start.min(self.high_watermark);
-        // The new log start is not synced here, because that would stall the fetches of other
-        // partitions. The leader resends it after a restart, and retention persists it before
-        // deleting anything.
+        // Raise the log start in memory only, because an fsync here would stall the fetches of
+        // other partitions. That is safe: the leader sends the value again after a restart, and
+        // retention persists it before deleting any segment.
         if log_start > self.log.start_offset()
             && let Err(error) = self.log.raise_start(log_start)
         {
@@ -154,8 +154,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Salvages the whole log and restarts it at the leader's log `start`, so that a broker restart
-    /// cannot bring the old records back.
+    /// Copies the whole log aside for recovery, then empties it so that it begins at `start`, the
+    /// leader's log start offset. The reset is durable, so a broker restart cannot bring the old
+    /// records back.
     ///
     /// Used when this log lies entirely below `start` and has not been compared with the leader's
     /// since an unclean election, so it is unknown which records the two shared.
@@ -180,10 +181,10 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Appends fetched records.
     ///
-    /// After DeleteRecords, the leader's log may start in the middle of a batch, and a fetch from
-    /// there returns the whole batch. If this log has nothing beyond the leader's start, it
-    /// restarts with that batch. Its old records are deleted anyway, and the leader may no longer
-    /// know where their epoch ended.
+    /// After DeleteRecords, the leader's log may start in the middle of a batch. A fetch from there
+    /// returns the whole batch, which begins before this log's end. If this log has no records
+    /// beyond the leader's start, it is emptied and begins again with that batch. Nothing is lost,
+    /// because the leader has deleted those records too.
     fn append_fetched(
         &mut self,
         fetched: &Fetched,
@@ -247,8 +248,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.truncate_from(first_cut, cut, before, now, fx);
     }
 
-    /// Truncates even if no record is removed, because epochs that start at that offset must be
-    /// removed too (KAFKA-10706).
+    /// Truncates the log from `first_cut` on. This runs even if no record is removed, because
+    /// leader epochs that start at that offset must still be dropped from the epoch cache
+    /// (KAFKA-10706).
     #[cfg_attr(feature = "mutations", without(
         EmptyEpochsStay if before.log_end <= first_cut => fx.fetcher_ready = true
     ))]
@@ -299,12 +301,12 @@ impl<D: Dir, T> Partition<D, T> {
         fx.fetcher_ready = true;
     }
 
-    /// Salvages the records from `first` on before they are removed, if they predate the
-    /// partition's last unclean election. Such records may be committed, and no other replica may
-    /// have them.
+    /// Salvages the records from `first` on, which means copying them aside before they are
+    /// removed, if they predate the partition's last unclean election. Such records may be
+    /// committed, and this may be their only copy.
     ///
     /// An ordinary truncation removes only uncommitted records. One that removes committed records
-    /// indicates a damaged disk, here or on the leader, and is salvaged too.
+    /// indicates a damaged disk, here or on the leader, so those records are salvaged too.
     #[cfg_attr(feature = "mutations", without(CutWithoutSalvage => Ok(())))]
     pub(super) fn set_aside(
         &mut self,

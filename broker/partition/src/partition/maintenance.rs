@@ -81,9 +81,9 @@ impl<D: Dir, T> Partition<D, T> {
         Checkpoint {
             // Never checkpoint beyond what would survive a power failure.
             high_watermark: self.high_watermark.min(flushed_end),
-            // A log that ends before its checkpointed start is taken to have lost records, so cap
-            // the start at the flushed end. With page-cache durability this is unnecessary: such a
-            // replica never counts as intact after a power failure.
+            // Recovery assumes data loss if a log ends before its checkpointed start offset, so cap
+            // that offset at the flushed end. Page-cache durability needs no cap, because after a
+            // power failure such a replica is assumed to have lost data anyway.
             log_start: match self.terms.durability {
                 Durability::Flushed => start.min(flushed_end),
                 Durability::PageCache => start,
@@ -137,7 +137,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Plans a scan of the next segment whose tombstone expiry is unknown.
+    /// Plans a scan of the next segment for which it is not yet known when its tombstones expire.
+    /// That time is called the segment's horizon.
     pub fn plan_horizon_scan(&self) -> Option<HorizonScan<D>> {
         match self.role {
             Role::Failed(_) => None,

@@ -98,7 +98,8 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Whether the records before `until` are invisible only because they are not flushed yet.
+    /// Whether a local flush is all that the high watermark needs to reach `until`. That is so only
+    /// on a leader that has no in-sync follower and requires none.
     pub fn awaits_only_flush(&self, until: Offset) -> bool {
         self.leader().is_some_and(|it| it.awaits_only_flush(until))
     }
@@ -118,9 +119,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Holds back a sequence gap error from [`Self::append`] (see [`ProduceError::is_gap`]) until
-    /// the controllers confirm that this replica still leads. `token` completes with `Ok` if the
-    /// original error stands, or with the error to return instead.
+    /// Delays the response to a produce that [`Self::append`] rejected for a sequence gap, until
+    /// the controllers confirm that this replica still leads. `token` then completes with `Ok`,
+    /// meaning that the caller may send the gap error. If it completes with an error, the caller
+    /// sends that one instead.
     #[cfg_attr(feature = "mutations", without(
         GapsUnconfirmed if matches!(self.role, Role::Leader(_))
             => fx.completed.push((token, Ok(())))

@@ -56,10 +56,10 @@ pub struct ReadSpec {
 }
 
 impl ReadSpec {
-    /// Whether records may be sent to this reader zero-copy, although a truncation could change
-    /// them in flight. Consumers get committed records, which are protected. A follower whose log
-    /// has reached this epoch accepts only this epoch's batches and checks their CRC, so it rejects
-    /// changed bytes.
+    /// Whether records may be sent to this reader straight from the file (zero-copy). The risk is
+    /// that a truncation overwrites them during the send. Consumers are safe, because they read
+    /// only committed records. So is a follower whose log has reached the current leader epoch: it
+    /// checks each batch's epoch and CRC, and rejects overwritten bytes.
     fn allows_zero_copy(&self) -> bool {
         let is_in_epoch = self.last_fetched_epoch.is_some()
             && self.last_fetched_epoch == self.current_leader_epoch;

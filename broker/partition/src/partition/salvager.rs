@@ -30,7 +30,7 @@ impl fmt::Debug for Stopwatch {
     }
 }
 
-/// Why records are being salvaged.
+/// Why records are being salvaged, that is, copied aside before the replica loses them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SalvageReason {
     /// The log is truncated where it diverges from the leader's.
@@ -56,12 +56,14 @@ pub(super) struct Loss {
     pub(super) why: SalvageReason,
 }
 
-/// A topic's salvage settings.
+/// A topic's settings for salvage, which copies records aside before an unclean election truncates
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SalvagePolicy {
     /// `salvage.enable`.
     pub enable: bool,
-    /// `salvage.retention.bytes`, which also caps the size of a single item. `None` means no limit.
+    /// `salvage.retention.bytes`, which also caps the size of each saved copy of truncated records.
+    /// `None` means no limit.
     pub item_bytes: Option<u64>,
 }
 
@@ -74,12 +76,12 @@ impl Default for SalvagePolicy {
     }
 }
 
-/// The destination and limits for salvaged records.
+/// Copies records aside before a replica loses them, within limits on size and time.
 #[derive(Clone, Debug)]
 pub struct Salvager<D> {
     /// The salvage directory beside the log.
     pub dir: D,
-    /// The maximum size of an item, in bytes.
+    /// The maximum size of one saved copy of truncated records, in bytes.
     pub item_bytes: u64,
     /// The time limit for copying, measured from the start of the operation that triggered it.
     pub copy_max: Duration,
@@ -87,7 +89,7 @@ pub struct Salvager<D> {
 }
 
 impl<D: Dir> Salvager<D> {
-    /// Salvages the records that `log` is about to lose.
+    /// Copies the records that `log` is about to lose into the salvage directory.
     ///
     /// # Errors
     /// As [`Log::set_aside`].

@@ -28,7 +28,7 @@ pub(super) struct Replica {
     seconds: u64,
     pub(super) completed: Vec<(&'static str, Option<ErrorCode>)>,
     proposals: Vec<IsrProposal>,
-    /// The effects of the last step, except those collected above.
+    /// The effects of the last step, apart from those moved to `completed` and `proposals`.
     pub(super) last: Effects<&'static str>,
 }
 
@@ -393,7 +393,8 @@ fn a_page_cache_topic_flushes_after_four_mebibytes() {
     let mut leader = page_cache_leader();
     let mut flushed_after = Vec::new();
     for batches in 1..=10 {
-        // Just under a megabyte.
+        // A batch of 45,000 records is just under a megabyte, so every fifth one should trigger a
+        // flush.
         leader.append(45_000).unwrap();
         if leader.last.write_behind {
             flushed_after.push(batches);
@@ -454,7 +455,8 @@ fn unflushed_records_are_flushed_when_durability_is_raised() {
     assert!(leader.last.log_dirty);
 }
 
-/// The leader is deposed while a produce is pending.
+/// A produce that waits for replication fails with NOT_LEADER_OR_FOLLOWER when the leader epoch
+/// changes, even if the same broker leads the new epoch.
 #[test]
 fn a_parked_produce_dies_with_its_epoch() {
     let mut leader = Replica::new(1, terms(1));
@@ -532,8 +534,8 @@ fn a_gap_is_refused_when_the_leader_is_confirmed() {
         2,
         "for what it has already"
     );
-    // This produce arrived after that confirmation was requested, so the confirmation does not
-    // cover it.
+    // This second produce arrives after the leader asked the controllers to confirm its leadership.
+    // Their reply must release only the first produce's error.
     leader.park_refusal(60, "two");
     assert_eq!(leader.proposals.len(), 1, "one is on its way");
     let first = leader.proposals[0].number;
@@ -589,7 +591,9 @@ fn an_added_replica_detects_duplicates_of_earlier_writes() {
     assert!(!next.duplicate && next.base_offset == second.until);
 }
 
-/// A leader dies with an unreplicated record. The producer retries it on the next two leaders.
+/// A leader dies with an unreplicated record, and the producer retries it. The next leader must
+/// write it once, and later retries must be recognized as duplicates, even after the old leader
+/// returns.
 #[test]
 fn a_dead_leaders_unreplicated_record_is_written_once_by_the_next() {
     let mut old = Replica::new(1, terms(1));
@@ -713,8 +717,9 @@ fn a_new_leader_reports_no_end_offset_until_its_high_watermark_is_known() {
     );
 }
 
-/// Another broker may be the leader by now, and a consumer that never refreshes its metadata would
-/// wait forever.
+/// A leader that cannot reach the controllers returns NOT_LEADER_OR_FOLLOWER to consumers that have
+/// read everything. Another broker may lead by now, and without the error they might never refresh
+/// their metadata.
 #[test]
 fn an_isolated_leader_redirects_consumers_that_have_caught_up() {
     let mut leader = Replica::new(1, terms(1));
@@ -842,7 +847,8 @@ fn nothing_above_the_high_watermark_is_deleted() {
         beyond.err().map(|error| ErrorCode::from(&error)),
         Some(ErrorCode::OffsetOutOfRange)
     );
-    // All records have expired long ago, and they are in one segment.
+    // All records are now past retention. But their one segment extends beyond the high watermark,
+    // so retention must not delete it.
     leader.seconds = 365 * 24 * 3_600;
     let deleted = leader.step(|it, now, fx| it.delete_expired(now, fx));
     assert_eq!(deleted, None);
@@ -1038,8 +1044,8 @@ fn a_restarted_leader_never_resumes_its_epoch() {
     assert_eq!(leader.it.high_watermark(), Offset(1));
 }
 
-/// A bit flips in the leader epoch of the last batch, and the broker restarts. A replica that
-/// trusted that epoch could never lead, and no leader would recognize it.
+/// A bit flip makes the last batch's leader epoch far too high, and the broker restarts. The
+/// replica must still be able to lead in the real, lower epoch.
 #[test]
 fn a_corrupt_leader_epoch_does_not_block_the_replica() {
     let mut replica = Replica::new(1, terms(1));
@@ -1131,8 +1137,8 @@ fn only_records_lost_to_an_unclean_election_are_salvaged() {
     }
 }
 
-/// A corrupt epoch on the leader's disk makes it appear to lack committed records. They must not be
-/// lost.
+/// A corrupt epoch on the leader's disk makes the follower truncate committed records, although
+/// there was no unclean election. The follower must first salvage them, that is, copy them aside.
 #[test]
 fn committed_records_are_salvaged_even_without_an_unclean_election() {
     let mut replica = deposed(None, true);
@@ -1148,7 +1154,8 @@ fn committed_records_are_salvaged_even_without_an_unclean_election() {
         replica.step(|it, now, fx| it.on_epoch_end(&ticket, answer, now, fx));
         assert_eq!(replica.it.log().end_offset(), Offset(end));
         if end == 9 {
-            // The leader's next response differs.
+            // Nothing was truncated yet. Start a new leader epoch, so that the follower asks again
+            // and gets the answer that forces a truncation.
             replica.follow(2, 10, 6);
         }
     }
@@ -1157,7 +1164,8 @@ fn committed_records_are_salvaged_even_without_an_unclean_election() {
         panic!("{:?}", replica.last.set_aside);
     };
     assert_eq!((item.first_offset, item.end_offset), (Offset(5), Offset(9)));
-    // The remaining records are committed too, even if the leader appears to share none of them.
+    // Now discard the whole log, as if the leader shared none of it. The remaining records are
+    // committed too, so this truncation must also be reported as unexplained.
     replica.step(|it, now, fx| it.cut(TruncationAction::Restart(Offset::ZERO), now, fx));
     assert!(replica.last.truncated.unwrap().unexplained);
 }
@@ -1221,8 +1229,9 @@ fn a_follower_that_restarts_below_its_start_offset_salvages_all_of_it() {
     assert_eq!((item.first_offset, item.end_offset), (Offset(7), Offset(9)));
 }
 
-/// The leader has deleted everything up to this log's end, so the follower cannot tell which
-/// records they shared. Later deletions affect only shared records.
+/// After an unclean election, the leader deletes everything up to the follower's log end. If the
+/// follower has not confirmed that its log matches, it may hold the only copy of some records, and
+/// must copy them aside (salvage). Otherwise it saves nothing.
 #[test]
 fn a_follower_salvages_a_log_that_the_leader_deleted_unless_epochs_were_compared() {
     for is_compared in [false, true] {
@@ -1319,7 +1328,8 @@ fn compare(replica: &mut Replica) {
     replica.step(|it, now, fx| it.on_fetched(&ticket, &nothing, now, fx));
 }
 
-/// This may be the only copy, so the log is not deleted either.
+/// A reassignment removes a replica, and copying its records aside fails. The log must be kept,
+/// because it may hold their only copy.
 #[test]
 fn a_log_that_cannot_be_salvaged_is_not_deleted() {
     let mut replica = deposed(Some(7), true);
@@ -1335,7 +1345,8 @@ fn a_log_that_cannot_be_salvaged_is_not_deleted() {
     assert!(!may_be_deleted);
 }
 
-/// The salvage store fails, and the replica still follows its leader.
+/// A failure to copy records aside must not stop the follower from truncating them and following
+/// its leader.
 #[test]
 fn truncation_proceeds_when_salvage_fails() {
     let mut replica = deposed(Some(7), true);

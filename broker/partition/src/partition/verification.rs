@@ -32,8 +32,9 @@ pub(super) struct Verifications {
 struct Pending {
     guard: VerificationGuard,
     epoch: ProducerEpoch,
-    /// The lowest sequence among the waiting or rejected batches. No other batch may be appended
-    /// before it (KAFKA-14920).
+    /// The lowest sequence number among this producer's batches that await verification or were
+    /// rejected. A batch with a higher one must not be appended first, or the producer's records
+    /// would be reordered (KAFKA-14920).
     first: Sequence,
     at: Timestamp,
 }

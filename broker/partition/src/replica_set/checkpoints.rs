@@ -43,8 +43,9 @@ impl<H> Default for Checkpoints<H> {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Writes the checkpoints of every working directory. Does nothing until the controllers know
-    /// the state of the logs found at startup (`LogDirs::settle`).
+    /// Writes the checkpoint files of every healthy log directory. Does nothing until the
+    /// controllers know which logs were found damaged at startup (`LogDirs::settle`), because a new
+    /// checkpoint would erase the evidence.
     pub fn checkpoint(&self, shell: &S) {
         if !self.log_dirs.is_settled() {
             return;

@@ -19,7 +19,7 @@ use super::{Held, Key, ReplicaSet, Shell};
 use crate::LOGGER;
 use crate::partition::Partition;
 
-/// The findings for each log opened at startup, with its topic name.
+/// The evidence of data loss, if any, for each log opened at startup, with the log's topic name.
 #[derive(Debug, Default)]
 pub struct Opened(BTreeMap<Key, (Arc<str>, Found)>);
 
@@ -110,8 +110,8 @@ impl<S: Shell> ReplicaSet<S> {
         let (log, recovery) = match opened {
             Ok(opened) => opened,
             Err(LogError::Storage(failure)) if failure.is_transient() => {
-                // Panic, because starting without this log would report its records to the
-                // controllers as lost.
+                // The error is transient, so the log is probably intact. Panic rather than start
+                // without it, which would report its records to the controllers as lost.
                 panic!(
                     "the log of {}-{} cannot be opened now: {failure}",
                     found.topic, found.partition
@@ -151,8 +151,8 @@ impl<S: Shell> ReplicaSet<S> {
         Some(evidence)
     }
 
-    /// Deletes salvage items whose truncation never happened, since their records are still in the
-    /// log.
+    /// Deletes copies of records that were saved for a truncation that then never happened, for
+    /// example because of a crash. Those records are still in the log.
     fn remove_untruncated_salvage(
         &self,
         found: &FoundLog<S::Dir>,
@@ -198,8 +198,8 @@ impl<S: Shell> ReplicaSet<S> {
                 Some(DirectoryId::LOST) => LogState::New,
                 None if all_work => LogState::New,
                 Some(directory) if self.log_dirs.may_be_offline(directory) => LogState::Unreadable,
-                // The log is missing from its directory, or was perhaps in one that failed before
-                // its placement was reported.
+                // The log is lost. Either it is missing from its assigned directory, or no
+                // directory was recorded for it and it may have been in one that has failed.
                 Some(_) | None => {
                     error!(target: LOGGER, topic = %topic.name, partition = index,
                            "a replica's log is missing; it will be fetched from the leader");

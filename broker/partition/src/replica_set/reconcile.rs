@@ -23,7 +23,7 @@ use crate::topic_settings::TopicSettings;
 /// A partition that has a replica here, and its topic's name.
 pub type Assigned = (Key, Arc<str>, Arc<PartitionImage>);
 
-/// The work that remains for the shell after a metadata change has been applied.
+/// The work that a metadata change leaves for the caller to finish, because it may block.
 #[must_use]
 #[derive(Debug)]
 pub struct RemainingWork<H> {
@@ -37,7 +37,8 @@ pub struct RemainingWork<H> {
     pub skipped: Vec<Key>,
 }
 
-/// The treatment of a dropped replica's files, and the reason for it.
+/// Whether to delete or keep the files of a replica that this broker no longer hosts. The string is
+/// the reason, for logging.
 #[derive(Clone, Copy, Debug)]
 enum Disposal {
     Delete(&'static str),
@@ -53,8 +54,8 @@ impl<S: Shell> ReplicaSet<S> {
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
     ) -> RemainingWork<S::Hosted> {
-        // The image contains this process's registration, so the controllers know the state of the
-        // logs.
+        // `image` contains this process's registration, so the controllers know which logs were
+        // found damaged at startup. Checkpoints may now overwrite that evidence.
         self.log_dirs.settle();
         let unassigned = self.unassigned(shell, image, delta);
         RemainingWork {
@@ -84,8 +85,8 @@ impl<S: Shell> ReplicaSet<S> {
         unassigned.retain(|(key, (location, hosted))| {
             !self.hangs(location.directory)
                 && image.partition(key.0, key.1).is_none_or(|partition| {
-                    // Removing a replica bumps the leader epoch. If the replica knows a later
-                    // epoch, this image is stale, so keep it.
+                    // Removing a replica bumps the leader epoch. If the replica has seen a later
+                    // epoch than the image has, the image is stale, and the replica is kept.
                     let known_end = shell.with(hosted, |replica, _| replica.known_end());
                     known_end <= partition.leader_epoch
                 })
@@ -93,8 +94,9 @@ impl<S: Shell> ReplicaSet<S> {
         unassigned.into_iter().map(|(key, _)| key).collect()
     }
 
-    /// Drops replicas. A log that may hold the only copy of some records is kept as a stray.
-    /// Returns the logs whose files the caller must remove.
+    /// Removes the `unassigned` replicas from this broker. A log that may hold the only copy of
+    /// some records is not deleted, but renamed as a "stray" for the operator to inspect. Returns
+    /// the logs whose files the caller must remove.
     pub fn drop_replicas(
         &self,
         shell: &S,
@@ -139,7 +141,8 @@ impl<S: Shell> ReplicaSet<S> {
         // Clear these logs' checkpoint entries, which would be wrong for a later topic of the same
         // name. If this fails, `LogDirs::create_log` clears them when the name is reused.
         self.checkpoint(shell);
-        // Free the directory names now, because the next change may bring a replica back.
+        // Rename the logs' directories now to free their names, because the next metadata change
+        // may assign the same partition to this broker again.
         nameless
             .into_iter()
             .filter_map(|(key, location, disposal)| self.take_name(key, &location, disposal))

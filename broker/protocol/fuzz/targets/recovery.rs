@@ -138,8 +138,8 @@ fuzz_target!(|data: &[u8]| {
     let (log, recovery) = again.expect("what opened once opens again");
     assert_eq!(log.start_offset(), start);
     assert!(log.end_offset() <= end);
-    // The first recovery trusted the data below the recovery point. A later one may scan it, and
-    // must then report any damage.
+    // The second recovery may scan data below the recovery point, which the first one trusted. If
+    // it shortens the log as a result, it must report the corruption.
     assert!(log.end_offset() == end || recovery.corruption.is_some());
     read_all(&log);
 });

@@ -13,13 +13,13 @@ message! {
 
     /// The changes of one entity.
     EntryData {
-        /// The parts of the entity.
+        /// The components that together identify the quota entity, such as a user and a client id.
         entity: Vec<EntityData> [0..],
         /// The quota changes.
         ops: Vec<OpData> [0..],
     }
 
-    /// One part of an entity.
+    /// One component of a quota entity, such as its user or its client id.
     EntityData {
         /// The entity type: `user`, `client-id` or `ip`.
         entity_type: String [0..],
@@ -51,7 +51,7 @@ message! {
         error_code: i16 [0..],
         /// The error message.
         error_message: Option<String> [0..],
-        /// The parts of the entity.
+        /// The components that together identify the quota entity, such as a user and a client id.
         entity: Vec<EntityData> [0..],
     }
 }

@@ -7,9 +7,9 @@ use crate::message::message;
 message! {
     /// A CreateDelegationToken request.
     CreateDelegationTokenRequest (CreateDelegationToken) {
-        /// The type of its owner; null for the requester.
+        /// The principal type of the token's owner, or null if the requester is the owner.
         owner_principal_type: Option<String> [3..],
-        /// The name of its owner; null for the requester.
+        /// The principal name of the token's owner, or null if the requester is the owner.
         owner_principal_name: Option<String> [3..],
         /// The principals that may renew the token.
         renewers: Vec<CreatableRenewers> [0..],

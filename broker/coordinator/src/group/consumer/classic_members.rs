@@ -138,8 +138,9 @@ impl Consumer {
         if id.is_empty() {
             return Ok(holder.cloned());
         }
-        // An evicted member has to learn that it lost its partitions. With a new generation it
-        // could commit them over the offsets of their new owners.
+        // A member that is static or claims to own partitions must still be in the group. If it was
+        // evicted, the error tells it that it lost its partitions. Were it simply admitted, it
+        // could use its new generation to overwrite the new owners' offsets.
         let claims_partitions = subscription.owned.values().any(|owned| !owned.is_empty());
         if instance.is_some() || claims_partitions && !self.pending_ids.contains_key(id) {
             self.find(id, instance)?;
@@ -157,15 +158,17 @@ impl Consumer {
         let instance = sync.instance_id.as_deref();
         let (member, classic) = self.classic_member(&sync.member_id, instance, sync.generation)?;
         let (protocol_type, protocol) = (sync.protocol_type.as_ref(), sync.protocol.as_ref());
-        // A member that joined before an upgrade uses the group's protocol, which may not be its
-        // first.
+        // Accept any protocol that the member supports, not only its preferred one. A member that
+        // joined before the group was upgraded to KIP-848 names the protocol that the classic group
+        // had selected.
         if protocol_type.is_some_and(|name| name != CONSUMER)
             || protocol.is_some_and(|name| !classic.supports(name))
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        // A member keeps its old epoch while revoking, and needs this response to know what to
-        // revoke.
+        // A member behind the target epoch must rejoin, unless it has partitions to revoke. Such a
+        // member keeps its old epoch until it has revoked them, and needs this response to learn
+        // which they are.
         let is_outdated = member.current.epoch < self.target_epoch()
             && member.current.pending_revocation.is_empty();
         let assignment = member.classic_assignment(topics);
@@ -204,7 +207,8 @@ impl Consumer {
     }
 
     fn must_rejoin(&self, member: Member<'_>, topics: &dyn Topics) -> bool {
-        // Rejoining pauses an eager member, so wait until all its missing partitions are released.
+        // An eager member stops consuming whenever it rejoins. So if it is only waiting for more
+        // partitions, make it rejoin once, after their previous owners have released all of them.
         let missing = without(member.target, &member.current.assigned);
         let known_topics = self.table.epoch.unwrap_or_default().topics;
         member.current.epoch < self.epoch()
@@ -222,7 +226,8 @@ impl Consumer {
     ) -> Result<(Member<'_>, &ClassicMetadata), ErrorCode> {
         self.find(member_id, instance_id)?;
         let found = self.table.members.get_key_value(member_id);
-        // This fails only if the request has an instance id but no member id.
+        // `find` has succeeded, so the member can be missing here only if the request named it by
+        // instance id alone, with an empty member id.
         let (id, value) = found.ok_or(ErrorCode::FencedInstanceId)?;
         let classic = value.classic.as_ref().ok_or(ErrorCode::UnknownMemberId)?;
         self.is_member(id, generation)?;

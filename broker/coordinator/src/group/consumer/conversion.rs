@@ -41,8 +41,9 @@ pub enum MigrationError {
     CustomAssignor,
 }
 
-/// Assignors that need no user data in their assignments. Some clients add it all the same:
-/// librdkafka's leader echoes that of each subscription.
+/// Assignors that do not depend on user data in their assignments, so a conversion to KIP-848 may
+/// drop it. Such data can still be present: a librdkafka leader copies each member's subscription
+/// user data into its assignment.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 /// Whether each partition of each subscribed topic is assigned to a member.
@@ -83,12 +84,14 @@ impl Consumer {
             draft.put(ConsumerRecord::Target(id.to_owned(), Some(target)));
             draft.put(ConsumerRecord::Current(id.to_owned(), Some(current)));
         }
-        // The coordinator finishes a rebalance that was under way, or was about to begin.
+        // If the classic group was rebalancing or has unassigned partitions, the coordinator must
+        // compute a new assignment after the conversion.
         let is_settled = classic.state() == State::Stable && is_fully_assigned(classic, topics);
         draft.put(ConsumerRecord::Epoch(Some(GroupEpoch {
             epoch: generation,
-            // For an unfinished rebalance, store a wrong fingerprint on purpose. The mismatch makes
-            // the next heartbeat raise the epoch once.
+            // If a new assignment is needed, store a wrong hash of the topic metadata on purpose.
+            // The next heartbeat takes the mismatch for a metadata change and bumps the group
+            // epoch.
             topics: fingerprint(draft.table, topics) ^ i64::from(!is_settled),
         })));
         draft.put(ConsumerRecord::TargetEpoch(Some(TargetEpoch {

@@ -1,5 +1,5 @@
-//! Turns a heartbeat into records. Only the draft of the group's table changes here; on error, the
-//! caller rolls it back.
+//! Decides which records a KIP-848 heartbeat produces. The records are applied to a `Draft`, a
+//! tentative change to the group's state that the caller rolls back on error.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,7 +155,8 @@ fn admit(
     };
     match heartbeat.epoch.cmp(&current.epoch) {
         Ordering::Equal => Ok(()),
-        // A fenced member rejoins under the same id, which a client keeps for its lifetime.
+        // Accept epoch 0 from a known member: it was fenced and is rejoining. It uses the same
+        // member id, because a client keeps its id for its lifetime.
         Ordering::Less if heartbeat.epoch == JOIN_EPOCH => Ok(()),
         // The member missed the response with its new epoch.
         Ordering::Less if is_behind() => Ok(()),
@@ -237,7 +238,8 @@ fn look_up_expressions(
         if all || !known.contains(&expression) {
             match topics::matching(&expression, topics) {
                 Ok(found) => draft.put(ConsumerRecord::Expression(expression, Some(found))),
-                // An earlier release accepted more than RE2. Such an expression keeps its topics.
+                // A stored regex may no longer compile, because an earlier release accepted more
+                // than RE2 syntax. Keep the topics that it matched last.
                 Err(_) if known.contains(&expression) => {}
                 Err(error) => return Err(error),
             }
@@ -252,7 +254,7 @@ pub(super) fn subscriptions(table: &Table) -> BTreeSet<&String> {
     named.chain(table.expressions.values().flatten()).collect()
 }
 
-/// A number that changes with the subscribed topics and their partition counts.
+/// Returns a hash of the subscribed topics' ids and partition counts, to detect metadata changes.
 pub(super) fn fingerprint(table: &Table, topics: &dyn Topics) -> i64 {
     topics::fingerprint(subscriptions(table).into_iter(), topics)
 }
@@ -351,8 +353,8 @@ pub(super) fn leave(
         let away = Current {
             epoch: STATIC_LEAVE_EPOCH,
             previous_epoch: current.epoch,
-            // Reset the assignment epochs, because the member that replaces this one starts at
-            // epoch 0 and inherits its partitions.
+            // Reset the epoch in which each partition was assigned to 0. The instance that replaces
+            // this static member inherits the partitions but starts again at epoch 0.
             assignment_epochs: flatten(&current.assigned)
                 .map(|at| (at, JOIN_EPOCH))
                 .collect(),

@@ -235,8 +235,8 @@ impl Consumer {
         &self.rebalances
     }
 
-    /// Records any rebalance in `changes` and its causes. `left` gives the reason for a member's
-    /// removal.
+    /// If `changes` bumps the group epoch, adds that rebalance and its causes to the group's
+    /// history. `left` maps the id of a removed member to the reason for its removal.
     fn record_rebalance(
         &mut self,
         changes: &mut Changes,
@@ -313,8 +313,9 @@ impl Consumer {
         now: Now,
         settings: &ConsumerSettings,
     ) -> Result<(HeartbeatResponse, Changes), ErrorCode> {
-        // Only ConsumerGroupHeartbeat refreshes regex subscriptions, since only its `topics` leaves
-        // out what the client may not describe.
+        // Periodically match the regex subscriptions against the topics again. No other request
+        // does this, because only here is `topics` filtered down to those that the client is
+        // authorized to describe.
         let look_up = now.monotonic.since(self.looked_up) >= REGEX_REFRESH_INTERVAL;
         let decided = self.decide(now, |draft| match heartbeat.epoch {
             LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave(draft, heartbeat, topics, now),
@@ -326,7 +327,7 @@ impl Consumer {
         Ok(decided)
     }
 
-    /// Applies a request to the table atomically.
+    /// Runs a request's changes against the group's state, and rolls all of them back if it fails.
     fn decide(
         &mut self,
         now: Now,
@@ -460,7 +461,8 @@ impl Consumer {
         self.evict(&ids, |id| expired[id], topics, now)
     }
 
-    /// The latest connection over which a member has committed.
+    /// Returns the id of the newest connection on which the member has committed offsets, for the
+    /// caller to compare and update.
     pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
         let timers = self.timers.get_mut(member_id)?;
         Some(&mut timers.commit_connection)

@@ -11,8 +11,9 @@ use kuorum_protocol::{PartitionIndex, TopicId};
 
 use crate::records::consumer::{Current, Partitions, flatten};
 
-/// Returns the member's next assignment. `owned` is what it reports owning; `released` filters out
-/// partitions that others still hold.
+/// Moves a member one step towards its `target` assignment, and returns its new state. `owned`
+/// holds the partitions that the member reports owning. `released` takes a set of partitions and
+/// returns those that no other member still holds.
 pub(super) fn reconcile(
     current: &Current,
     epoch: i32,
@@ -66,7 +67,8 @@ pub(super) fn reconcile(
     if is_same { current.clone() } else { next }
 }
 
-/// A member that is still revoking partitions also revokes those of topics that it has just left.
+/// Moves the member's assigned partitions to `pending_revocation` if their topic is not in
+/// `subscribed`.
 pub(super) fn revoke_unsubscribed(current: &mut Current, subscribed: &BTreeSet<TopicId>) {
     for (topic, partitions) in std::mem::take(&mut current.assigned) {
         let destination = match subscribed.contains(&topic) {

@@ -33,8 +33,9 @@ impl Topics for () {
     fn each(&self, _: &mut dyn FnMut(&str)) {}
 }
 
-/// Limits the topics that a regex can match to those that one client may describe. Lookups are not
-/// limited, because they also serve the other members' subscriptions.
+/// A view of the topics for one client. Listing them, as regex matching does, yields only those
+/// that the client is authorized to describe. Lookups by name or id are not filtered, because they
+/// also serve the other members' subscriptions.
 pub(crate) struct Visible<'a> {
     pub(crate) topics: &'a dyn Topics,
     pub(crate) is_visible: &'a (dyn Fn(&str) -> bool + Sync),

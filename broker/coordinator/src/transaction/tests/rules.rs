@@ -14,7 +14,8 @@ use crate::transaction::{LAST_EPOCH, NO_EPOCH, Shard};
 
 use State::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
 
-/// Producer 7 in epoch 5, which had epoch 4 before.
+/// Returns a transactional id in `state`, held by producer 7 with current epoch 5 and previous
+/// epoch 4.
 fn in_state(state: State) -> Transaction {
     let has_partitions = state == Ongoing || state.is_prepared();
     Transaction {
@@ -55,11 +56,13 @@ fn a_producer_that_takes_over_an_id_gets_the_next_epoch_and_fences_the_one_befor
         (Empty, None, (goes_on(7, 6), Empty)),
         (CompleteCommit, None, (goes_on(7, 6), Empty)),
         (CompleteAbort, me, (goes_on(7, 6), Empty)),
-        // The producer missed the response and retries.
+        // A producer that missed the response retries with its previous epoch, and gets the current
+        // one without another bump.
         (Empty, old, (goes_on(7, 5), Empty)),
         (Empty, Some(producer(7, 3)), (refused, Empty)),
         (Empty, Some(producer(6, 5)), (refused, Empty)),
-        // The open transaction is aborted first, which lasts until its markers are written.
+        // An open transaction is aborted first. The request gets no response until the abort
+        // markers are written.
         (Ongoing, None, (None, PrepareAbort)),
         (Ongoing, me, (None, PrepareAbort)),
         (Ongoing, old, (refused, Ongoing)),

@@ -41,7 +41,8 @@ fn an_outcome_is_answered_when_it_is_committed_and_told_until_every_partition_kn
     assert_eq!(world.markers(), std::slice::from_ref(&told));
     world.held = None;
     world.mark(next, "a", 0);
-    // The next coordinator cannot know which partitions have written the marker.
+    // The new coordinator cannot know which partitions have written the marker, so it must request
+    // all markers again.
     world.fail_over();
     assert_eq!(world.markers(), [told]);
     world.mark(next, "a", 0);
@@ -212,7 +213,7 @@ fn a_transaction_that_nobody_ends_is_aborted() {
     world.mark(aborted, "a", 0);
     world.mark(aborted, "b", 1);
     assert_eq!(world.known().state, State::CompleteAbort);
-    // Writing the markers has no deadline.
+    // A transaction whose commit is decided must not time out, however long its markers take.
     let mut world = ongoing();
     world.request(end(producer(99, 0), true, 2));
     world.pass(10 * MINUTE);
@@ -232,7 +233,9 @@ fn complete(world: &mut World) {
     world.mark(aborted, "b", 1);
 }
 
-/// The expected responses are those of Kafka 4.4.
+/// After its transaction times out, a producer can obtain the next epoch and continue, unless
+/// another producer has taken over its transactional id. The expected responses are those of
+/// Kafka 4.4.
 #[test]
 fn after_a_timeout_the_producer_gets_the_next_epoch_unless_it_has_a_successor() {
     let (old, next) = (producer(99, 0), producer(99, 1));
@@ -272,7 +275,8 @@ fn a_producer_fenced_by_a_successor_or_an_operator_cannot_resume() {
     for fence in [init(None), Request::Abort] {
         let mut world = ongoing();
         world.request(fence.clone());
-        // The successor's request times out, so it has no epoch of its own yet.
+        // Let the new producer's InitProducerId time out while it waits for the abort markers. The
+        // old producer must stay fenced even though the new one never received an epoch.
         world.pass(Duration::from_secs(1));
         complete(&mut world);
         assert_eq!(world.known().state, State::CompleteAbort);

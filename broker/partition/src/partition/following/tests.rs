@@ -97,8 +97,8 @@ fn hears_of_start(follower: &mut Partition<SimDir, ()>, start: i64) {
     assert_eq!(follower.log().start_offset(), Offset(start));
 }
 
-/// One task fetches all partitions of a leader, so it must not wait for the disk for each partition
-/// whose start offset has moved.
+/// A follower must not fsync when it adopts its leader's new log start offset. One task fetches all
+/// partitions from a leader, so waiting for the disk would stall them all.
 #[test]
 fn following_the_leaders_start_offset_does_not_wait_for_the_disk() {
     let disk = SimDir::new(7);
@@ -126,7 +126,8 @@ fn following_the_leaders_start_offset_does_not_wait_for_the_disk() {
     );
 }
 
-/// The leader sends its start offset again after a restart, but deleted records must stay deleted.
+/// A follower may forget a raised log start offset in a power failure, since the leader sends it
+/// again. But once the follower has deleted segments below that offset, the offset must survive.
 #[test]
 fn a_start_that_rose_outlasts_a_power_cut_once_something_is_deleted() {
     for seed in 0..20 {
@@ -154,8 +155,9 @@ fn a_start_that_rose_outlasts_a_power_cut_once_something_is_deleted() {
     }
 }
 
-/// A log that was restarted at its leader's start offset has no epoch to compare with an uncleanly
-/// elected leader, which may have earlier records.
+/// An empty follower log that begins at its old leader's start offset has no epoch to compare with
+/// a new leader. An uncleanly elected leader may have earlier records, so a follower outside the
+/// ISR must fetch from offset 0 again.
 #[test]
 fn an_empty_log_drops_its_start_offset_after_an_unclean_election() {
     let disk = SimDir::new(7);

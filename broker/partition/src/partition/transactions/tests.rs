@@ -39,7 +39,8 @@ impl Replica {
     }
 }
 
-/// The last stable offset advances with the high watermark, which wakes waiting fetches.
+/// A transaction marker advances the last stable offset only once the followers have replicated it,
+/// so that the high watermark passes it.
 #[test]
 fn a_marker_counts_when_the_followers_have_it() {
     for committed in [true, false] {

@@ -8,9 +8,11 @@ const ID: ProducerId = ProducerId(7);
 
 /// One step at the leader. Verifications are numbered in the order in which they start.
 enum Step {
-    /// A batch's epoch and sequence, and the verification that it needs, if any.
+    /// Starts verifying a batch. The fields are its producer epoch, its sequence, and the number of
+    /// the verification that it should get (`None` if it needs none).
     Ask(i16, i32, Option<usize>),
-    /// A batch's epoch and sequence, its completed verification, and the expected result.
+    /// Appends a batch. The fields are its producer epoch, its sequence, the number of the
+    /// verification that it presents, and the expected error.
     Write(i16, i32, Option<usize>, Option<ErrorCode>),
     /// A transaction marker with this producer epoch.
     End(i16),
