@@ -50,8 +50,8 @@ impl BrokerConfig {
                     .collect(),
                 migration_policy: MigrationPolicy::find(&self.group_consumer_migration_policy)
                     .unwrap_or_default(),
-                // A placeholder: each shard reads this setting from the metadata before it handles
-                // a request.
+                // A placeholder. The group coordinator reads the real value from the cluster
+                // metadata before it handles each request.
                 mixed_groups: false,
             },
         }
@@ -105,7 +105,8 @@ fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
 mod tests {
     use super::*;
 
-    /// The coordinator crate cannot see the table of settings, so it has defaults of its own.
+    /// The coordinator crate has its own default settings, because it cannot depend on the broker's
+    /// table of settings. The two sets of defaults must be equal.
     #[test]
     fn coordinator_defaults_match_the_table() {
         let raw = config_def::RawConfig::parse(

@@ -1,4 +1,4 @@
-//! The audit log's records, and the folding of repeats.
+//! The audit log's records, and the merging of repeated events into one record with a count.
 //!
 //! The log has one JSON object per line. The format is stable: fields and values may be added, and
 //! none is renamed or removed. A field without a value is left out.
@@ -23,7 +23,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Principal;
 
-/// Longer texts are cut and end in `…`, since peers choose them.
+/// The length limit of a text field in an audit record. Peers choose these texts, so longer ones
+/// are cut and end in `…`.
 const MAX_TEXT_LEN: usize = 512;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,12 +85,13 @@ impl AuditRecord {
     }
 }
 
-/// Lets the first occurrence of an entry through and counts its repeats until the next flush.
+/// Merges repeated audit entries. The first occurrence of an entry is written at once, and its
+/// repeats are only counted until the next flush.
 #[derive(Debug)]
 pub struct Folder {
     capacity: usize,
-    /// Each kind of event and outcome has its own bound, so that failed logins of unknown clients
-    /// cannot displace other records.
+    /// The entries seen since the last flush, grouped by kind of event and by outcome. Each group
+    /// has its own size limit, so that a flood of failed logins cannot displace other records.
     groups: BTreeMap<(bool, Outcome), Group>,
 }
 
@@ -109,7 +111,8 @@ impl Folder {
     /// How often to call [`Self::flush`].
     pub const FLUSH_INTERVAL_MS: i64 = 60_000;
 
-    /// Between flushes, at most `capacity` distinct entries of each event and outcome are written.
+    /// Creates a `Folder` that writes at most `capacity` distinct entries between flushes for each
+    /// combination of event kind and outcome. Further entries are only counted.
     pub fn new(capacity: usize) -> Self {
         Self {
             capacity,
@@ -148,7 +151,8 @@ impl Folder {
         None
     }
 
-    /// Returns a record for everything that was only counted, and starts afresh.
+    /// Returns records with the counts of the occurrences that were not written since the last
+    /// flush, and resets all counts.
     pub fn flush(&mut self) -> Vec<AuditRecord> {
         let mut records = Vec::new();
         for ((_, outcome), group) in mem::take(&mut self.groups) {

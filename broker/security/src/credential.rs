@@ -194,8 +194,8 @@ pub fn random_salt() -> Vec<u8> {
     salt_from(&crate::random::<32>())
 }
 
-/// Builds a salt of 25 digits in base 36, like those of Kafka's tools. The false salt of an unknown
-/// user therefore looks like a real salt, whichever tool made that.
+/// Builds a salt of 25 base-36 digits, the format that Kafka's tools use. Unknown users are sent a
+/// fake salt, and the common format keeps a client from telling it from a real one.
 pub(crate) fn salt_from(entropy: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     entropy

@@ -17,7 +17,8 @@ const MAX_TOKEN_LEN: usize = 64 * 1024;
 const MAX_KEYS_TRIED: usize = 8;
 const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
 
-/// Why a token is rejected. The peer may read it, so it repeats nothing from token or settings.
+/// Why a token is rejected. The message may be sent to the peer, so it quotes nothing from the
+/// token or the settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("the token is not a JWT signed with RS*, PS*, ES256, ES384 or EdDSA")]
@@ -215,7 +216,9 @@ impl RefreshPolicy {
         self.due_ms
     }
 
-    /// Whether to load now. If so, the load counts as failed until [`Self::succeeded`].
+    /// Returns whether to reload the key set now. `unknown_key` means that a token named a key that
+    /// the set lacks, which allows an early reload. Unless [`Self::succeeded`] is called
+    /// afterwards, the reload counts as failed and is retried soon.
     pub fn try_start(&mut self, unknown_key: bool, now: i64) -> bool {
         let start = now >= self.due_ms || (unknown_key && now >= self.earliest_ms);
         if start {

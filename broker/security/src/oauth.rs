@@ -82,7 +82,8 @@ pub fn parse_token_response(
 ) -> Result<Token, TokenResponseError> {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     if !(200..300).contains(&status) {
-        // Only standard codes are repeated, since an endpoint may echo the secret in other text.
+        // Put only a standard OAuth error code into our error. Any other text in the response might
+        // echo the client secret.
         let codes = [
             "invalid_request",
             "invalid_client",

@@ -201,7 +201,8 @@ impl Rule {
         if !whole.is_match(subject.as_bytes()) {
             return None;
         }
-        // Kafka replaces with the unanchored pattern, which matters when it ends in a lazy group.
+        // Like Kafka, match the whole subject first, but then replace with the unanchored pattern.
+        // The two can match different text if the pattern ends in a lazy group.
         let name = pattern.replace_all(subject.as_bytes(), |groups: &Captures<'_>| {
             let mut name = Vec::new();
             for part in replacement {
@@ -249,8 +250,8 @@ fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Part>, String> {
                 ));
             }
             '$' => {
-                // A group number takes as many digits as still name a group. As in Kafka, a
-                // reference to no group at all stays as it is written.
+                // After `$`, read digits for as long as the number is that of an existing capture
+                // group. If not even the first digit is, the text stays literal, as in Kafka.
                 let mut group = None;
                 while let Some(digit) = chars.peek().and_then(|c| c.to_digit(10)) {
                     let longer = group.unwrap_or(0) * 10 + digit as usize;

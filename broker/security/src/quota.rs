@@ -33,7 +33,8 @@ impl Rate {
     /// Adds usage and returns how many milliseconds to throttle for.
     pub fn record(&mut self, amount: f64, quota: f64, now: i64) -> i32 {
         match self.samples.back_mut() {
-            // After the clock steps back, a sample from the future would never end.
+            // The clock has stepped back, so the newest sample starts in the future and would not
+            // expire in time. Drop all samples and start again.
             Some(sample) if now < sample.start_ms - WINDOW_MS => {
                 self.samples = [Sample {
                     start_ms: now,
@@ -72,14 +73,16 @@ impl Rate {
         throttle_ms
     }
 
-    /// Adds handling time against `request_percentage`. The throttle is at most one window.
+    /// Records a request's handling time against the `request_percentage` quota. Returns the
+    /// throttle time in milliseconds, which is capped at one sampling window (`WINDOW_MS`).
     pub fn record_request_time(&mut self, nanos: u64, percentage: f64, now: i64) -> i32 {
         self.record(nanos as f64 / 1e7, percentage, now)
             .min(WINDOW_MS as i32)
     }
 
-    /// Counts a connection. One that exceeds the quota is not counted, and is to be held for the
-    /// returned time, at most one window, and then closed.
+    /// Counts a new connection against the connection rate quota, and returns the throttle time, at
+    /// most `WINDOW_MS`. If that is positive, the connection is not counted, and the caller must
+    /// hold it for that long and then close it.
     pub fn record_connection(&mut self, quota: f64, now: i64) -> i32 {
         let throttle_ms = self.record(1.0, quota, now);
         if let Some(sample) = self.samples.back_mut().filter(|_| throttle_ms > 0) {
@@ -100,7 +103,8 @@ impl Rate {
         total * 1000.0 / span_ms as f64
     }
 
-    /// The size limit of one fetch, which bounds how far it can overshoot the quota.
+    /// Returns the most bytes that one fetch may return under `quota`, which is ten seconds' worth.
+    /// This bounds how far a single fetch can overshoot the quota.
     pub fn max_burst(quota: f64) -> f64 {
         quota * ((WINDOWS - 1) * WINDOW_MS / 1000) as f64
     }

@@ -12,7 +12,8 @@ use std::time::UNIX_EPOCH;
 pub(crate) struct Blobs {
     path: PathBuf,
     directory: File,
-    /// The files up to this position are durable.
+    /// The log position up to which the blob files have been synced. Each file is named after its
+    /// position.
     synced: Option<u64>,
 }
 
@@ -71,8 +72,8 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
     // Sled chooses the modes of its files, so the directory keeps other users out.
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    // The caller may have just created some of the parents, so sync all of them. A parent that this
-    // process cannot read or sync is not new.
+    // Sync every ancestor directory, because any of them may have just been created. Errors from
+    // one that this process cannot read or sync are ignored, since it cannot have created that one.
     for parent in fs::canonicalize(path)?.ancestors().skip(1) {
         let synced = ignore(ErrorKind::PermissionDenied, sync(parent));
         let synced = ignore(ErrorKind::ReadOnlyFilesystem, synced);

@@ -40,7 +40,8 @@ pub struct Database {
 struct State {
     db: sled::Db,
     blobs: Blobs,
-    /// A write has begun whose log entries must not reach the disk.
+    /// True while a write is in progress and sled is being kept from writing its log to disk. It
+    /// stays true if the write fails or panics.
     holds_log: bool,
     failure: Option<sled::Error>,
 }
@@ -131,8 +132,8 @@ impl Database {
         if let Err(error) = self.log.sync_data() {
             self.state.lock().failure.get_or_insert(error.into());
         }
-        // Check for a recorded failure, because only one of two concurrent syncs gets the error of
-        // a failed write.
+        // If two syncs run concurrently, the kernel reports a failed write to only one of them.
+        // `lock` returns the failure that either one has recorded.
         self.lock().map(drop)
     }
 
@@ -155,12 +156,14 @@ impl State {
         if changes.is_empty() {
             return Ok(());
         }
-        // First flush the pages that reads have changed, because sled cannot load pages that were
-        // written after the barrier.
+        // Even reads can change sled's pages. Flush those changes now: below, a log reservation
+        // (the barrier) stops the log from being written, and sled cannot load pages that are
+        // logged behind it.
         self.flush()?;
 
-        // sled does not write a log buffer that has an open reservation, and its recovery stops at
-        // the hole. So until the barrier is released, a power cut loses this write and no other.
+        // Open a log reservation as a barrier. sled does not write a log buffer that has an open
+        // reservation, and its recovery stops at the resulting hole. So until the barrier is
+        // released, a power cut loses this whole write and no earlier one.
         let log = &self.db.context.pagecache.log;
         let barrier = log.reserve(sled::LogKind::Free, 0, &(), &sled::pin())?;
         let barrier = ManuallyDrop::new(barrier);
@@ -175,8 +178,9 @@ impl State {
             keys.push(key);
         }
         self.db.apply_batch(batch)?;
-        // The next access to a page splits or merges it, and that must also happen before the
-        // barrier is released.
+        // sled splits or merges a changed page at its next access, which can write new blob files.
+        // Touch each key now, so that those files are synced below, before the log can reach the
+        // disk.
         for key in keys {
             self.db.contains_key(key)?;
         }
@@ -194,8 +198,9 @@ impl State {
 
 impl Drop for State {
     fn drop(&mut self) {
-        // Closing flushes the log, unless sled itself has failed. That would wait at the barrier
-        // for ever, or refer to blobs that are not durable.
+        // Dropping the database makes sled flush its log, unless sled itself has failed. Leak the
+        // database instead if that flush is unsafe: it would block for ever on the log reservation
+        // of an unfinished write, or the log would refer to blob files that are not synced.
         let flushes = self.db.context.global_error().is_ok();
         let is_unsynced = |error: io::Error| error.kind() != io::ErrorKind::NotFound;
         if flushes && (self.holds_log || self.blobs.sync_new().is_err_and(is_unsynced)) {

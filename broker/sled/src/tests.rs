@@ -16,7 +16,8 @@ struct Disk {
     database: PathBuf,
     names: BTreeSet<PathBuf>,
     contents: BTreeSet<PathBuf>,
-    /// While this is set, the power is also cut just before each sync of a blob.
+    /// If this is `Some`, a power cut is simulated just before each sync of a blob file, and the
+    /// resulting disk image is added to the list.
     images: Option<Vec<TempDir>>,
 }
 
@@ -78,7 +79,8 @@ fn open(path: &Path) -> Database {
 
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// Opens it with plain sled, as older releases do.
+/// Returns all keys and values in a disk image. It opens the image with plain sled, as older
+/// releases do.
 fn content(image: &TempDir) -> Content {
     let db = sled::open(image.path()).unwrap();
     let rows = db.iter().map(Result::unwrap);
@@ -88,8 +90,9 @@ fn content(image: &TempDir) -> Content {
 
 #[test]
 fn a_power_cut_keeps_every_finished_write_and_all_or_none_of_the_next() {
-    // (value size, keys per write, writes). Pages of the second become blobs only when they are
-    // consolidated, and a write of the last fills several segments.
+    // Each row is (value size, keys per write, number of writes). In the second row, pages grow
+    // into blob files only when sled consolidates them. In the last row, one write fills several
+    // log segments.
     for (size, keys, writes) in [
         (10, 2, 20),
         (30_000, 1, 30),
@@ -130,7 +133,7 @@ fn opening_makes_durable_what_plain_sled_has_written() {
     let old = sled::open(&path).unwrap();
     old.insert(b"large", vec![7; 200_000]).unwrap();
     drop(old);
-    // sled's threads may hold its lock for a moment longer.
+    // Wait for the file lock, which sled's background threads may hold briefly after the drop.
     File::open(path.join("db")).unwrap().lock().unwrap();
     fs::write(path.join("snap.7000000000000000.generating"), b"half").unwrap();
 
@@ -150,7 +153,7 @@ fn a_failed_write_is_not_kept_in_part_and_ends_the_use_of_the_database() {
         database.write(changes.collect())
     };
     write(&[(b"a", 1)]).unwrap();
-    // No blob can be created.
+    // Move the blob directory away, so that the next write fails on its large value.
     fs::rename(path.join("blobs"), path.join("elsewhere")).unwrap();
     write(&[(b"b", 1), (b"c", 200_000), (b"d", 1)]).unwrap_err();
     let refused = database.get(b"b").unwrap_err().to_string();

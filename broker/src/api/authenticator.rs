@@ -48,8 +48,9 @@ impl Authenticator {
         let oauth = oauth.filter_map(|it| it.security.sasl.as_ref()?.oauth.as_ref());
         Self {
             listeners: listeners.collect(),
-            // The cluster id serves as the key for unknown users' salts only until the first user
-            // exists. Before that, there are no user names to hide.
+            // This key derives fake SCRAM salts for unknown users, to hide which users exist. The
+            // cluster id is not secret, but it is used only until the first user is created; a
+            // cluster-wide secret key then takes over.
             verifier: Verifier::new(config.cluster_id.as_bytes()),
             keys: KeySets::new(oauth, clock.clone()),
             // A burst of logins may use at most half of the processors.

@@ -20,12 +20,13 @@ pub enum ResourceKind {
     Topics,
     Groups,
     TransactionalIds,
-    /// The topic, the group or, for a broker's configs, the cluster.
+    /// A config resource. It is checked as a topic or a group, or as the cluster if it names a
+    /// broker.
     Configs,
 }
 
-/// The first permission that a request needs. `docs/security.md` lists the further ones and the
-/// alternatives.
+/// The main permission that an API requires. Some APIs also require others, or accept another one
+/// instead; `docs/security.md` lists those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Needs {
     pub operation: Operation,
@@ -48,7 +49,8 @@ impl Needs {
         Self::new(operation, ResourceKind::Cluster)
     }
 
-    /// Like [`Self::cluster`], but the handler checks, because it accepts another operation too.
+    /// Declares that an API requires `operation` on the cluster, but accepts another permission
+    /// instead. Unlike with [`Self::cluster`], the handler makes the check, not the API table.
     pub const fn cluster_or_alternative(operation: Operation) -> Self {
         Self::cluster(operation)
     }

@@ -128,7 +128,8 @@ impl FollowerSession {
         due
     }
 
-    /// Holds back a result that does not justify a response of its own.
+    /// Stores a result that has no records, such as a new high watermark. It is not worth a
+    /// response of its own, so it is sent with the next one.
     pub fn note(&self, pending: PendingFetch, outcome: ReadOutcome) {
         let mut state = self.state.lock();
         if state.is_open(&pending) {

@@ -70,7 +70,8 @@ mod tests {
         let (anonymous, user) = (Principal::anonymous, Principal::user);
         let (plaintext, none) = (None, Some(None));
         let [node, alice] = ["CN=node", "CN=alice"].map(|subject| Some(Some(subject)));
-        // The inter-broker listener, the peer's listener and its protocol, and the peer's TLS.
+        // Each row is the inter-broker listener's name, the name and protocol of the listener that
+        // the peer connects to, the peer's TLS state and certificate, and the expected identity.
         for (inter_broker, name, protocol, tls, expected) in [
             (
                 "INTERNAL",

@@ -31,7 +31,8 @@ impl PendingWrites {
     }
 }
 
-/// Waits until what this connection has produced is visible, where that takes only a flush.
+/// Waits until the records that this connection has produced are visible to consumers. It waits
+/// only for partitions that lack nothing but the leader's flush, never for replication.
 pub(super) async fn await_own_writes(cx: &Context) {
     let pending = std::mem::take(&mut *cx.pending_writes.0.lock());
     if pending.is_empty() {
@@ -48,7 +49,8 @@ pub(super) async fn await_own_writes(cx: &Context) {
                 partition.park(*until, deadline, sender, fx);
             }
         });
-        // The read itself reports a failed disk or a new leader.
+        // Ignore the result. If the disk has failed or the leader has changed, the read that
+        // follows reports it.
         let _ = timeout_at(cx.clock.instant(deadline), receiver).await;
     }
 }

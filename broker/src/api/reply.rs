@@ -133,8 +133,8 @@ impl FilePart for FileRangePart {
     }
 
     fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize> {
-        // The range was in the page cache when it was located, but may have been evicted by the
-        // time a slow client reads it.
+        // Sending from the file may block on the disk. The data was in the page cache when the
+        // fetch found it, but may have been evicted by the time a slow client reads it.
         run_briefly_blocking(|| self.0.send(to, sent))
     }
 

@@ -40,7 +40,8 @@ pub(super) async fn run(
     opened: Opened,
     leave: CancellationToken,
 ) {
-    // The cluster metadata is needed to determine which replicas are not intact.
+    // Catch up with the metadata log first. The registration reports the state of this broker's
+    // replica logs, and only the metadata says which replicas it should have.
     tokio::select! {
         () = leave.cancelled() => return,
         () = services.metadata.caught_up() => {}
@@ -78,7 +79,8 @@ pub(super) async fn run(
     let compare = async {
         tokio::select! {
             () = leave.cancelled() => {}
-            // No values are recorded until a controller has become active.
+            // Compare the config file with the cluster's settings only after joining. The metadata
+            // has no such settings until a controller has become active.
             () = cluster::joined(&services.membership, &services.metadata) => compare_file(&services),
         }
         drop(services);

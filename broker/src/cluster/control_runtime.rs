@@ -13,7 +13,8 @@ use crate::cluster::ControllerClient;
 #[derive(Debug)]
 pub struct ControlRuntime {
     handle: Handle,
-    /// A pooled connection is driven by the runtime that opened it, so no pool can be shared.
+    /// This runtime's own HTTP client. A pooled connection is driven by the runtime that opened it,
+    /// so a shared client would stall whenever the other runtime does.
     http: Client,
     _thread: Option<DropGuard>,
 }

@@ -84,7 +84,8 @@ pub struct ControllerClient {
 #[derive(Debug)]
 struct Shared {
     cluster_id: String,
-    /// The value of [`rpc::HEADER_QUORUM_ID`].
+    /// The id of the controller quorum that this broker's logs belong to, once it is known.
+    /// Requests carry it in the [`rpc::HEADER_QUORUM_ID`] header.
     quorum_id: Mutex<Option<QuorumId>>,
     from: String,
     controllers: Vec<ControllerPeer>,
@@ -148,7 +149,8 @@ impl ControllerClient {
         }
     }
 
-    /// Sets the quorum that all later requests are meant for: see [`rpc::HEADER_QUORUM_ID`].
+    /// Sets the id of the controller quorum that this broker's logs belong to. Later requests carry
+    /// it in [`rpc::HEADER_QUORUM_ID`], and controllers of any other quorum reject them.
     pub fn set_quorum_id(&self, id: Option<QuorumId>) {
         *self.shared.quorum_id.lock() = id;
     }
@@ -223,7 +225,8 @@ impl ControllerClient {
         self.call(rpc::PATH_HEARTBEAT, request, patience).await
     }
 
-    /// Announces that the session will be closed on purpose.
+    /// Tells the active controller that this broker is about to close its session stream on
+    /// purpose, so that the close is not taken for a crash.
     pub async fn goodbye(
         &self,
         request: &SessionRequest,

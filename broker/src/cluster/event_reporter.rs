@@ -1,7 +1,7 @@
 //! Reports this broker's events, such as truncations, to the controllers for their event history.
 //!
-//! Events that overflow the queue are dropped and counted. Dropping a numbered event also logs a
-//! warning.
+//! Replica events get sequence numbers ("numbered events"), and the other kinds do not. Events that
+//! overflow the queue are dropped and counted. Dropping a numbered event also logs a warning.
 //!
 //! Invariant: at most one request is in flight. Numbered events are sent in order and retried until
 //! they are acknowledged or rejected as invalid.
@@ -26,7 +26,7 @@ use crate::cluster::{ControllerClient, Membership};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait before trying again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// Maximum number of queued numbered events.
+/// Maximum number of queued replica events, which are the events that get sequence numbers.
 const MAX_QUEUED: usize = 4_096;
 
 /// Events that the controllers have not acknowledged yet.
@@ -42,13 +42,14 @@ struct Queue {
     /// The sequence number of the last queued event.
     last: u64,
     waiting: VecDeque<ReportedEvent>,
-    /// Numbered events dropped since the last completed request.
+    /// How many replica events were dropped since the last completed request, because the queue was
+    /// full.
     dropped: u64,
-    /// Deletions by retention. Not numbered.
+    /// Records deleted by retention. Unlike replica events, these have no sequence numbers.
     deletions: VecDeque<DeletedRecords>,
-    /// Consumer group rebalances. Not numbered.
+    /// Consumer group rebalances. Unlike replica events, these have no sequence numbers.
     rebalances: VecDeque<GroupRebalance>,
-    /// Fenced transactional producers. Not numbered.
+    /// Fenced transactional producers. Unlike replica events, these have no sequence numbers.
     fenced_producers: VecDeque<FencedProducer>,
 }
 
@@ -133,7 +134,7 @@ impl EventReports {
         self.wake.notify_one();
     }
 
-    /// Returns the oldest numbered events without dequeuing them.
+    /// Returns the oldest queued replica events without dequeuing them.
     pub(crate) fn oldest(&self) -> Vec<ReportedEvent> {
         let queue = self.queue.lock();
         let oldest = queue.waiting.iter().take(MAX_REPORTED_EVENTS);

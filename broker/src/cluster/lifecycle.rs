@@ -212,8 +212,8 @@ impl Lifecycle {
             let heartbeats = async {
                 let ended = self.heartbeats(epoch, &leave).await;
                 if matches!(ended, Ended::Left)
-                    // Send this while the stream is still open, so that closing it is not taken for
-                    // a crash.
+                    // Say goodbye to the controller while the session stream is still open.
+                    // Otherwise it would take the closing of the stream for a crash.
                     && let Err(cause) = self
                         .controllers
                         .goodbye(&request, Duration::from_secs(1))
@@ -465,7 +465,8 @@ async fn hold_session(
     }
 }
 
-/// Picks the active controller on even attempts, if it is known. Otherwise picks round-robin.
+/// Picks the controller to open the session stream to. `turn` counts the attempts. Even attempts go
+/// to the active controller, if it is known, and all others go round-robin.
 fn peer_to_hold(
     controllers: &ControllerClient,
     active: Option<u64>,

@@ -18,8 +18,8 @@ use crate::cluster::{ControllerClient, ControllerError, Membership};
 
 /// How long a producer's first request may wait for a block.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// The next block is prefetched when fewer ids than this remain. The remaining half block covers a
-/// controller outage.
+/// The next block of producer ids is prefetched when fewer ids than this remain. The threshold is
+/// half a block, so that the broker can keep issuing ids during a controller outage.
 const PREFETCH_THRESHOLD: i64 = BLOCK_SIZE as i64 / 2;
 /// The retry delay for prefetching a block.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);

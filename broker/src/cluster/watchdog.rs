@@ -1,8 +1,8 @@
 //! Asks for the broker to be fenced while the request runtime is stuck. Heartbeats run on their own
-//! thread, so they do not prove that it is alive.
+//! thread, so they continue even when no request is being handled.
 //!
-//! Any progress, however slow, counts as alive. Time is measured in checks, so a process that was
-//! paused as a whole is not mistaken for stuck.
+//! Any progress, however slow, counts as alive. The watchdog counts its own periodic checks rather
+//! than elapsed time, so a process that was paused as a whole is not mistaken for stuck.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn only_a_runtime_without_any_progress_is_fenced() {
-        // One character for each check: the runtime runs (r), begins a Produce (p), or is stuck.
+        // Each character says what the watched runtime does during one watchdog check: `r` runs its
+        // tasks, `p` begins a Produce request, and `.` does nothing.
         for (checks, fenced) in [
             (".........", false),
             ("..........", true),
@@ -74,7 +75,8 @@ mod tests {
             ("............p", false),
             ("..........r..........", true),
         ] {
-            // Its tasks run only inside `block_on`.
+            // This runtime runs tasks only inside `block_on`, so it looks stuck whenever the test
+            // does not call that.
             let watched = Builder::new_current_thread().build().unwrap();
             let control = Builder::new_current_thread()
                 .enable_time()

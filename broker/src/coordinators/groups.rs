@@ -103,7 +103,8 @@ fn as_partition(error: ErrorCode) -> ErrorCode {
 
 impl Coordinators<Groups> {
     /// Commits offsets in a transaction, once `is_open` confirms that the transaction is open and
-    /// includes the offsets partition. A marker that arrives during the check ends the transaction.
+    /// includes the offsets partition. If a commit or abort marker arrives during that check, the
+    /// transaction has ended and the offsets are refused.
     ///
     /// # Errors
     /// TRANSACTION_ABORTABLE if the transaction has ended, or any error from `is_open` or the

@@ -30,7 +30,8 @@ use kuorum_partition::{Appended, Effects, Partition, ProduceError};
 /// Maximum number of writes waiting for replication.
 const MAX_PENDING_WRITES: usize = 10_000;
 
-/// Writes never time out. They fail only when the leadership ends.
+/// A timeout so long that it never expires. A coordinator's write must fail only when this broker
+/// stops leading the partition.
 const NO_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// An appended write, and the channel that signals when it is committed.
@@ -42,10 +43,11 @@ pub(super) struct Waiting {
 
 #[derive(Debug)]
 enum WriteKind {
-    /// The shard's write with this number.
+    /// A write by the coordinator state machine, with the number by which it is told of the commit.
     Write(u64),
-    /// A transaction marker: the producer and outcome (`None` for a duplicate), and the waiting
-    /// caller.
+    /// A transaction marker. The first field holds the producer id and whether the transaction
+    /// committed, or `None` if the marker is a duplicate. The sender wakes the caller that waits
+    /// for the marker to be replicated.
     End(Option<(ProducerId, bool)>, oneshot::Sender<()>),
 }
 
@@ -67,7 +69,8 @@ pub(super) struct LedShard<C: Coordinated> {
     metadata: Arc<MetadataCache>,
     state: Mutex<State<C::Shard>>,
     appended: mpsc::Sender<Waiting>,
-    /// Producers with a transaction verification in flight. Lock this after `state`.
+    /// The producers whose transactions are being verified with the transaction coordinator, by
+    /// verification number. To avoid deadlock, never lock `state` while holding this lock.
     verifying: Mutex<BTreeMap<u64, Producer>>,
     ended: CancellationToken,
 }
@@ -218,8 +221,9 @@ impl<C: Coordinated> LedShard<C> {
         }
     }
 
-    /// Must be called under the lock, so that the shard never sees an older image after a newer
-    /// one.
+    /// Gives the shard the latest metadata image, runs `act` on it, and carries out the resulting
+    /// writes and responses. The caller must hold the shard's lock, so that the shard never sees an
+    /// older image after a newer one.
     fn prepare<R>(
         &self,
         shard: &mut C::Shard,

@@ -62,7 +62,8 @@ pub(super) async fn may_describe_cluster(
         .authenticate(&peer, &head.headers, &users)
         .await
     {
-        // An SSL listener lets a peer without a certificate in, because probes have none.
+        // An SSL listener accepts peers without a certificate, because health probes have none.
+        // Such a peer is anonymous, and must be refused on this route.
         Ok(identity) if identity.principal.is_anonymous() && peer.encrypted => {
             return authenticator.reject(&LoginError::Missing);
         }
@@ -124,7 +125,8 @@ fn check(config: &BrokerConfig, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     if !matches!(host, Some(Ok(host)) if is_own_host(config, host.host())) {
         return Err("the Host header is not this broker's advertised host");
     }
-    // The server passes on plaintext only if the listener is open.
+    // A plaintext request gets this far only if the listener is configured without security. There
+    // is then no certificate to check, so allow it.
     if !peer.encrypted {
         return Ok(());
     }

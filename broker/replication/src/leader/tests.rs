@@ -570,8 +570,9 @@ fn the_lag_is_the_configured_one() {
     assert_eq!(ReplicationSettings::default().replica_lag_time_max, LAG);
 }
 
-/// Added replicas are tracked from their first fetch, and removed ones count until they have left.
-/// The minimum ISR is capped by the target replication factor.
+/// During a reassignment, the leader tracks an added replica from its first fetch, and keeps
+/// counting a replica that is being removed until it has left the ISR. The minimum ISR is capped by
+/// the replication factor that the reassignment aims for.
 #[test]
 fn the_replica_set_changes_under_a_leader_that_stays() {
     const F4: BrokerId = BrokerId(4);
@@ -611,8 +612,8 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     assert_eq!(proposal.partition_epoch, PartitionEpoch(8));
     assert_eq!(proposal.new_isr.len(), 4);
 
-    // Completing the reassignment bumps the leader epoch. The reply reports that, and the metadata
-    // brings the details.
+    // The controller accepts the proposal, which completes the reassignment and bumps the leader
+    // epoch. The leader must keep its old ISR until the metadata for the new epoch arrives.
     let completed = IsrReply::Accepted {
         leader_epoch: LeaderEpoch(6),
         partition_epoch: PartitionEpoch(9),
@@ -624,8 +625,9 @@ fn the_replica_set_changes_under_a_leader_that_stays() {
     assert_eq!(leader.isr().maximal(), brokers(&[1, 2, 3, 4]));
 }
 
-/// The reply to a proposal delivers a partition epoch before the metadata does. The other changes
-/// in that epoch's metadata must still be applied.
+/// The controller's reply to an ISR proposal can announce a partition epoch before the metadata log
+/// delivers it. When that metadata arrives, the leader must still apply its other changes, such as
+/// an added replica.
 #[test]
 fn an_answer_that_is_faster_than_the_metadata_hides_no_replica() {
     let mut leader = leader(&[1, 2], 1);
@@ -664,7 +666,8 @@ fn the_high_watermark_waits_while_somebody_else_may_lead() {
         "2 may be elected and lacks this"
     );
     assert_eq!(leader.completion(Offset(20)), None);
-    // The new minimum arrives and is reverted. Only the second update makes replica 2 ineligible.
+    // The higher minimum ISR reaches the leader and is then reverted. The high watermark must stay
+    // until the metadata shows that replica 2 can no longer be elected.
     let _ = leader.set_settings(settings(2), at(42));
     let _ = leader.set_settings(settings(1), at(43));
     assert_eq!(leader.high_watermark(), Offset(10));
@@ -696,7 +699,7 @@ fn recovered_is_said_before_anybody_joins() {
         proposal.new_isr == [(ME, BrokerEpoch(101))]
             && proposal.leader_recovery_state == LeaderRecoveryState::Recovered
     };
-    // The leader proposes it unprompted, at the next tick.
+    // Without any fetch, the leader tells the controller at its next tick that it has recovered.
     let mut leader = fresh();
     let proposal = leader.tick(at(1)).proposal.unwrap();
     assert!(is_declaration(&proposal));
@@ -704,7 +707,8 @@ fn recovered_is_said_before_anybody_joins() {
     let _ = leader.isr_decided(proposal.number, accepted(2, &[1]), at(1));
     assert_eq!(leader.tick(at(2)).proposal, None);
 
-    // A follower that has caught up joins only afterwards.
+    // If a caught-up follower fetches first, the leader still reports its own recovery before it
+    // proposes to add the follower to the ISR.
     let mut leader = fresh();
     let first = fetch(&mut leader, F2, 10, 1).proposal.unwrap();
     assert!(is_declaration(&first));

@@ -6,7 +6,8 @@ use super::{AuthError, Credentials, Login, check_authzid, split_gs2_header, utf8
 use crate::jwt::TokenError;
 use crate::{OAuthOptions, Secret, SecretBytes};
 
-/// The challenge that announces a rejection. The cause follows in the error message.
+/// The SASL challenge that tells a client that its token was rejected. The reason is sent later, in
+/// the error message that ends the exchange.
 pub(super) const REJECTION: &[u8] = br#"{"status":"invalid_token"}"#;
 
 pub(super) fn client_message(token: &Secret, extensions: &BTreeMap<String, String>) -> SecretBytes {
@@ -18,7 +19,8 @@ pub(super) fn client_message(token: &Secret, extensions: &BTreeMap<String, Strin
     parts.concat().into_bytes().into()
 }
 
-/// Extensions are accepted and have no effect, as with Kafka's validator.
+/// Verifies a client's OAUTHBEARER message. SASL extensions in it are accepted and ignored, as
+/// Kafka's validator does.
 pub(super) fn verify(
     message: &[u8],
     options: Option<&OAuthOptions>,

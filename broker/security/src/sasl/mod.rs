@@ -24,8 +24,8 @@ pub trait Credentials {
     /// The last key set that was loaded from `source`.
     fn keys(&self, source: &JwksSource) -> Option<Arc<KeySet>>;
 
-    /// Returns the cluster's key for deriving the false salts of unknown users. If there is one, it
-    /// is used instead of the [`Verifier`]'s own key.
+    /// Returns the cluster-wide key from which fake SCRAM salts are derived, so that unknown users
+    /// look like real ones. If there is one, it is used instead of the [`Verifier`]'s own key.
     fn false_salt_key(&self) -> Option<&Secret> {
         None
     }

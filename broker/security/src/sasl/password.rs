@@ -19,8 +19,8 @@ pub struct Verifier {
     cache: Mutex<Cache>,
 }
 
-/// Keyed digests of passwords that were right. The older generation is dropped when the newer one
-/// is full.
+/// A cache of passwords that were verified as correct, stored as keyed digests. It has two sets:
+/// when the newer one is full, it replaces the older one.
 #[derive(Default)]
 struct Cache {
     newer: HashSet<Vec<u8>>,
@@ -43,7 +43,8 @@ pub enum PasswordCheck {
 #[derive(Debug)]
 pub struct Derivation {
     verifier: Arc<Verifier>,
-    /// `None` for an unknown user, whose check takes as long as any other.
+    /// The user name, or `None` if the user is unknown. The password is then checked against a fake
+    /// credential, so that the timing does not reveal which users exist.
     user: Option<String>,
     password: Secret,
     mechanism: ScramMechanism,
@@ -51,8 +52,9 @@ pub struct Derivation {
 }
 
 impl Verifier {
-    /// Creates a verifier. `false_salt_key` should be the same on every node and across restarts,
-    /// and unknown to peers that have not logged in. Otherwise the salts reveal which users exist.
+    /// Creates a verifier. `false_salt_key` derives the fake SCRAM salts that are sent for unknown
+    /// users. It should be secret, and the same on every node and across restarts. Otherwise a peer
+    /// can tell fake salts from real ones, and learn which users exist.
     pub fn new(false_salt_key: &[u8]) -> Arc<Self> {
         Arc::new(Self {
             false_salt_key: false_salt_key.to_vec().into(),

@@ -23,7 +23,8 @@ const PLAIN_HEADER: &str = "biws";
 #[derive(Debug)]
 pub(super) struct Server {
     mechanism: ScramMechanism,
-    /// `None` for an unknown user, who fails only at the last step, like a wrong password.
+    /// The user name, or `None` if the user is unknown. That login fails only at the last step, so
+    /// that it looks like a wrong password.
     user: Option<String>,
     credential: ScramCredential,
     header: String,
@@ -143,7 +144,8 @@ impl Client {
         )
     }
 
-    /// Returns the final message, and the response by which the server must prove itself.
+    /// Answers the server's challenge. Returns the client's final message, and the reply that the
+    /// server must send to prove that it knows the credential too.
     pub(super) fn prove(
         &self,
         challenge: &[u8],

@@ -222,7 +222,8 @@ impl Session {
         Ok(())
     }
 
-    /// Handles SaslAuthenticate or a raw token. `nonce` is [`crate::nonce`] outside tests.
+    /// Handles a SaslAuthenticate message, or an unframed SASL token after SaslHandshake v0.
+    /// `nonce` generates the server's SCRAM nonce; production code passes [`crate::nonce`].
     pub fn authenticate(
         &mut self,
         message: &[u8],

@@ -78,7 +78,8 @@ const WITHOUT_EFFECT: &[&str] = &[
     "ssl.trustmanager.algorithm",
 ];
 
-/// Keys that name a Java class, and Kafka's own classes whose behaviour is built in.
+/// Each setting that names a Java class, with the Kafka classes that are accepted as its value
+/// because Kuorum has their behaviour built in.
 const CLASSES: &[(&str, &[&str])] = &[
     ("principal.builder.class", &["DefaultKafkaPrincipalBuilder"]),
     (
@@ -124,7 +125,8 @@ const CLASSES: &[(&str, &[&str])] = &[
     ("ssl.engine.factory.class", &["DefaultSslEngineFactory"]),
 ];
 
-/// Whether a key without a listener prefix belongs to this crate. It may still be misspelt.
+/// Whether `key`, given without a listener prefix, looks like a security setting. This does not
+/// check that such a setting exists.
 pub fn is_security_key(key: &str) -> bool {
     ["ssl.", "sasl.", "enable.sasl."]
         .iter()

@@ -75,7 +75,8 @@ fn read(
         let mechanism_name = mechanism.name().to_lowercase();
         let get = |key: &str| prefixed(&format!("{mechanism_name}.{key}")).or_else(|| get(key));
         check_classes(&get)?;
-        // A listener has one limit, so the shortest of its mechanisms' limits applies.
+        // `connections.max.reauth.ms` can be set per mechanism, but a listener has only one value.
+        // Use the shortest that is not 0.
         let limit = number(&get, "connections.max.reauth.ms", 0)?;
         if limit > 0 && (sasl.max_reauth_ms == 0 || limit < sasl.max_reauth_ms) {
             sasl.max_reauth_ms = limit;

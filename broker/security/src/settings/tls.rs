@@ -14,7 +14,8 @@ pub fn tls_options(get: Lookup<'_>) -> Result<TlsOptions, ConfigError> {
         "ssl.ca.pem",
     ];
     let trust_store = source(get, &trusted)?
-        // With `probe`, librdkafka searches for the system's authorities.
+        // In librdkafka, `ssl.ca.location=probe` means "use the system's CA certificates", so it is
+        // not a file name.
         .filter(|(_, source)| *source != Source::File("probe".into()))
         .map(|(_, source)| Store {
             source,

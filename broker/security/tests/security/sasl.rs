@@ -398,7 +398,8 @@ fn each_state_admits_its_requests() {
     let mut failed = session(0);
     let error = failed.handshake("GSSAPI", 1, NOW).unwrap_err();
     assert!(error.code() == 33 && error.to_string().contains("SCRAM-SHA-256, SCRAM-SHA-512"));
-    // The columns are ApiVersions, SaslHandshake, SaslAuthenticate and Produce.
+    // Each row's `expected` says whether a session in that state admits ApiVersions, SaslHandshake,
+    // SaslAuthenticate and Produce, in that order.
     for (state, server, now, expected) in [
         (
             "no SASL",

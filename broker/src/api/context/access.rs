@@ -184,7 +184,7 @@ impl Context {
         self.services.replicas.fetch_begins(follower)
     }
 
-    /// Whether this broker's fetcher has had a response from `leader` within that time.
+    /// Whether this broker's replica fetcher has had a response from `leader` in the last `within`.
     pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
         self.services.replicas.responded_within(leader, within)
     }
@@ -220,7 +220,7 @@ impl Deref for ClusterAccess<'_> {
 }
 
 impl GroupAccess<'_> {
-    /// Runs `act` on the group's shard.
+    /// Runs `act` on the coordinator state machine (the shard) that owns this group.
     pub fn act<R>(
         &self,
         act: impl FnOnce(&mut GroupShard, Now, &mut EffectsOf<GroupShard>) -> R,
@@ -228,7 +228,8 @@ impl GroupAccess<'_> {
         self.services.coordinators.act(*self.id, act)
     }
 
-    /// Runs `act` on the group's shard, and waits for the response to its token.
+    /// Runs `act` on the coordinator state machine (the shard) that owns this group, and waits for
+    /// the response. `act` is given a `Token`, the channel on which the shard sends that response.
     pub async fn request(
         &self,
         timeout: Option<Duration>,
@@ -237,7 +238,8 @@ impl GroupAccess<'_> {
         self.services.coordinators.ask(*self.id, timeout, act).await
     }
 
-    /// Adds offsets to a transaction, once `is_open` has confirmed it.
+    /// Commits this group's offsets as part of a transaction. `is_open` is awaited first, and must
+    /// confirm that the producer's transaction is open.
     pub async fn commit_in_transaction(
         &self,
         who: &Committer,

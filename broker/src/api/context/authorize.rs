@@ -1,7 +1,8 @@
-//! Permission checks for the caller of a request, and the proof that they return.
+//! Permission checks for the caller of a request. A successful check returns an `Allowed` value as
+//! proof.
 //!
-//! Invariant: only a check in this file creates an [`Allowed`] from nothing. Without an authorizer,
-//! and for nodes, a check is one branch.
+//! Invariant: only a check in this file creates an [`Allowed`] from nothing. If no authorizer is
+//! configured, or the caller is a broker or controller, a check costs only one branch.
 
 use std::ops::Deref;
 
@@ -11,7 +12,8 @@ use kuorum_security::audit::{Entry, Event, Outcome};
 use super::Context;
 use crate::api::authorizer::{Operation, Resource, ResourceType};
 
-/// The audited operation of a request that only nodes may send. No ACL grants it.
+/// The operation name that the audit log shows for requests that only brokers and controllers may
+/// send. No ACL can grant it.
 const NODE_OPERATION: &str = "NODE";
 
 /// A value that the caller is authorized to act on.
@@ -72,9 +74,9 @@ impl Context {
         Ok(Allowed(()))
     }
 
-    /// Checks a permission on the cluster that can replace the one that a request normally needs.
-    /// Its absence is not audited. Audit mode does not grant it, so that the normal permission is
-    /// checked and recorded.
+    /// Checks for a cluster permission that makes a request's usual per-resource check unnecessary.
+    /// A `None` is not audited as a denial. The ACLs decide even in audit mode, which otherwise
+    /// allows everything, so that the usual check still runs and is recorded.
     pub fn cluster_grant(&self, operation: Operation) -> Option<Allowed> {
         let (principal, cluster) = (self.principal.as_str(), Resource::CLUSTER);
         let is_granted = self.bypasses_acls()
@@ -83,7 +85,8 @@ impl Context {
         is_granted.then_some(Allowed(()))
     }
 
-    /// Checks `operation` on `resource`, unless the caller has `on_cluster` on the cluster.
+    /// Succeeds if the caller may perform the operation `on_cluster` on the cluster. Otherwise
+    /// checks that it may perform `operation` on `resource`.
     pub fn authorize_unless(
         &self,
         on_cluster: Operation,

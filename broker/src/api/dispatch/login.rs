@@ -71,8 +71,8 @@ impl Login {
     }
 }
 
-/// Records a login by certificate. Anonymous connections go only to the audit log, which tells an
-/// operator who has yet to be given credentials.
+/// Records a login that needs no SASL, by certificate or anonymous. Anonymous connections are
+/// recorded only in the audit log, where an operator can see which clients still lack credentials.
 fn record(services: &BrokerServices, peer: &Peer, identity: &Identity) {
     let anonymous = Principal::anonymous();
     let result = match identity {

@@ -36,8 +36,9 @@ pub(super) struct SaslLogin {
     session: sasl::Session,
     listener: Arc<Listener>,
     address: IpAddr,
-    /// Whether a node's certificate stands in for the login. A SaslHandshake ends that, because
-    /// tools that borrow a node's key store still log in as their own user.
+    /// Whether the peer presented a broker's or controller's certificate, and so needs no SASL
+    /// login. This is cleared if it sends a SaslHandshake anyway, because a tool that borrows a
+    /// node's key store must act as the user it logs in as.
     is_node: bool,
     has_logged_in: bool,
     deletions: watch::Receiver<()>,
@@ -66,8 +67,9 @@ impl SaslLogin {
         self.session.principal()
     }
 
-    /// An expired session stays open, because Kafka's clients re-authenticate only when they have
-    /// a request to send.
+    /// Returns the limits that apply to this connection in its current login state. They include no
+    /// deadline for session expiry, because Kafka's clients re-authenticate only when they have a
+    /// request to send.
     pub(super) fn limits(&self) -> SessionLimits {
         let awaiting_login = !self.is_node && !self.session.is_authenticated();
         SessionLimits {

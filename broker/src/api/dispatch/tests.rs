@@ -168,7 +168,8 @@ async fn the_idle_timeout_is_short_between_add_offsets_to_txn_and_end_txn() {
         encrypted: false,
     });
     let partitions = encoded(3, &AddPartitionsToTxnRequest::default());
-    // Each request in turn, and the idle timeout after it.
+    // Each row is a request, sent in order on one connection, and the idle timeout that the
+    // connection must have afterwards.
     let rows = [
         (partitions.clone(), None),
         (
@@ -201,8 +202,8 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
         }])
     };
     tokio::time::pause();
-    // Metadata for no topics (m) or for all (a), a Produce (p), another request (o); broker 2
-    // leaves (-) or returns (+).
+    // Each character of `steps` is an event. `m`: a Metadata request for no topics. `a`: one for
+    // all topics. `p`: a Produce. `o`: another request. `-`: broker 2 leaves. `+`: it returns.
     for (software, steps, expected) in [
         ("librdkafka", "m-+", true),
         ("librdkafka", "-+", true),
@@ -245,14 +246,16 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
     }
 }
 
-/// As librdkafka sends it with `client.id=Büro` from a terminal in Latin-1.
+/// A client id that is not valid UTF-8 must be accepted. librdkafka sends one if `client.id=Büro`
+/// is typed in a Latin-1 terminal.
 #[tokio::test]
 async fn a_client_id_that_is_not_utf_8_is_accepted() {
     let server = server().await;
     let mut stream = knock(&server).await;
     let all_topics = [&[0, 4], b"B\xfcro".as_slice(), &[0xff; 4]].concat();
     let mut wire = raw(ApiKey::Metadata.key(), 1, &all_topics);
-    // Insert the client id, which `raw` leaves null.
+    // `raw` writes a null client id. Remove it, so that the id at the start of `all_topics` takes
+    // its place.
     wire.drain(12..14);
     let size = (wire.len() - 4) as u32;
     wire[..4].copy_from_slice(&size.to_be_bytes());
@@ -471,7 +474,8 @@ async fn records_from_files_and_from_memory_arrive_in_their_places() {
         let partitions = &response.responses[0].partitions;
         assert_eq!(partitions.len(), asked.len());
         for found in partitions {
-            // The first 16 bytes hold the offset and the epoch.
+            // Skip each batch's first 16 bytes in the comparison. They include the base offset and
+            // the leader epoch, which the broker sets.
             let written = batches
                 .get(found.partition_index as usize)
                 .map(|it| &it[16..]);
@@ -485,7 +489,8 @@ async fn records_from_files_and_from_memory_arrive_in_their_places() {
     }
 }
 
-/// Apart from setting a credential, these are the answers of a PLAINTEXT Kafka.
+/// Each security API gets a response, and the connection stays open. The expected errors are those
+/// of Kafka on a PLAINTEXT listener, except for the request that sets a SCRAM credential.
 #[tokio::test]
 async fn security_apis_are_answered_and_keep_the_connection_open() {
     use ErrorCode::{

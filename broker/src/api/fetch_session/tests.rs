@@ -79,7 +79,8 @@ fn a_session_lists_partitions_once_and_returns_only_changes() {
     let found = [finding(0, false), finding(9, true), finding(4, false)];
     assert_eq!(sessions.finish(&plan, &found), [false, true, true]);
 
-    // Partition 1 has been served. Partition 2 has reported its high watermark and has nothing new.
+    // Partition 1 returned records last time, so it moves to the end of the fetch order. Nothing
+    // has changed since, so the response must include no partition.
     let plan = sessions
         .begin(ask(id, 2), vec![], &[], at(2), 0)
         .expect("resumed");

@@ -211,7 +211,8 @@ fn further_grants(api: ApiKey) -> &'static [Grant] {
     match api {
         ApiKey::OffsetCommit | ApiKey::OffsetDelete => &[(Read, TOPIC)],
         ApiKey::OffsetFetch | ApiKey::ConsumerGroupHeartbeat => &[(Describe, TOPIC)],
-        // The heartbeat in the table's previous row has been assigned the topic.
+        // The ConsumerGroupHeartbeat sample runs first and gets the topic assigned to its member.
+        // Describing that group therefore requires Describe on the topic too.
         ApiKey::ConsumerGroupDescribe => &[(Describe, TOPIC)],
         ApiKey::AddPartitionsToTxn => &[(Write, TOPIC)],
         ApiKey::AddOffsetsToTxn => &[(Read, GROUP)],
@@ -244,7 +245,8 @@ async fn every_api_denies_a_user_without_acls_and_does_nothing() {
             "{api}"
         );
     }
-    // The login, ApiVersions, the delegation tokens that are always refused, and DescribeCluster.
+    // Only these APIs need no permission: SaslHandshake (17), ApiVersions (18), SaslAuthenticate
+    // (36), the delegation token APIs (38 to 41), which always fail, and DescribeCluster (60).
     open.sort_unstable();
     assert_eq!(open, [17, 18, 36, 38, 39, 40, 41, 60]);
     assert!(fixture.commands.lock().await.is_empty());
@@ -343,7 +345,8 @@ async fn a_denial_does_not_reveal_whether_a_topic_exists() {
     let respond = async || {
         let mut responses = Vec::new();
         for sample in rows.clone().map(|row| sample(row.api)) {
-            // Metadata names a random broker as the controller.
+            // Metadata responses cannot be compared byte for byte, because they name a random
+            // broker as the controller. Only their errors are compared.
             if sample.request.api() != ApiKey::Metadata {
                 responses.push(exchange(&cx, sample.request, sample.version).await);
             }

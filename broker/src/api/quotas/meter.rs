@@ -67,8 +67,9 @@ impl Meter {
                 Request::CreateTopics(_) => mutations(version >= 6),
                 Request::DeleteTopics(_) => mutations(version >= 5),
                 Request::CreatePartitions(_) => mutations(version >= 3),
-                // Auto-creation may always be refused over quota: the topic is then reported as
-                // unknown, and clients retry.
+                // A Metadata request can auto-create topics. Every version can be refused when the
+                // mutation quota is exceeded: the topic is then reported as unknown, and clients
+                // retry.
                 Request::Metadata(_) => mutations(true),
                 _ => None,
             },
@@ -76,8 +77,9 @@ impl Meter {
             running_since: Mutex::new(began),
             is_time_checked: AtomicBool::new(false),
         };
-        // The bytes count on arrival. Otherwise, more requests would be read while this one waits
-        // for replication.
+        // Charge a Produce request's bytes as soon as it arrives. If they were charged with the
+        // response, the client could send more requests unthrottled while this one waits for
+        // replication.
         if matches!(request, Request::Produce(_))
             && let Some(limit) = limit(QuotaKey::ProducerByteRate)
         {
@@ -128,7 +130,9 @@ impl Meter {
         }
     }
 
-    /// Applies `request_percentage`, once per request. Time spent later delays the next request.
+    /// Throttles the client if its handling time exceeds `request_percentage`. Only the first call
+    /// for a request does anything. Handling time after that call counts against the client's next
+    /// request.
     pub fn check_time(&self) {
         if !self.is_time_checked.swap(true, Ordering::Relaxed) {
             self.throttle(QuotaKey::RequestPercentage, self.record_time());

@@ -214,7 +214,8 @@ async fn a_throttled_fetch_is_empty_and_free_and_keeps_its_session() {
         assert_eq!(broker.services.sessions.counts().0, 1);
     }
 
-    // The session remembers the offset of the throttled request.
+    // After the throttle time, a fetch that lists no partitions must return the batch at offset 1.
+    // The session remembers that offset from the throttled request.
     advance(Duration::from_millis(throttle_ms as u64)).await;
     let unchanged = FetchRequest {
         topics: Vec::new(),
@@ -239,7 +240,8 @@ async fn fetches_of_any_size_average_to_the_quota() {
     let (cx, request) = (broker.client(), Request::Fetch(FetchRequest::default()));
     for size in [100_000, 1_000_000, 5_000_000, 9_900_000] {
         let (began, mut bytes) = (Instant::now(), 0);
-        // Counted in fetches rather than seconds, so that the first burst weighs the same at each size.
+        // Run for 600 fetches rather than for a fixed time, so that the initial unthrottled burst
+        // skews the average equally for every fetch size.
         while bytes < 600 * size {
             let meter = cx.start_meter(&Pause::default(), (&request, 12), 0, Instant::now());
             let meter = meter.unwrap();
@@ -262,7 +264,8 @@ async fn handling_time_counts_and_waiting_does_not() {
     )
     .await;
     let request = Request::Metadata(MetadataRequest::default());
-    // One percent allows 100 ms in the first ten seconds.
+    // A `request_percentage` of 1 allows 100 ms of handling time in the first ten seconds. Time
+    // spent waiting must not count.
     for (id, handling_ms, waiting_ms, throttle_ms) in [
         ("light", 99, 0, 0),
         ("waits", 0, 5000, 0),

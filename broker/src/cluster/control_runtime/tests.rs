@@ -18,7 +18,8 @@ use tokio::runtime::Builder;
 
 use crate::broker::{self, Broker, Environment};
 
-/// A controller whose log grows for ever, and which reports the offset in each heartbeat.
+/// A mock controller whose metadata log grows for ever. It sends the metadata offset from each
+/// broker heartbeat to `offsets`.
 fn controller(offsets: mpsc::Sender<i64>) -> Router {
     let feed = async || {
         Body::from_stream(stream::unfold(0, async |offset| {

@@ -206,7 +206,8 @@ impl MarkerSender {
                 partition.leader == Some(self.me) && partition.leader_epoch == epoch
             });
             if !is_mine {
-                // The new coordinator sends these markers.
+                // This broker no longer coordinates the transaction in that epoch. Drop its
+                // markers, which the new coordinator will send.
                 continue;
             }
             let by_place = sorted(part.partitions, |topic, index| {

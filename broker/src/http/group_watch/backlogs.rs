@@ -21,12 +21,13 @@ use kuorum_partition::replica_set;
 const COUNT_TIME: Duration = Duration::from_millis(200);
 /// How long a request waits for the counts. A disk may be slow, or its threads busy.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
-/// Minimum number of batches that one step examines, however short its share of the time.
+/// Minimum number of batches that a count of unread records examines each time it is advanced,
+/// however small its share of the time is.
 const MIN_BATCHES: usize = 8;
-/// Maximum number of batches that one step examines.
+/// Maximum number of batches that a count of unread records examines each time it is advanced.
 const MAX_BATCHES: usize = 10_000;
-/// The size and age at which the cache starts a new generation, dropping entries not written during
-/// the last one.
+/// The cache has a current and a previous map. When the current one reaches this size or age, it
+/// replaces the previous one, whose entries are dropped.
 const GENERATION: (usize, Duration) = (100_000, Duration::from_secs(10 * 60));
 
 /// A partition, its leader epoch, and a committed offset.
@@ -49,7 +50,8 @@ struct Cache {
     current: HashMap<Key, Backlog>,
     previous: HashMap<Key, Backlog>,
     started: Monotonic,
-    /// Rotates the starting count between requests, so that none is starved.
+    /// A counter that selects which partition's unread records a request counts first. Rotating the
+    /// start keeps any partition from being starved of time.
     steps: usize,
 }
 

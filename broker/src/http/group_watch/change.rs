@@ -328,7 +328,8 @@ mod tests {
     #[test]
     fn a_reset_stays_within_the_log() {
         let rows = [
-            // (to, committed, new, expected remark); the log has records 10 to 99
+            // Each row is the reset's target, the committed offset, the expected new offset, and a
+            // word of the expected remark. The log holds offsets 10 to 99.
             ((To::Earliest, 0), Some(50), Some(10), None),
             ((To::Latest, 0), None, Some(100), None),
             ((To::Offset, 70), Some(50), Some(70), None),
@@ -340,7 +341,8 @@ mod tests {
             ((To::Shift, -45), Some(50), Some(10), Some("before")),
             ((To::Shift, i64::MAX), Some(50), Some(100), Some("past")),
             ((To::Shift, -5), None, None, Some("nothing is committed")),
-            // Retention advanced the log start, or an unclean election truncated the end.
+            // The committed offset is outside the log, as after retention or an unclean election.
+            // Even a shift by 0 must move it to the nearest valid offset.
             ((To::Shift, 0), Some(4), Some(10), Some("before")),
             ((To::Shift, 0), Some(200), Some(100), Some("past")),
         ];

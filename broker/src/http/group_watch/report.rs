@@ -360,7 +360,9 @@ mod tests {
                 &[Some(place(9, Some(70))), Some(place(6, Some(600_000)))],
                 (Some(5), Some(600_000), 0, true),
             ),
-            // A leader does not respond; another does not know the timestamp.
+            // If a partition's leader does not respond, that partition counts as unknown. In the
+            // second row, the other partition has a known lag, but no timestamp from which to
+            // compute an age.
             (&[5], &[], &[None], (None, None, 1, false)),
             (
                 &[5, 5],
@@ -368,7 +370,8 @@ mod tests {
                 &[None, Some(place(7, None))],
                 (Some(2), None, 1, false),
             ),
-            // The log ends before the committed offset; a record has a future timestamp.
+            // If the log ends before the committed offset, the lag is unknown. In the second row,
+            // an unread record with a future timestamp has the age 0.
             (&[5], &[], &[Some(place(3, None))], (None, None, 1, false)),
             (
                 &[5],
@@ -417,14 +420,17 @@ mod tests {
             start: Offset(7),
             ..place(9, Some(1))
         };
-        // The subscribed topic and the leader's answer; then lag, estimated, age and stuck.
+        // Each row is the topic that the group subscribes to, the leader's answer, and the expected
+        // result: the lag, whether it is an estimate, its age, and whether the group is stuck.
         let rows = [
             ("t", counted(0, false, None), (0, false, Some(0), false)),
             ("t", counted(2, false, old), (2, false, old, true)),
             ("other", counted(2, false, old), (0, false, Some(0), false)),
-            // The count has found no record yet, so the group is not marked stuck.
+            // The leader's count is unfinished and has found no unread record yet, so the group
+            // must not be marked as stuck.
             ("t", counted(3, true, None), (3, true, None, false)),
-            // The leader runs an earlier release.
+            // A leader that runs an earlier release sends no count of unread records, so the lag is
+            // estimated from the offsets.
             ("t", deleted, (2, true, Some(1), false)),
         ];
         for (topic, place, expected) in rows {

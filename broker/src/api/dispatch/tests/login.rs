@@ -340,7 +340,7 @@ async fn only_a_nodes_certificate_allows_a_replica_fetch() {
         ("SASL_SSL", Some("CN=node"), false, Some(0)),
         ("SASL_SSL", Some("CN=alice"), false, None),
         ("SASL_SSL", Some("CN=node"), true, forbidden),
-        // A SASL user who has a node's name is no node.
+        // Logging in by SASL with a node's user name must not make the client a node.
         ("SASL_SSL", None, true, forbidden),
     ] {
         let broker = broker(&format!(

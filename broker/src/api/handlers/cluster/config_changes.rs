@@ -34,8 +34,9 @@ pub struct ResourceChange<'a, W> {
     pub wanted: Result<W, Outcome>,
 }
 
-/// Sends the valid changes to the controller as one `command`. `shows` checks whether an image
-/// reflects a change.
+/// Applies the config changes in `asked`, and returns an outcome for each. `command` builds one
+/// controller command from the valid changes. `shows` tells whether a metadata image reflects a
+/// change, and is used to wait until this broker sees it.
 pub async fn change<W: Clone>(
     cx: &Context,
     asked: Vec<ResourceChange<'_, W>>,
@@ -103,7 +104,8 @@ fn for_kind(kind: i8, mut outcome: Outcome) -> Outcome {
     outcome
 }
 
-/// Refuses a key that occurs twice, or without the value that it needs.
+/// Rejects a list of config changes in which a key occurs twice or lacks a required value. Each
+/// item is a key's name and whether its value is missing.
 pub fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)>) -> Result<(), Outcome> {
     let mut seen = HashSet::new();
     for (name, lacks_value) in keys {

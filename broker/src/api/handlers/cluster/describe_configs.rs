@@ -174,7 +174,7 @@ fn values(
         }
         resource_type::BROKER if name.parse() == Ok(this.id) => {
             let mut values = image.describe_broker(kuorum_protocol::BrokerId(this.id), this.file);
-            // Kafka lists a throttle only while it is set.
+            // Like Kafka, omit the replication throttle settings unless they have been set.
             let is_throttle = |key: &ConfigKey| key.scope == Scope::Cluster && key.is_per_broker();
             values.retain(|value| value.source != ConfigSource::BuiltIn || !is_throttle(value.key));
             Ok(values)
@@ -198,8 +198,8 @@ fn values(
 
 fn entry(value: EffectiveValue, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
     let is_sensitive = value.key.is_sensitive();
-    // As in Kafka, a topic config lists a built-in default among its synonyms only if that is the
-    // default of its first broker-level synonym.
+    // A topic config can have several broker-level synonyms, each with a built-in default. Like
+    // Kafka, list only the default of the first synonym.
     let first = value.key.synonyms.first().map(|synonym| synonym.name);
     let synonyms = value.synonyms.iter().filter(|synonym| {
         value.key.scope != Scope::Topic

@@ -28,7 +28,8 @@ pub async fn incremental_alter_configs(
         kind: resource.resource_type,
         name: &resource.resource_name,
         wanted: match resource.resource_type {
-            // Logger levels are not forwarded. They are changed below if `change` allows them.
+            // Logger levels are local to this broker. `Err` keeps them from being forwarded to the
+            // controller, and `Outcome::ok()` lets them be applied below once they are authorized.
             resource_type::BROKER_LOGGER => Err(Outcome::ok()),
             _ => read(resource).and_then(|wanted| within_limits(cx, wanted)),
         },

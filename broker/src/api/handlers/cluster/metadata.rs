@@ -102,15 +102,18 @@ fn build_response(
     let mut response = query.build_response(&image, &cluster, version);
     authorize(cx, query, &mut response);
     if cx.authorizer.is_enforcing() && response.cluster_id.is_some() {
-        // Naming the leader of a hidden topic would reveal that the topic exists.
+        // The advertised controller is chosen among the leaders of the response's topics. Choose
+        // again now that unauthorized topics are hidden, or the choice could reveal that one
+        // exists.
         let nodes = view::nodes_in_service(&image, cluster.listener);
         response.controller_id = controller_id(&nodes, &response.topics, &cluster.who);
     }
     response
 }
 
-/// Hides the topics that the caller may not describe, and fills in the authorized operations.
-/// Checking the response covers a topic that was created while the request waited.
+/// Hides the topics that the caller may not describe, and fills in the authorized operations. It
+/// checks the finished response rather than the request, so that it also covers topics that were
+/// created while the request waited.
 fn authorize(cx: &Context, query: &MetadataQuery, response: &mut MetadataResponse) {
     match &query.wanted {
         Wanted::Everything => response.topics.retain(|topic| {
@@ -119,7 +122,8 @@ fn authorize(cx: &Context, query: &MetadataQuery, response: &mut MetadataRespons
         }),
         Wanted::These(subjects) => {
             for (subject, topic) in subjects.iter().zip(&mut response.topics) {
-                // The error repeats only what the request said about the topic.
+                // A denied topic's entry may contain only the name or id that the client sent.
+                // Anything more would reveal that the topic exists.
                 let (requested_name, id) = match subject {
                     Subject::Name(name) => (Some(name), TopicId::ZERO),
                     Subject::Id(id) => (None, *id),
@@ -212,7 +216,8 @@ impl Subject {
 pub(super) struct Cluster<'a> {
     pub(super) id: &'a str,
     pub(super) listener: &'a str,
-    /// Leaders that this broker has lost contact with are omitted from the response.
+    /// The responding broker's own id, and the brokers that it has lost contact with. The response
+    /// does not name those as leaders.
     pub(super) who: view::Responder,
     /// The topics that could not be auto-created, with their errors.
     pub(super) refused: &'a BTreeMap<String, ErrorCode>,
@@ -405,8 +410,9 @@ impl MetadataQuery {
     }
 }
 
-/// Prefers a leader of the topics in the response. librdkafka refreshes its metadata when it cannot
-/// reach the leader of a topic that it uses, but not when it cannot reach the controller.
+/// Picks the broker to advertise as the controller, preferring one that leads a partition of
+/// `topics`. If that broker dies, librdkafka then notices: it refreshes its metadata when it cannot
+/// reach a leader that it uses, but not when it cannot reach the controller.
 fn controller_id(
     nodes: &[view::Node],
     topics: &[MetadataResponseTopic],

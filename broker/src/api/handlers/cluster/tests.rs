@@ -166,7 +166,9 @@ mod of_metadata {
             6,
             &[super::topic("d", 13), partition(13, 0, &[2, 1], Some(2))],
         );
-        // Broker 1 responds. It leads a partition of `a`, and `b` has no leader.
+        // Each row is the requested topic, a broker that is unreachable, and the expected
+        // controller id. Broker 1 responds. It leads a partition of `a`, `b` has no leader, and
+        // broker 2 leads `d`.
         for (topic, lost, expected) in [
             ("a", None, 1),
             ("b", None, 1),
@@ -252,7 +254,9 @@ mod of_metadata {
         let (waited_for_it, ()) = tokio::join!(waited(&query), is_found);
         assert!((40..=50).contains(&waited_for_it), "{waited_for_it}");
 
-        // No election happens. The request waits once, and no longer than failure detection takes.
+        // The leader stays unreachable and no election happens. The first request waits for the
+        // rest of `NEW_LEADER_WAIT`, counted from the loss of contact, and the next one does not
+        // wait at all.
         found.set(false);
         assert!((260..300).contains(&waited(&query).await));
         assert_eq!(waited(&query).await, 0);
@@ -460,8 +464,8 @@ mod of_brokers {
         );
     }
 
-    /// The responding broker, the unreachable brokers and those shutting down; then the expected
-    /// controller id for two random draws.
+    /// A test case: the responding broker, the brokers that it cannot reach, the brokers that are
+    /// shutting down, and the expected controller id for each of two values of the random number.
     type Row = (Option<i32>, &'static [i32], &'static [i32], [i32; 2]);
 
     /// Clients keep using the controller that they are given, so it must be a live broker.
@@ -483,7 +487,8 @@ mod of_brokers {
             (None, &[1], &[], [2, 2]),
             (Some(1), &[], &[1], [2, 2]),
             (Some(1), &[2], &[1], [1, 1]),
-            // The responding broker has no client listener, or is still fenced in the image.
+            // The responding broker must not name itself if it has no client listener (broker 4) or
+            // is fenced (broker 3).
             (Some(4), &[], &[], [1, 2]),
             (Some(3), &[1, 2], &[], [-1, -1]),
         ];

@@ -76,8 +76,9 @@ pub async fn find_coordinator(
     }
 }
 
-/// Creates a coordinators' topic on first use. The image shows whether that worked; this broker's
-/// log and the cluster's health say why it did not.
+/// Creates the internal topic `name` (`__consumer_offsets` or `__transaction_state`) if it does not
+/// exist. No error is returned: the caller looks for the topic in the metadata afterwards. The
+/// reason for a failure appears in this broker's log and in the cluster's health report.
 pub(super) async fn create_if_missing(cx: &Context, name: Allowed<&str>) {
     if cx.metadata.image().topic(*name).is_none() {
         forward::create_missing_topics(
@@ -89,7 +90,8 @@ pub(super) async fn create_if_missing(cx: &Context, name: Allowed<&str>) {
     }
 }
 
-/// Checks Describe on the key, and returns the name of its coordinators' topic.
+/// Checks that the caller may describe the group or transactional id. Returns the name of the
+/// internal topic whose leaders coordinate that kind of key.
 fn authorize(
     cx: &Context,
     key_type: i8,

@@ -100,8 +100,9 @@ pub async fn offset_commit(
     }
 }
 
-/// Whether a partition with this result of [`check`] reports the group's error instead of its own.
-/// Kafka validates the member before the size of the metadata.
+/// Given a partition's error code from [`check`], returns whether a group-level error, such as an
+/// unknown member, takes precedence over it. It does over OFFSET_METADATA_TOO_LARGE, because Kafka
+/// validates the member first.
 pub(super) fn reaches_group(code: i16) -> bool {
     code == 0 || code == ErrorCode::OffsetMetadataTooLarge.code()
 }

@@ -134,7 +134,8 @@ async fn of_group(
     let found = found.unwrap_or_default().into_iter();
     let found = found.filter_map(|(name, partitions)| {
         let id = image.topic(&name).map(|topic| topic.id.0);
-        // Skip a topic that is being deleted if the response needs its id.
+        // A topic that is being deleted can still have offsets but no longer has an id. Omit it if
+        // this version of the response identifies topics by id.
         let topic_id = id.or((!by_id).then(Uuid::nil))?;
         Some(OffsetFetchResponseTopics {
             name,
@@ -149,8 +150,8 @@ async fn of_group(
     }
 }
 
-/// Fetches a group's offsets once they are confirmed. On timeout, returns NOT_COORDINATOR so that
-/// the client rediscovers the coordinator.
+/// Fetches a group's committed offsets from its coordinator on this broker. If the coordinator does
+/// not answer in time, returns NOT_COORDINATOR, so that the client looks the coordinator up again.
 async fn fetch(cx: &Context, group: &str, mut wanted: OffsetsQuery) -> Result<Found, ErrorCode> {
     let access = cx.group(Operation::Describe, group)?;
     let mut denied = Found::new();
@@ -174,7 +175,8 @@ async fn fetch(cx: &Context, group: &str, mut wanted: OffsetsQuery) -> Result<Fo
             found.append(&mut denied);
             Ok(found)
         }
-        // Older Java clients treat this error as fatal here.
+        // Older Java clients treat COORDINATOR_NOT_AVAILABLE as fatal in an OffsetFetch response,
+        // but retry after NOT_COORDINATOR.
         Err(ErrorCode::CoordinatorNotAvailable) => Err(ErrorCode::NotCoordinator),
         Err(error) => Err(error),
         Ok(_) => Err(ErrorCode::UnknownServerError),

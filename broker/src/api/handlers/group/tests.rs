@@ -255,7 +255,8 @@ async fn a_recreated_topic_is_read_from_its_beginning() {
     assert_eq!(fixture.committed().await, (0, Some(42)));
 }
 
-/// The committer, its offsets and the expected error.
+/// OffsetCommit must return the right error for a wrong member id, a wrong generation and oversized
+/// offset metadata.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_commits_get_the_right_error() {
     let fixture = Fixture::open().await;
@@ -350,7 +351,7 @@ async fn an_offset_of_a_partition_that_is_not_there_cannot_be_deleted() {
     assert_eq!(fixture.committed().await, (0, Some(-1)));
 }
 
-/// The protocol that the member names, and the expected error.
+/// From version 5 on, SyncGroup must fail unless it names both the protocol type and the protocol.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_protocol_is_required_in_versions_that_have_it() {
     let fixture = Fixture::open().await;

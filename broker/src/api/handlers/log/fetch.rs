@@ -46,7 +46,8 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         && let Err(error) = cx.authorize_node()
     {
         return match cx.authorizer.is_enabled() {
-            // With an authorizer, Kafka fails only the partitions and not the whole request.
+            // A client sent a follower's fetch. If an authorizer is enabled, do as Kafka does: fail
+            // each partition, and leave the top-level error empty.
             true => refused(
                 &request,
                 ErrorCode::None,
@@ -160,7 +161,8 @@ impl Requester {
         matches!(self.reader, Reader::Replica { .. })
     }
 
-    /// Whether `outcome` must not end the wait for records, or the client would poll in a busy loop.
+    /// Whether `outcome` is only an empty batch that this client cannot skip. Such a result must
+    /// not end the wait for records, or the client would refetch it in a busy loop.
     fn stalls_on(&self, outcome: &ReadOutcome) -> bool {
         self.may_stall && outcome.is_empty_batch()
     }
@@ -229,8 +231,9 @@ async fn read_until(
         let budget = share.as_ref().map_or(limits.max_bytes, Reservation::bytes);
         let places = plan.wanted.iter().enumerate();
         let mut due: Vec<_> = places.filter(|(at, _)| reads[*at].is_none()).collect();
-        // When memory is short, only the first partition is sure to be served, so shuffle. Sessions
-        // already rotate.
+        // When memory is short, only the first partition is sure to get records. Shuffle the
+        // partitions, so that none is starved. An incremental fetch session needs no shuffle,
+        // because it rotates their order itself.
         if budget < limits.max_bytes && !plan.rotates() {
             due.sort_by_cached_key(|_| cx.clock.random());
         }

@@ -50,7 +50,8 @@ pub fn topic<'a>(
     find(image, allowed.map_err(|_| NotServed::Denied)?.with(name))
 }
 
-/// Finds a topic by id and checks `operation` on it. An unknown id has no name to check.
+/// Finds a topic by id, and checks that the caller may perform `operation` on it. ACLs refer to
+/// names, so an unknown id is reported as unknown without any check.
 pub fn topic_by_id<'a>(
     cx: &Context,
     operation: Operation,

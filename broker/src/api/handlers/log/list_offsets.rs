@@ -125,8 +125,9 @@ fn one(
         (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
     hosted
         .with(|partition, fx| {
-            // Without a query there is no offset to find, but the leader and epoch must still be
-            // checked, so run a placeholder query.
+            // `query` is `None` for LATEST_TIERED, which never has an offset here. The leadership
+            // and leader epoch must still be checked, so run a placeholder query and discard its
+            // offset.
             let checked = query.unwrap_or(OffsetQuery::Earliest);
             let found = partition.list_offset(checked, epoch, reader, fx);
             found.map(|found| query.and(found))

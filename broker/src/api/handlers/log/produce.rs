@@ -44,13 +44,15 @@ const ABORTABLE_ERROR_SINCE: i16 = 11;
 /// transaction, and each transaction has an epoch of its own (KIP-890).
 const IMPLICIT_ADD_SINCE: i16 = 12;
 
-/// The client id that may write to internal topics, as in Kafka: that of its own tools.
+/// The client id that Kafka's own admin tools use. As in Kafka, only a client with this id may
+/// produce to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// The largest batch that is compressed or decompressed inline.
+/// The largest batch that is compressed or decompressed directly on a request thread. Larger ones
+/// are handled where blocking is allowed.
 const MAX_INLINE_BATCH_BYTES: usize = 16 * 1024;
 
-/// Total decompressed bytes allowed per request inline.
+/// The most bytes that one request may decompress directly on a shared request thread.
 const INLINE_DECOMPRESS_BYTES: usize = 1024 * 1024;
 
 /// Total decompressed bytes allowed per request outside the shared request threads.
@@ -132,8 +134,8 @@ struct Settled {
 }
 
 enum State {
-    /// The batch is not appended yet. A transaction's first batch comes with the guard from its
-    /// verification by the coordinator.
+    /// The batch is ready to be appended. If it starts a transaction in this partition, the guard
+    /// shows that the transaction coordinator has verified it.
     ToDo(Bytes, Option<VerificationGuard>),
     /// The transaction coordinator must verify the batch first.
     ToVerify(verification::Unverified),
@@ -274,8 +276,10 @@ fn append_one(
         Err(error) if error.is_gap() && acks != Acks::None => {
             return Ok(State::AwaitingConfirmation(error, receiver));
         }
-        // Only a transactional batch gets the abortable error. A non-transactional write into an
-        // open transaction is a client bug.
+        // The partition refused the batch because of its transaction state. A transactional batch
+        // gets the same error as after a failed verification, so that the client can abort. A
+        // non-transactional batch in an open transaction is a client bug, and keeps the plain
+        // error.
         Err(ProduceError::Refused(AppendError::InvalidTransactionState)) if is_transactional => {
             let refused = ErrorCode::InvalidTxnState;
             return Err(PartitionError::Unverified(verification::error_for_version(
@@ -439,8 +443,9 @@ impl State {
                     Ok(Ok(Err(error @ ProduceError::Storage(_)))) => {
                         Err(PartitionError::Partition(error))
                     }
-                    // `acks=1` guarantees only the append, and an error would make the client send
-                    // the batch again.
+                    // The flush finished, timed out or was interrupted. Report success in each
+                    // case: `acks=1` promises only the append, and an error would make the client
+                    // send the batch again.
                     _ => Ok(appended),
                 };
             }

@@ -221,7 +221,8 @@ async fn refused_batches() {
         Timestamp(0),
     );
     let long = "x".repeat(200);
-    // The header and checksum are valid, but no consumer could read the records.
+    // Builds a gzip batch, corrupts it with `change`, and repairs its CRC, so that only decoding
+    // the records can reveal the damage.
     let packed = |change: fn(&mut [u8])| {
         let mut bytes = BatchBuilder::new(Codec::Gzip)
             .push(broker.services.clock.now().wall, None, Some(b"v"), &[])
@@ -357,7 +358,8 @@ async fn refused_batches() {
     assert_eq!(end, Offset(0), "nothing of it was appended");
 }
 
-/// A future timestamp in the header would keep the segment from ever expiring.
+/// The broker must replace a wrong max timestamp in a batch header with that of the records. A
+/// timestamp far in the future would keep the segment from ever expiring.
 #[tokio::test]
 async fn the_highest_timestamp_is_that_of_the_records() {
     let broker = TestBroker::with(&[Topic::default()]).await;
@@ -485,7 +487,8 @@ async fn linked_lz4_blocks_are_refused_with_the_reason() {
         .push(broker.services.clock.now().wall, None, Some(b"v"), &[])
         .build()
         .to_vec();
-    // The frame's flags follow its magic.
+    // Clear the "independent blocks" bit in the LZ4 frame's flags, which follow the 61-byte batch
+    // header and the 4-byte LZ4 magic number.
     batch[61 + 4] &= !(1 << 5);
     BatchMut::parse(&mut batch).expect("a batch").update_crc();
     let answer = produced(&broker.client(), "orders", batch.into()).await;
@@ -586,7 +589,9 @@ async fn a_duplicate_gets_its_first_offset_and_a_gap_waits_for_the_controllers()
     let again = produced(&cx, "orders", first).await;
     assert_eq!((again.error_code, again.base_offset), (0, 0));
 
-    // The missing records may be on another broker, unless the controllers confirm this leader.
+    // A gap in the sequence numbers could also mean that this leader was deposed, and another
+    // broker has the missing batches. So OUT_OF_ORDER_SEQUENCE_NUMBER is expected only if the
+    // controllers confirm the leadership. Otherwise the request times out.
     let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
     for (reply, code) in [
         (Some(ErrorCode::None), ErrorCode::OutOfOrderSequenceNumber),
@@ -663,8 +668,8 @@ async fn a_followers_fetch_completes_a_parked_produce() {
         "a follower sees the tail"
     );
     assert_eq!(the_partition(&read).high_watermark, 0);
-    // The leader counts itself only once it has flushed, and the follower once it fetches the next
-    // offset.
+    // Fetch as the follower until the high watermark reaches 2. That needs both the leader's flush
+    // and a follower fetch from offset 2.
     loop {
         let read = fetch(&broker.internal(), follower_fetch(2), 15).await;
         if the_partition(&read).high_watermark == 2 {
@@ -745,7 +750,8 @@ async fn offsets_outside_the_log() {
         (-1, ErrorCode::OffsetOutOfRange),
         (0, ErrorCode::None),
         (2, ErrorCode::None),
-        // No controller confirms that this broker still leads.
+        // Offset 3 is beyond the log end. That is OFFSET_OUT_OF_RANGE only once a controller
+        // confirms the leadership, and this test has no controller.
         (3, ErrorCode::NotLeaderOrFollower),
     ];
     for (offset, expected) in rows {
@@ -1024,7 +1030,8 @@ async fn stalled_consumers_limit_other_consumers_to_one_batch_but_not_followers(
     }
     let read = fetch(&broker.internal(), follower_fetch(0), 15).await;
     assert_eq!(base_offsets(the_partition(&read)), [0, 1]);
-    // A consumer sees what the follower has.
+    // Fetch as the follower until the high watermark covers both records, so that consumers can see
+    // them.
     while the_partition(&fetch(&broker.internal(), follower_fetch(2), 15).await).high_watermark < 2
     {
     }
@@ -1261,7 +1268,8 @@ async fn a_session_carries_the_leader_epoch() {
         .apply_metadata(vec![leader_change("orders", Some(1), 5)])
         .await;
     produced(&cx, "orders", batch(&["a"])).await;
-    // request ⇒ error and records of partition 0; partition 1 is unchanged
+    // Each row is a request in the session, and the error and record count that partition 0 must
+    // return. Partition 1 does not change.
     let rows = [
         (unchanged(1), ErrorCode::FencedLeaderEpoch, 0),
         (in_epoch(5, (id, 2)), ErrorCode::None, 1),
@@ -1544,7 +1552,8 @@ async fn what_clients_may_not_write_or_delete() {
             .build()
     };
     let (fine, internal) = (ErrorCode::None, ErrorCode::InvalidTopicException);
-    // Produce as an ordinary client and as Kafka's admin tools, then delete as each.
+    // Each row is a topic and three expected errors: for a produce by an ordinary client, for a
+    // produce by Kafka's admin tools, and for DeleteRecords by either.
     let rows = [
         ("deleted", fine, fine, fine),
         ("compacted", fine, fine, ErrorCode::PolicyViolation),
@@ -1648,8 +1657,8 @@ async fn a_throttled_replica_that_is_behind_waits_and_nobody_else_does() {
     broker
         .apply_metadata(vec![isr(&[1], 1), rate(Some("1"))])
         .await;
-    // The records are acknowledged by all replicas, so a follower at offset 0 is behind the high
-    // watermark.
+    // The leader is the only in-sync replica, so these records are committed at once. A follower
+    // that fetches from offset 0 is then behind the high watermark, and is throttled.
     produced(&broker.client(), "orders", batch(&["a", "b"])).await;
     let count = async |from: i64| {
         let response = fetch(&broker.internal(), follower_fetch(from), 15).await;

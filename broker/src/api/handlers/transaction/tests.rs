@@ -158,7 +158,7 @@ impl Fixture {
     }
 }
 
-/// Returns the producer with the epoch bump that ends a transaction.
+/// Returns `who` with its epoch raised by one, as it is after a transaction ends.
 fn next(who: Producer) -> Producer {
     let epoch = ProducerEpoch(who.epoch.0 + 1);
     Producer { epoch, ..who }

@@ -146,7 +146,8 @@ async fn the_coordinator_assigns_and_everybody_can_see_it() {
     );
 }
 
-/// The fencing table: a group with `a`, and the static member `one` whose id is `s`.
+/// Heartbeats with a wrong member id, member epoch or instance id must each get the right error.
+/// The group has a dynamic member `a`, and a static member `s` with the instance id `one`.
 #[tokio::test(flavor = "multi_thread")]
 async fn fenced_members_get_the_right_error() {
     let fixture = Fixture::open().await;

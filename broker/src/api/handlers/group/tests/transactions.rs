@@ -28,7 +28,8 @@ fn commit(offset: i64) -> Commit {
 }
 
 impl Fixture {
-    /// Commits in the transaction of this epoch, as soon as the groups are loaded.
+    /// Commits `offset` in the transaction of the test producer with this producer epoch. Waits for
+    /// the group coordinator to load first.
     async fn stage(&self, epoch: i16, offset: i64) -> Result<(), ErrorCode> {
         let producer = Producer {
             id: PRODUCER,
@@ -57,7 +58,8 @@ impl Fixture {
             .await
     }
 
-    /// Writes the marker for this producer epoch, with this coordinator epoch.
+    /// Writes a commit or abort marker for the test producer. `epoch` is the producer epoch, and
+    /// `coordinator` is the coordinator epoch.
     async fn end(&self, epoch: i16, committed: bool, coordinator: i32) -> Result<(), ErrorCode> {
         let end = TransactionEnd {
             producer_id: PRODUCER,
@@ -145,21 +147,24 @@ async fn producer(fixture: &Fixture) -> InitProducerIdResponse {
     }
 }
 
-/// The error for each request version, with and without the offsets partition in the transaction.
+/// TxnOffsetCommit before version 5 must fail unless the transaction already includes the group's
+/// `__consumer_offsets` partition. Version 5 adds the partition itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn offsets_are_committed_in_a_transaction_that_its_coordinator_knows_of() {
     let fixture = Fixture::open().await;
     let member = fixture.member().await;
     let producer = producer(&fixture).await;
     let generation = member.generation_id;
-    // The version, epoch and generation, and the expected error.
+    // Each row is the request version, an amount to add to the producer epoch, the group
+    // generation, and the expected error.
     for (version, epoch, generation, expected) in [
         (3, 0, generation, ErrorCode::InvalidTxnState),
         (4, 0, generation, ErrorCode::TransactionAbortable),
         (5, 7, generation, ErrorCode::InvalidProducerEpoch),
         (5, 0, generation + 1, ErrorCode::IllegalGeneration),
         (5, 0, generation, ErrorCode::None),
-        // The offsets are part of the transaction by now.
+        // The previous request added the offsets partition to the transaction, so version 3 now
+        // succeeds too.
         (3, 0, generation, ErrorCode::None),
     ] {
         let request = TxnOffsetCommitRequest {
@@ -195,7 +200,9 @@ async fn a_transaction_that_ends_during_verification_commits_no_offsets() {
         epoch: ProducerEpoch(epoch),
     };
     for (committed, epoch) in [(true, 1), (false, 2)] {
-        // Its marker has the epoch that the next transaction begins with.
+        // The transaction ends while its offset commit is being verified, so the commit must fail.
+        // Ending a transaction bumps the producer epoch, so the marker's epoch is one above the
+        // commit's.
         let producer = in_epoch(epoch - 1);
         let ends = async { fixture.end(epoch, committed, 0).await };
         let late = fixture.stage_as(producer, &[commit(9)], ends).await;

@@ -30,8 +30,10 @@ pub(super) async fn read_until(
             let is_idle = read.is_nothing(wanted) && !reading.is_urgent(&read, wanted);
             match read {
                 Read::Found(outcome) if is_idle => {
-                    // A replica outside the ISR must be read again, since only a fetch lets it
-                    // rejoin.
+                    // There are no records, but queue a result for the next response in two cases.
+                    // The follower has yet to learn the high watermark, or it is outside the ISR:
+                    // it can rejoin only by fetching the partition again, which it does only after
+                    // a result.
                     if !outcome.is_in_sync || outcome.high_watermark.0 > wanted.high_watermark {
                         session.note(pending, outcome);
                     }

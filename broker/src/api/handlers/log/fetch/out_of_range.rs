@@ -16,8 +16,9 @@ use kuorum_partition::{LeaderHint, ReadError};
 /// Timeout of the confirmation. It is short because the fetch's other partitions wait too.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Confirms leadership with the controllers for out-of-range reads. Unconfirmed ones become
-/// NOT_LEADER_OR_FOLLOWER.
+/// Before a fetch beyond the log end fails with OFFSET_OUT_OF_RANGE, asks the controllers to
+/// confirm that this broker is still the leader. Without that confirmation, the error is replaced
+/// with NOT_LEADER_OR_FOLLOWER.
 pub(super) async fn confirm(cx: &Context, wanted: &[Wanted], reads: &mut [Read]) {
     let mut doubted = Vec::new();
     for (wanted, read) in wanted.iter().zip(reads) {

@@ -55,7 +55,8 @@ pub(super) fn build_response(
             }
         };
         match responses.last_mut() {
-            // Order is kept, so a topic may come up again later; it then gets another entry.
+            // Partitions keep their fetch order, so only consecutive ones share a topic entry. The
+            // same topic may therefore appear more than once in the response.
             Some(last) if is_topic(last, topic) => last.partitions.push(partition),
             _ => responses.push(topic_response(topic, partition)),
         }
@@ -190,7 +191,8 @@ impl FetchError {
             }
             _ => -1,
         };
-        // Kafka sends an empty list, not null, where it has not looked for the replica.
+        // For these errors, Kafka sends `aborted_transactions` as an empty list rather than null.
+        // Do the same.
         let is_unknown = matches!(
             self,
             Self::NotServed(

@@ -112,8 +112,9 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Reads up to `budget` bytes from these partitions in order, registering a wake-up for each.
-    /// Returns `None` if a newer fetch has superseded this one.
+    /// Makes one pass over the partitions in `due`: reads up to `budget` bytes from them in order,
+    /// and registers to be woken when any of them changes. Returns `None` if a newer fetch from the
+    /// same follower has superseded this one.
     pub(super) async fn turn(&self, due: &[(usize, &Wanted)], budget: usize) -> Option<Pass> {
         let Self { cx, requester, .. } = self;
         let now = Instant::now();
@@ -155,7 +156,8 @@ impl<'a> Reading<'a> {
             requester.is_replica() && now < self.began + METADATA_LAG_WAIT && read.is_early()
         };
         let is_urgent = all().any(|(read, wanted)| self.is_urgent(read, wanted) && !is_early(read));
-        // A read that stopped at a size limit or a segment's end would not grow by waiting.
+        // If a read stopped at a size limit or at the end of a segment, waiting would not make it
+        // return more. So respond even if `min_bytes` is not reached.
         let is_cut_short = || all().any(|(read, wanted)| read.is_cut_short(wanted));
         let is_enough =
             bytes >= self.limits.min_bytes || (bytes > 0 && withheld.is_none() && is_cut_short());
@@ -246,8 +248,8 @@ async fn read_from_disk(
                 charge(cx, &hosted, requester, &outcome);
                 found[at] = Read::Found(outcome);
             }
-            // The log was truncated meanwhile. The offsets still hold, and the partition is read
-            // again.
+            // The log was truncated during the disk read. Keep the earlier result, which has the
+            // partition's offsets but no records. The partition will be read again.
             Ok(None) => {}
             Err(error) => found[at] = Read::Failed(FetchError::Partition(error)),
         }
@@ -276,8 +278,9 @@ fn read_one(
     let wait = limit.and_then(|limit| limit.admit(now.monotonic).err());
     let budget = if wait.is_some() { 0 } else { budget };
     let is_near = requester.nearby.contains(&cx.membership.id);
-    // A follower that has lost contact with its leader would stall its consumers forever. But if
-    // the leader is frozen, consumers should stay on the follower until a new leader is elected.
+    // Serve a consumer from this follower only if the leader has responded within `timeout`,
+    // because a follower that is cut off would stall the consumer for ever. The timeout is long
+    // enough for a frozen leader to be replaced, so that consumers are not sent to it meanwhile.
     let timeout = cx.config.session_timeout + cx.config.replica_fetch_wait_max + ELECTION_TIME;
     let hears_leader = || {
         let partition = image.partition(hosted.topic_id, hosted.index);
@@ -339,7 +342,9 @@ fn charge(cx: &Context, hosted: &Arc<Hosted>, requester: &Requester, outcome: &R
     }
 }
 
-/// Checks Read on every pass, so that a fetch session does not outlive the permission.
+/// Finds the local replica of a requested partition, and checks that the caller may read its topic.
+/// The check runs on every read, so that a fetch session stops working once the permission is
+/// revoked.
 pub(super) fn find(
     cx: &Context,
     image: &MetadataImage,

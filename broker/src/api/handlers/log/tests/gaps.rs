@@ -76,7 +76,8 @@ async fn a_final_gap_does_not_keep_a_large_batch_of_another_partition_from_older
     let mut request = fetch_request("orders", 0, 0);
     request.topics.extend(fetch_request("bills", 0, 0).topics);
     request.topics[1].partitions[0].partition_max_bytes = 1;
-    // A read from the disk counts as records until it is done, so the first fetch may lack the batch.
+    // The first fetch may omit the batch of `bills`, because a pending disk read of `orders` uses
+    // up the size budget. So fetch twice, and check only the second response.
     fetch(&broker.client(), request.clone(), 11).await;
     let response = fetch(&broker.client(), request, 11).await;
     assert_eq!(base_offsets(&response.responses[1].partitions[0]), [0]);

@@ -151,7 +151,8 @@ async fn markers_are_appended_by_the_leader() {
         transaction_version: 0,
     };
     let request = WriteTxnMarkersRequest {
-        // The second marker is late, and the third is from a deposed coordinator.
+        // The arguments are the producer epoch and the coordinator epoch. The first marker is
+        // valid, the second has an old producer epoch, and the third is from a deposed coordinator.
         markers: vec![marker(1, 3), marker(0, 3), marker(2, 2)],
     };
     let Reply::Later(answer) = write_txn_markers(&broker.internal(), request, 2).await else {

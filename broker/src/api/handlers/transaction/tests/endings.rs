@@ -70,7 +70,8 @@ async fn markers_are_retried_until_every_remaining_partition_has_one() {
     );
 }
 
-/// The producer's connection is blocked while the leader waits.
+/// A partition leader that is waiting for the transaction coordinator must give up as soon as the
+/// coordinator moves, because the wait blocks the producer's connection.
 #[tokio::test]
 async fn a_leader_does_not_wait_for_a_coordinator_that_is_lost() {
     let elsewhere = Topic {

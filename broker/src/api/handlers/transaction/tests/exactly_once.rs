@@ -59,7 +59,8 @@ fn nothing(at: i64) -> Read {
     }
 }
 
-/// The response to the last batch was lost, so the producer retries it.
+/// A producer sends its last batch twice, as if the response had been lost. The batch must be
+/// stored once if it has a sequence number, and twice if it has none.
 #[tokio::test]
 async fn a_retried_record_with_a_sequence_is_stored_once() {
     for (is_numbered, offsets) in [(true, [0, 1, 1]), (false, [0, 1, 2])] {
@@ -81,7 +82,8 @@ async fn a_retried_record_with_a_sequence_is_stored_once() {
     }
 }
 
-/// A is at offset 200, B at 201 and the marker at 202.
+/// A `read_committed` consumer sees a transaction only once its commit marker is below the high
+/// watermark. The transaction's records are at offsets 200 and 201, and its marker is at 202.
 #[tokio::test]
 async fn a_transaction_is_read_when_its_marker_is_below_the_high_watermark() {
     let orders = Topic {

@@ -63,7 +63,9 @@ async fn a_fenced_producer_gets_the_error_for_its_version() {
         id: ProducerId(me.id.0 + 1),
         ..me
     };
-    // An unknown transactional id; another producer id; an older epoch; a newer epoch.
+    // Each row is a request with its version, and the expected results for four senders: one with
+    // an unknown transactional id, one with another producer id, one with an older epoch, and one
+    // with a newer epoch.
     for (what, expected) in [
         (Begin(3), [Fine, Late, Late, Late]),
         (Begin(4), [Fine, Fenced, Fenced, Fenced]),

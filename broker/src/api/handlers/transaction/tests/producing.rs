@@ -29,7 +29,8 @@ impl Fixture {
         self.write_at(id, batch, -1, version).await.0
     }
 
-    /// Also returns the batch's offset.
+    /// Writes a batch to `orders` with these `acks`, and returns the error code and the batch's
+    /// offset.
     pub(super) async fn write_at(
         &self,
         id: Option<&str>,
@@ -87,8 +88,9 @@ impl Fixture {
     }
 }
 
-/// The first write of a transaction, by request version, whether the client has added the
-/// partition, and transactional id.
+/// The leader must accept a transaction's first batch only if the coordinator confirms it. The
+/// cases vary the Produce version, the transactional id, and whether the client has added the
+/// partition to the transaction.
 #[tokio::test]
 async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
     use ErrorCode::{
@@ -149,7 +151,8 @@ async fn a_leader_asks_the_coordinator_before_a_transaction_begins() {
         assert_eq!(fixture.ends(), (is_written.into(), 0), "{name}");
         let state = ["Empty", "Ongoing"][usize::from(is_written)];
         assert_eq!(fixture.state().await, state, "{name}");
-        // An open transaction needs no verification, which would fail here.
+        // Later batches of an open transaction are not verified again. This one must succeed,
+        // although its unknown transactional id would fail a verification.
         if is_written {
             let next = fixture.batch(who, 1);
             assert_eq!(fixture.write(Some("nobody"), next, version).await, Fine);
