@@ -224,8 +224,8 @@ fn another_cluster() {
     );
 }
 
-/// The broker exits if any of these tasks ends. In a build with assertions, `KUORUM_PANIC` makes
-/// one panic.
+/// The broker must exit if any of these essential tasks ends. The test makes each one panic in turn
+/// through `KUORUM_PANIC`, which works in builds with debug assertions.
 #[test]
 fn essential_tasks() {
     let rows = [

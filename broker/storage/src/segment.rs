@@ -44,7 +44,8 @@ pub(crate) const SNAPSHOT: &str = "snapshot";
 pub(crate) const DAMAGED: &str = "damaged";
 /// The suffix of files that compaction is still writing.
 pub(crate) const CLEANED: &str = ".cleaned";
-/// The suffix of a complete segment that is about to replace its sources.
+/// The suffix of a segment that compaction has finished writing, and that is about to replace the
+/// segments it was built from.
 pub(crate) const SWAP: &str = ".swap";
 
 /// Returns a file name such as `00000000000000000042.log`.
@@ -100,15 +101,17 @@ pub(crate) struct Segment<D: Dir> {
     untimed_write_at: Option<Timestamp>,
     /// The earliest time at which one of the segment's tombstones may be removed.
     pub(crate) horizon: Horizon,
-    /// Whether recovery skipped batches that `horizon` therefore does not cover yet.
+    /// Whether `horizon` may be incomplete, because recovery skipped some batches without reading
+    /// their delete horizons. A background scan reads those later.
     pub(crate) needs_horizon_scan: bool,
     /// Length of the log file.
     pub(crate) allocated: u64,
     step: u64,
-    /// Bytes before this position were not written by this process.
+    /// The file position from which this process wrote the data itself. Batches before it are
+    /// CRC-checked on every read.
     pub(crate) trusted_from: u64,
-    /// Sockets may still reference the pages before this position, so truncation must not modify
-    /// them.
+    /// Zero-copy sends may still reference the file's pages before this byte position. A truncation
+    /// below it must therefore switch to a copy of the file instead of changing it in place.
     pub(crate) protected: u64,
     bytes_since_entry: u64,
 }
@@ -198,8 +201,8 @@ impl<D: Dir> Segment<D> {
         (self.size > 0).then(|| first.map_or(self.begun, |first| first.min(self.begun)))
     }
 
-    /// Accounts for the next batch in the file, and adds index entries if the index interval has
-    /// passed.
+    /// Updates the segment's size, next offset and timestamps for the next batch in its file. Adds
+    /// index entries if more than `interval` bytes have been added since the last ones.
     pub(crate) fn note(
         &mut self,
         batch: &BatchView<'_>,
@@ -241,7 +244,8 @@ impl<D: Dir> Segment<D> {
         }
     }
 
-    /// Initializes the timestamps from the time index, which covers the batches that a scan skips.
+    /// Initializes the segment's timestamps from the time index, so that a scan need not read the
+    /// batches that the index already covers.
     fn learn_indexed_times(&mut self) {
         let last = self.times.last();
         self.max_timestamp = last.filter(|(time, _)| time.known().is_some());
@@ -279,8 +283,9 @@ impl<D: Dir> Segment<D> {
 
     /// Preallocates space past `end`. Failure, such as no support or no space, is ignored.
     fn preallocate(&mut self, end: u64, config: &LogConfig) {
-        // A segment rolls up to one batch before its limit. Releasing that space would make the
-        // append wait for the disk, so it is not reserved.
+        // A segment rolls when the next batch does not fit, so up to one batch's worth of space
+        // below `segment_bytes` stays unused. Do not preallocate that margin: freeing it at the
+        // roll would make the append wait for the disk.
         let margin = (config.max_message_bytes as u64).min(config.segment_bytes / 2);
         let ahead = (end + self.step).min(config.segment_bytes - margin);
         if ahead > end && self.log.allocate(ahead).is_ok() {
@@ -298,7 +303,8 @@ impl<D: Dir> Segment<D> {
         self.offsets.truncate_to_size(position)?;
         self.times.truncate(next)?;
         self.learn_indexed_times();
-        // Recreate the index entry that the batch at `position` had.
+        // A scan that starts in mid-file starts at an indexed batch, whose index entry was just
+        // removed. A huge byte count makes the next `note` call add that entry again.
         self.bytes_since_entry = if position > 0 { u64::MAX / 2 } else { 0 };
         Ok(())
     }
@@ -321,7 +327,9 @@ impl<D: Dir> Segment<D> {
         if self.size == 0 {
             return false;
         }
-        // Compare two record timestamps or two wall-clock times, never one of each.
+        // The segment's age is the difference of two record timestamps if both exist, and otherwise
+        // of two wall-clock times. Mixing them would be wrong, because producers can set any
+        // timestamp.
         let age = match (self.first_timestamp, batch.max_timestamp().known()) {
             (Some(first), Some(this)) => this.millis_since(first),
             _ => now.millis_since(self.begun),
@@ -457,7 +465,8 @@ impl<D: Dir> Segment<D> {
             .find(&*self.log, &**self.offsets.entries.file(), offset)
     }
 
-    /// Captures what a later lookup of `offset` needs to run without the log's lock. Does no I/O.
+    /// Returns a snapshot of the segment's bounds and an index hint for `offset`, so that the
+    /// caller can look up the offset later without holding the log's lock. Does no I/O.
     pub(crate) fn extent(&self, offset: Offset) -> io::Result<Extent> {
         Ok(Extent {
             base: self.base,

@@ -1,7 +1,8 @@
-//! A node's audit log: a rotated file of JSON lines, and the recent refusals in memory.
+//! A node's audit log: a rotated file of JSON lines, plus an in-memory list of recent refusals.
 //!
-//! Invariant: recording never waits for the disk. Repeats are folded before they are queued, so one
-//! client that retries cannot displace the records of others. Records that are lost are counted.
+//! Invariant: recording never waits for the disk. Repeats of an entry are merged into a count
+//! before they are queued, so one client that retries cannot displace the records of others.
+//! Records that are lost are counted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -17,12 +18,13 @@ use kuorum_security::audit::{AuditRecord, Entry, Event, Folder, Outcome};
 
 use crate::{Clock, Instant};
 
-/// How many distinct entries of each event and outcome are written per
-/// [`AuditOptions::fold_window`].
+/// The maximum number of distinct audit entries written per [`AuditOptions::fold_window`]. The
+/// limit applies separately to each combination of event type and outcome.
 const MAX_ENTRIES_PER_WINDOW: usize = 4096;
 /// How many records may wait for the writer thread.
 const QUEUE_CAPACITY: usize = 8192;
-/// How many distinct logins, and how many distinct denied requests, stay in memory.
+/// How many distinct entries each in-memory list keeps. One list has the recent failed or anonymous
+/// logins, and the other has the recent denied requests.
 const MAX_RECENT: usize = 1000;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -34,7 +36,7 @@ pub struct AuditOptions {
     pub max_bytes: u64,
     /// How many files are kept, including the current one.
     pub max_files: usize,
-    /// How long repeats are counted before the count is written.
+    /// The interval over which repeats of an entry are merged. Their count is written at its end.
     pub fold_window: Duration,
 }
 
@@ -109,7 +111,7 @@ impl AuditLog {
     }
 
     /// Returns the latest distinct denied requests and failed or anonymous logins, newest first.
-    /// Repeats are added to their counts at the end of each fold window.
+    /// Their repeat counts are updated only once per `fold_window`.
     pub fn recent_refusals(&self) -> Vec<AuditRecord> {
         let Some((shared, _)) = &self.0 else {
             return Vec::new();
@@ -133,7 +135,8 @@ impl AuditLog {
         shared.map_or(0, |shared| shared.dropped.load(Ordering::Relaxed))
     }
 
-    /// Ends the fold window, and blocks until everything is written or `FLUSH_TIMEOUT` has passed.
+    /// Writes the pending counts of repeated entries now, and blocks until everything is written or
+    /// `FLUSH_TIMEOUT` has passed.
     pub fn flush(&self) {
         let (done, wait) = mpsc::sync_channel(1);
         if let Some((_, sender)) = &self.0
@@ -163,7 +166,7 @@ impl State {
     }
 }
 
-/// The time of the last occurrence and the count of each entry.
+/// Maps each recent audit entry to the time of its last occurrence and its number of occurrences.
 #[derive(Debug, Default)]
 struct Recent(BTreeMap<Entry, (i64, u64)>);
 

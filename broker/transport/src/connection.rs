@@ -34,8 +34,9 @@ const MAX_IN_FLIGHT: usize = 4096;
 /// The minimum response size: just a correlation id.
 const MIN_RESPONSE: usize = 4;
 
-/// The maximum response size. This is the length field's limit, because the largest record size is
-/// unknown. Memory is allocated only as bytes arrive.
+/// The maximum response size, which is the most that the length prefix can express. A lower limit
+/// could reject a valid fetch, because a client does not know how large records may be. Memory is
+/// allocated only as bytes arrive.
 const MAX_RESPONSE: usize = i32::MAX as usize;
 
 /// The error message for a plaintext connection to a TLS listener.
@@ -49,7 +50,8 @@ type Frame = Vec<Bytes>;
 #[derive(Debug)]
 enum Outgoing {
     Frame(Frame),
-    /// A separate queue that has exclusive use of the connection until that queue is closed.
+    /// Gives another queue exclusive use of the connection: the writer sends only that queue's
+    /// requests until it is closed. SASL re-authentication uses this.
     Exclusive(mpsc::Receiver<Outgoing>),
 }
 
@@ -144,7 +146,8 @@ impl Drop for Shared {
 struct Waiting {
     next_correlation_id: i32,
     callers: HashMap<i32, oneshot::Sender<Bytes>>,
-    /// Why the connection closed. Once this is set, no callers are waiting.
+    /// Why the connection closed, or `None` while it is open. Closing wakes and removes all waiting
+    /// callers.
     closed: Option<CallError>,
     /// The time at which bytes were last received.
     last_read: Option<Instant>,
@@ -264,8 +267,9 @@ impl Connection {
     }
 
     /// Like [`Self::call`], but tolerates large responses and slow links. The response must start
-    /// arriving by `deadline`; after that, the call times out only if no bytes arrive for
-    /// `read_timeout`. Any received bytes count, so no other call should be in flight.
+    /// arriving by `deadline`. After that, the call times out only if no bytes arrive for
+    /// `read_timeout`. Bytes of any response on this connection reset that timer, so no other call
+    /// should be in flight.
     pub async fn call_with_read_timeout<Q: RequestMessage>(
         &self,
         version: i16,
@@ -434,8 +438,8 @@ impl Connection {
     }
 }
 
-/// Applications reach a connection through `Dialing`, so these previously released names must keep
-/// working.
+/// Old method names, kept as aliases. They were part of a release, and applications can call them
+/// on the `Connection` that the `Dialing` trait returns.
 impl Connection {
     /// The same as [`Self::limit_responses`].
     pub fn limit_answers(&self, bytes: usize) {
@@ -631,8 +635,9 @@ mod tests {
         assert!(!watch.is_broken());
     }
 
-    /// Makes a call whose response has `length` bytes. They arrive at ten bytes per second and stop
-    /// after `comes` bytes.
+    /// Makes a call over a simulated slow link. The response declares a size of `length` bytes. The
+    /// peer sends ten bytes per second, and stalls once it has sent the number of bytes given by
+    /// `comes`.
     async fn over_a_slow_link(length: i32, comes: usize) -> Result<Bytes, CallError> {
         let (near, mut far) = tokio::io::duplex(64);
         let (from, to) = tokio::io::split(near);

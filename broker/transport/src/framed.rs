@@ -1,7 +1,8 @@
 //! Reads and writes frames, which have a four-byte length prefix.
 //!
 //! Invariant: memory grows with the bytes received, never with the declared length. An idle reader
-//! holds no buffer, unless it is [reusing](FrameReader::reusing) the buffer of its last frame.
+//! holds no buffer, unless [`FrameReader::reusing`] made it keep the last frame's buffer for the
+//! next frame.
 
 use std::io;
 
@@ -180,10 +181,12 @@ impl FrameReader {
         }
     }
 
-    /// Returns how much more space to reserve. This is proportional to the bytes received, so a
-    /// peer cannot claim memory by declaring a false length, and unused space is never touched. The
-    /// buffer grows at most sixteenfold per step, so a large frame is moved only once or twice,
-    /// while little of it has arrived.
+    /// Returns how many more bytes of buffer to reserve for the current frame.
+    ///
+    /// The amount depends on the bytes received so far, so a peer cannot claim memory by declaring
+    /// a false length. The buffer may grow sixteenfold per step, so a large frame is reallocated
+    /// only once or twice, while there is still little to copy. Reserved space costs no physical
+    /// memory until it is written.
     fn growth(&self) -> usize {
         let missing = match self.announced() {
             Some(length) => {

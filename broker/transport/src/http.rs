@@ -41,7 +41,8 @@ use crate::tls::{Acceptor, Stream};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long in-flight requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
-/// The paths that a TLS listener always serves in plaintext too: probes have no trust store.
+/// The health probe paths. A TLS listener serves them in plaintext too, because probing tools
+/// usually have no trust store for verifying its certificate.
 const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
 /// The options of an HTTP listener.
@@ -49,8 +50,9 @@ const PROBES: [&str; 2] = ["/livez", "/readyz"];
 pub struct ServeOptions {
     /// The listener's name.
     pub listener: Arc<str>,
-    /// Connections beyond this wait in the kernel's backlog. One address may hold half of them
-    /// without having sent a request.
+    /// The maximum number of open connections. Further ones wait in the kernel's backlog.
+    /// Connections from one IP address that have not yet sent a request may use at most half of
+    /// this limit.
     pub max_connections: usize,
     /// The listener's TLS configuration, or `None` for plaintext.
     pub tls: Option<Acceptor>,
@@ -99,7 +101,7 @@ pub async fn serve_with<L: Accepting>(
     let shared = Arc::new(Shared {
         pending: Arc::new(PendingConnections::new(options.max_connections.div_ceil(2))),
         options,
-        // This builds the routes once, instead of for every request.
+        // `with_state` makes axum build the routes once here, instead of for every request.
         router: router.with_state(()),
         log_limiter: LogLimiter::new(),
         shutdown,
@@ -257,8 +259,9 @@ impl ReadyQuery {
     }
 }
 
-/// The event that a connection is waiting for. Hyper's own header timeout is not used, because it
-/// would also close idle keep-alive connections after ten seconds.
+/// The stage of an HTTP connection, which decides whether the header timeout or the idle timeout
+/// applies. Hyper's own header timeout is not used, because it would also close idle keep-alive
+/// connections after ten seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Idle,
@@ -282,7 +285,9 @@ struct TimedStream<S> {
 }
 
 impl<S> TimedStream<S> {
-    /// Passes on the result of an operation, or fails it if it is pending at the deadline.
+    /// Applies the current timeout to `polled`, the result of polling a read or write. A ready
+    /// result is returned unchanged. A pending one becomes a `TimedOut` error once the deadline has
+    /// passed.
     fn timed<T>(
         &mut self,
         cx: &mut Context<'_>,

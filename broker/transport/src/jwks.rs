@@ -22,8 +22,9 @@ use crate::Clock;
 use crate::http::client::{BoxError, Client, read_body};
 use crate::tls::Connector;
 
-/// The timeout for loading a key set. It is shorter than the minimum interval between loads, so
-/// that logins which waited for one load do not each start another.
+/// The timeout for loading a key set. It is shorter than the minimum interval between loads. Logins
+/// that queued behind a slow load therefore find that it is too early for another, instead of each
+/// starting one.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often to check whether a key set is due for its periodic reload.
@@ -44,7 +45,8 @@ struct Issuer {
 }
 
 impl KeySets {
-    /// Loads nothing until [`Self::run`] or [`Self::refresh`] is called.
+    /// Creates an empty cache for the issuers in `options`. No keys are loaded until [`Self::run`]
+    /// or [`Self::refresh`] is called.
     pub fn new<'a>(options: impl IntoIterator<Item = &'a OAuthOptions>, clock: Clock) -> Self {
         let issuers = options.into_iter().map(|options| {
             let issuer = Issuer {
@@ -116,7 +118,8 @@ async fn load(source: &JwksSource) -> Result<KeySet, BoxError> {
     Ok(KeySet::parse(&document)?)
 }
 
-/// Reads one byte beyond the limit, so that the parser reports a file that is too large.
+/// Reads a JWKS file, up to one byte more than the size limit. The extra byte lets the parser
+/// detect and report a file that is too large.
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut document = Vec::new();
     let mut file = File::open(path)?.take(MAX_JWKS_LEN as u64 + 1);
@@ -124,8 +127,8 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(document)
 }
 
-/// Verifies the server against the system's trust store. Redirects are not followed, because one
-/// could lead from https to http.
+/// Downloads a key set, verifying an https server against the system's trust store. Redirects are
+/// not followed, because one could lead from https to http.
 async fn download(url: Uri) -> Result<bytes::Bytes, BoxError> {
     let authority = url.authority().ok_or("the URL has no host")?;
     let (tls, default_port) = if url.scheme() == Some(&Scheme::HTTP) {
@@ -170,7 +173,8 @@ mod tests {
         };
         let (sets, source) = (KeySets::new([&options], Clock::seeded(1)), &options.jwks);
         let mut previous = None;
-        // The file, whether the policy's minimum interval has passed, and whether the keys change.
+        // Each row is (content of the key file, whether a reload is due, whether the refresh is
+        // expected to replace the keys).
         for (document, is_due, changes) in [
             ("<html>", true, false),
             (DOCUMENT, false, false),

@@ -41,8 +41,9 @@ impl LogLimiter {
         }
     }
 
-    /// Returns `Some` if `reason` may be logged for `address` now, with the number of lines
-    /// suppressed since the last one. Reasons that differ only in their digits are equal.
+    /// Returns `None` if a line about `reason` and `address` must be suppressed now. Otherwise
+    /// returns the number of lines suppressed since the last one was logged. Reasons that differ
+    /// only in their digits count as the same reason.
     pub fn admit(&self, address: IpAddr, reason: &str, now: Instant) -> Option<u64> {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = &mut slots[slot_of(address, reason)];
@@ -77,7 +78,8 @@ mod tests {
         let (one, two) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        // (address, reason, time, suppressed count if the line may be logged)
+        // Each row is (address, reason, time, expected result). The result is `None` if the line is
+        // suppressed, and otherwise the number of lines suppressed before it.
         let rows = [
             (one, "8 bytes too many", 0, Some(0)),
             (one, "9 bytes too many", 9, None),

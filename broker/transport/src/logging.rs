@@ -17,7 +17,8 @@ use tracing_subscriber::fmt::MakeWriter;
 const FOLD_INTERVAL: Duration = Duration::from_secs(10);
 /// How many distinct warnings are tracked at once. Further ones are written every time.
 const MAX_LINES: usize = 1024;
-/// Longer warnings are written every time.
+/// The maximum length of a warning that is checked for repetition. Longer ones are written every
+/// time.
 const MAX_LINE_BYTES: usize = 4096;
 
 static REPEATS: Mutex<Repeats> = Mutex::new(Repeats(BTreeMap::new()));
@@ -40,7 +41,8 @@ pub fn start(default: &str, json: bool) -> io::Result<(String, SetFilter)> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(&levels))
         .with_writer(Stderr { folds: false });
-    // Reloading fails only when the subscriber is gone.
+    // The closures ignore the result of `reload`, which fails only if the tracing subscriber has
+    // been dropped.
     let set_filter: SetFilter = if json {
         let builder = builder.json().flatten_event(true).with_filter_reloading();
         let handle = builder.reload_handle();
@@ -122,7 +124,8 @@ struct Repeat {
 impl Repeats {
     /// Returns whether to write `line` now. If not, counts it as a repetition.
     fn admit(&mut self, line: &str) -> bool {
-        // In both formats the timestamp comes first.
+        // Split off the timestamp, which comes first in both text and JSON lines, so that repeats
+        // of a message compare equal.
         let (timestamp, text) = line.split_at(line.find([' ', ',']).unwrap_or(0));
         if let Some(repeat) = self.0.get_mut(text) {
             repeat.count += 1;

@@ -32,7 +32,8 @@ pub trait Exchange: Send {
     /// Returns the mechanism's name, such as `SCRAM-SHA-512`.
     fn mechanism(&self) -> &str;
 
-    /// Whether the next step derives a key, and so must run off the runtime.
+    /// Whether the next step is CPU-heavy, as SCRAM's key derivation is, and so must run on a
+    /// blocking thread instead of an async worker.
     fn next_step_is_slow(&self) -> bool {
         false
     }
@@ -46,7 +47,7 @@ pub trait Exchange: Send {
 pub type Starting<'a> =
     Pin<Box<dyn Future<Output = Result<Box<dyn Exchange>, String>> + Send + 'a>>;
 
-/// Starts an exchange for each login.
+/// A client's credentials. They create a new SASL exchange for each login.
 pub trait Credentials: Debug + Send + Sync + 'static {
     fn start(&self) -> Starting<'_>;
 }
@@ -97,7 +98,7 @@ async fn start(
     started.map_err(|_| CallError::TimedOut)?.map_err(rejected)
 }
 
-/// Returns the session's lifetime, if it is limited.
+/// Performs a SASL login on `connection`. Returns the session's lifetime, if the server limits it.
 async fn log_in(
     connection: &Connection,
     mut exchange: Box<dyn Exchange>,
@@ -156,7 +157,8 @@ async fn step(
     stepped.map_err(|error| CallError::Connect(Arc::new(error.into())))?
 }
 
-/// Renews a session until that fails. The connection is then closed, and the next dial reports why.
+/// Re-authenticates a connection each time its SASL session is about to expire. If that fails,
+/// closes the connection. The caller then sees the login error when it reconnects.
 async fn renew(
     watch: Watch,
     credentials: Arc<dyn Credentials>,

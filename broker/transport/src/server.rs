@@ -45,7 +45,8 @@ const MIN_REQUEST: usize = 8;
 /// How long the accept loop pauses after an error, such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The longest that a connection over its address's creation quota is held (KIP-612).
+/// The maximum time for which a connection is held before being closed, when its IP address has
+/// exceeded the connection creation quota (KIP-612).
 const MAX_THROTTLE: Duration = Duration::from_secs(1);
 
 /// The limits and timeouts of a server.
@@ -53,7 +54,7 @@ const MAX_THROTTLE: Duration = Duration::from_secs(1);
 pub struct ServerConfig {
     /// The listener's name.
     pub listener: Arc<str>,
-    /// Connections beyond this wait to be accepted.
+    /// The maximum number of open connections. Further ones wait to be accepted.
     pub max_connections: usize,
     /// Advice on raising `max_connections`, logged when the limit is reached.
     pub max_connections_advice: &'static str,
@@ -77,8 +78,9 @@ pub struct ServerConfig {
     pub limits: ConnectionLimits,
     /// The budget for requests (`queued.max.request.bytes`).
     pub memory: MemoryBudget,
-    /// The budget for the requests of other nodes. It is separate, because writes that wait for
-    /// replication must not keep the followers' fetches from being read.
+    /// The memory budget for requests from other nodes. It is separate from the clients' budget.
+    /// Otherwise Produce requests that wait for replication could use up the memory needed to read
+    /// the follower fetches that would complete them.
     pub node_memory: MemoryBudget,
     /// The budget for the requests of sessions that have not logged in.
     pub login_memory: MemoryBudget,
@@ -332,7 +334,7 @@ async fn handle_requests<S: Service, L: Accepting>(
     let mut reader = FrameReader::new(MIN_REQUEST, config.max_request_bytes);
     let mut responses = ResponseQueue::default();
     let mut login_deadline = Some(login_deadline);
-    // The memory of the request that is being read.
+    // The share of the memory budget that is reserved for the request currently being read.
     let mut reserved = None;
     let end = loop {
         // Phase one: no handler is running. Read the next frame, and send earlier responses as they
@@ -438,8 +440,9 @@ async fn read_request(
         error => End::Rejected(error.to_string()),
     };
     loop {
-        // A large frame is charged for its whole buffer. One read can fill megabytes of it, and
-        // huge pages make unused parts resident.
+        // Charge a large frame for its buffer's whole capacity, not just the bytes received. A
+        // single read can add megabytes, and with huge pages even the unfilled part of the buffer
+        // can occupy physical memory.
         let occupied = match reader.expected() {
             ..LARGE_FRAME => reader.buffered(),
             _ => reader.capacity(),

@@ -71,7 +71,8 @@ pub trait Dialing: Debug + Send + Sync + 'static {
         deadline: Instant,
     ) -> Dialed<'a>;
 
-    /// Whether this dials the system's network directly, so that a TLS connector can replace it.
+    /// Whether this dialer opens plain sockets on the operating system's network. Only such a
+    /// dialer can be replaced by a TLS connector, which opens its own sockets.
     fn is_system(&self) -> bool {
         false
     }

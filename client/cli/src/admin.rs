@@ -48,7 +48,8 @@ impl Admin {
         })
     }
 
-    /// Fails unless a password may be sent to every address.
+    /// Fails unless every admin address uses https or is a loopback address, so that a password
+    /// never crosses the network unencrypted.
     pub(crate) fn check_confidential(&self) -> Result<(), Failure> {
         match self.addresses.iter().find(|it| !http::is_confidential(it)) {
             Some(address) => Err(Failure::usage(format!(
@@ -284,8 +285,8 @@ impl Admin {
         }
     }
 
-    /// Prints a progress note once: after a second, or as soon as every connection attempt has
-    /// failed.
+    /// Tells the user that the command is still retrying, at most once. The note appears after a
+    /// second, or sooner if connecting has failed at every address.
     fn explain(&self, attempts: &Attempts, reported: &mut bool) {
         let left = self.deadline.saturating_duration_since(Instant::now());
         if *reported
@@ -463,7 +464,8 @@ pub(crate) fn addresses(text: &str, scheme: &str) -> Result<Vec<String>, Failure
 fn refusal(problem: &Problem) -> Failure {
     let is_in_detail = |error: &FieldError| problem.detail.ends_with(&error.detail);
     let message = match problem.errors.as_slice() {
-        // The detail already contains the only field error.
+        // There is only one field error and `problem.detail` already ends with it, so do not repeat
+        // it.
         [error] if is_in_detail(error) => format!("{}: {}", problem.code, problem.detail),
         errors => {
             let mut message = match errors.iter().any(is_in_detail) {
@@ -589,7 +591,8 @@ mod tests {
         let quorum = || Outcome::Retriable("no majority of the controllers is up".to_owned());
         let reset = || Outcome::Closed("connection reset".to_owned());
         let silent = || Outcome::TimedOut("no answer within 3s".to_owned());
-        // (the outcomes at a, b and c, none connected, wrong port, message)
+        // Each row is (the outcomes at addresses a, b and c, whether connecting failed at all of
+        // them, whether a wrong-port hint is expected, the expected message).
         let rows = [
             (
                 [refused(), refused(), refused()],

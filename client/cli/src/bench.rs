@@ -162,7 +162,8 @@ async fn latency(
     let writing = async {
         let written = writer.write(run).await;
         report.produced = Some(written.summary());
-        // The send fails only if the reader has already failed.
+        // Sending on this channel fails only if the reading task has already failed, so the error
+        // can be ignored.
         let _ = done.send(written.acknowledged);
     };
     let ((), read) = tokio::join!(writing, reader.follow(run, acknowledged));
@@ -185,7 +186,8 @@ async fn failover(
     ));
     let written = writer.write(run).await;
     report.produced = Some(written.summary());
-    // Read only after writing ends: a record read earlier could still be truncated afterwards.
+    // Read only after writing ends. A record that was read earlier could still be lost to a
+    // truncation during the failover, and the loss would go unnoticed.
     let read = reader.read_back(run, &written.acknowledged).await;
     let after = reader.leaders();
     if read.is_ok() && before == after {

@@ -17,7 +17,8 @@ const PROTOCOL: &str = "security.protocol";
 const BOOTSTRAP: &str = "bootstrap.servers";
 /// librdkafka's other name for [`BOOTSTRAP`].
 const BROKER_LIST: &str = "metadata.broker.list";
-/// Keys that Java does not have. A file with one of them is librdkafka's, which has no escapes.
+/// Config keys that only librdkafka has. A file with one of them is parsed as librdkafka would
+/// parse it, without the backslash escapes of Java properties files.
 const LIBRDKAFKA_KEYS: [&str; 6] = [
     "sasl.mechanisms",
     "sasl.oauthbearer.client.secret",
@@ -27,7 +28,8 @@ const LIBRDKAFKA_KEYS: [&str; 6] = [
     "ssl.key.location",
 ];
 
-/// The validated connection settings of a file. The default stands for no file.
+/// The validated connection settings from a `--command-config` file. The `Default` value is used
+/// when no file is given.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CommandConfig {
     pub(crate) path: Option<PathBuf>,
@@ -74,7 +76,8 @@ impl CommandConfig {
         })
     }
 
-    /// The scheme of admin addresses that are given without one.
+    /// Returns the URL scheme for admin addresses that lack one: `https` if `security.protocol`
+    /// uses TLS, and otherwise `http`.
     pub(crate) fn scheme(&self) -> &'static str {
         match self.security.protocol.uses_tls() {
             true => "https",

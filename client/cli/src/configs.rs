@@ -134,7 +134,8 @@ impl Configs {
         let patch = self.patch()?;
         let backend = match (&self.bootstrap_server, &entity) {
             (Some(servers), _) => Backend::Brokers(Box::new(KafkaBackend::new(servers, global)?)),
-            // Only a broker knows its own config file, which also holds the limits for groups.
+            // Ask a broker instead of a controller. Broker configs and the limits on group configs
+            // depend on the broker's own config file, which the controllers cannot see.
             (None, Entity::Broker(_) | Entity::Group(_) | Entity::AllGroups) => {
                 Backend::Brokers(Box::new(KafkaBackend::new(global.bootstrap()?, global)?))
             }
@@ -177,8 +178,8 @@ impl Configs {
                             entry.name,
                             or_dash(entry.value),
                             match (self.entity_type, entry.source) {
-                                // A broker reports the same source for its own file and the
-                                // controllers' file.
+                                // Print just "file": DescribeConfigs does not say whether the value
+                                // came from the broker's config file or the controllers'.
                                 (
                                     EntityType::Brokers | EntityType::Groups,
                                     ConfigSource::ControllerFile,
@@ -430,7 +431,8 @@ fn entry(config: DescribeConfigsResourceResult, own: ConfigSource) -> ConfigEntr
     let weaker = weaker.find(|synonym| source(synonym.source) != own);
     let fallback = weaker.and_then(|synonym| {
         let value = synonym.value.clone()?;
-        // A synonym may use another unit, such as `log.retention.hours` for `retention.ms`.
+        // If the fallback value comes from a config with another name, show that name too, because
+        // its unit may differ: `log.retention.hours` for `retention.ms`, for example.
         Some(match synonym.name == config.name {
             true => value,
             false => format!("{}={value}", synonym.name),

@@ -31,8 +31,8 @@ const UNKNOWN_TOPIC_GRACE: Duration = Duration::from_secs(1);
 /// How long to wait for all end offsets before reading the partitions whose ends are known.
 const END_OFFSETS_WAIT: Duration = Duration::from_secs(1);
 
-/// How soon added partitions are found. The usual five minutes would look like a fault to someone
-/// who watches the output.
+/// The metadata refresh interval, which decides how soon newly added partitions are read. With
+/// Kafka's default of five minutes, the command would seem to be missing records.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// Read records until interrupted, or until none arrives for --timeout (exit code 0; 3 if -c or -e
@@ -255,8 +255,9 @@ impl Consume {
             .or_else(|| self.exit.then(|| global.timeout()))
     }
 
-    /// Returns the command's result after `limit` passed without a record. `left` is how many of
-    /// the requested records are outstanding.
+    /// Returns the command's result when no record has arrived for the duration `limit`. `silent`
+    /// names the partitions that cannot be read, and `left` is how many of the `--count` records
+    /// have not arrived.
     fn idle(&self, silent: &str, limit: Duration, left: u64) -> Result<(), Failure> {
         let mut message = format!("no record came for {limit:?}");
         match (self.exit, self.count) {

@@ -44,8 +44,8 @@ impl Doctor {
             || set.bootstrap_server.is_some()
             || global.config.bootstrap_servers.is_some();
         let has_admin = global.admin.is_some() || set.admin.is_some();
-        // If only brokers or only controllers are configured, do not default the others to the
-        // local cluster.
+        // If the user gave only broker addresses or only controller addresses, probe only those.
+        // The other kind would default to localhost, which may be a different cluster.
         let mut findings = Vec::new();
         let mut view = None;
         if has_brokers || !has_admin {

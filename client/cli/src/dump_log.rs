@@ -248,7 +248,8 @@ impl Dump {
         }
     }
 
-    /// Shows a batch's records. The inner error is what is wrong with them.
+    /// Prints a batch's records. The inner `Err` describes corrupt records, and the outer one is a
+    /// failure of the command itself.
     fn batch_records(
         &self,
         batch: &BatchView<'_>,

@@ -29,7 +29,7 @@ const MERGE_DELAY: Duration = Duration::from_secs(1);
 const MIN_FOLDED_PAGE: usize = 200;
 /// How long to wait before another controller is asked.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// Maximum size of a frame.
+/// The maximum size of one message in the server-sent event stream, in bytes.
 const MAX_FRAME_BYTES: usize = 1024 * 1024;
 
 /// List or follow cluster events
@@ -168,7 +168,8 @@ fn cause(event: &Event) -> String {
     }
 }
 
-/// Fails if the topic does not exist. A deleted topic may still have events.
+/// Fails if the topic does not exist. Call it only when no events were found, because a deleted
+/// topic may still have events to show.
 async fn check_topic_exists(admin: &Admin, topic: &str) -> Result<(), Failure> {
     let path = format!("/topics/{}", percent_encoded(topic));
     match admin.get_now::<Topic>(&path).await {
@@ -177,8 +178,8 @@ async fn check_topic_exists(admin: &Admin, topic: &str) -> Result<(), Failure> {
     }
 }
 
-/// Returns the newest `most` lines, oldest first, and the highest event id that is no longer
-/// retained.
+/// Returns the newest `max` output lines, oldest first, and the highest event id that the
+/// controller no longer retains. With `folds`, similar events are merged into one line.
 async fn newest(
     admin: &Admin,
     query: &EventQuery,
@@ -302,7 +303,8 @@ struct MergeBuffer {
 }
 
 impl MergeBuffer {
-    /// Shows the event at once, or holds it back.
+    /// Prints the event at once if it cannot be merged with others. Otherwise buffers it for at
+    /// most `MERGE_DELAY`.
     fn take(&mut self, event: Event) -> Result<(), Failure> {
         match self.lines.take(event) {
             Some(line) => show(&line, Output::Table),
@@ -332,7 +334,7 @@ impl MergeBuffer {
 /// One frame of `text/event-stream`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Frame {
-    /// `event:`, empty for an ordinary event.
+    /// The value of the frame's `event:` field. Empty for an ordinary cluster event.
     name: String,
     data: String,
     id: Option<i64>,

@@ -94,7 +94,8 @@ fn is_denied(code: ErrorCode) -> bool {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let exit = match &error {
-            // These error codes are returned only after retries have reached the deadline.
+            // The client retries these error codes and returns them only once its deadline has
+            // passed, so they get the exit code of a timeout.
             ClientError::Refused {
                 code:
                     ErrorCode::OffsetNotAvailable

@@ -63,8 +63,8 @@ pub(crate) struct Delete {
     yes: bool,
 }
 
-/// Explains why a dead process is still a member. It quotes the default, because brokers do not
-/// expose members' session timeouts.
+/// A hint that explains why a killed consumer is still listed as a group member. It quotes the
+/// default session timeout, because brokers do not expose each member's actual one.
 const SESSION_HINT: &str =
     "A killed member remains until its session expires, after 45 s by default";
 
@@ -230,7 +230,8 @@ impl Describe {
         if lag.estimated {
             note(ESTIMATED);
         }
-        // A group without members is never stuck.
+        // Note that the admin API could not tell whether the group is stuck. Skip the note for a
+        // group without members, which cannot be stuck.
         if let Err(failure) = watched
             && !description.members.is_empty()
         {

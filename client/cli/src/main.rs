@@ -102,7 +102,8 @@ impl Global {
         Ok(())
     }
 
-    /// The brokers, unless `--bootstrap-server` names others.
+    /// Returns the bootstrap servers to use when `--bootstrap-server` is not given. The profile or
+    /// environment takes precedence over the `--command-config` file.
     fn bootstrap(&self) -> Result<&str, Failure> {
         match (
             &self.target.settings.bootstrap_server,
@@ -237,7 +238,8 @@ fn main() -> ExitCode {
         Err(mut error) => {
             let tip = tip(&error);
             if tip.is_some() {
-                // The tip replaces clap's own suggestion, which would be misleading.
+                // Remove clap's "did you mean" suggestions. They would be misleading next to our
+                // own tip, which is printed below.
                 error.remove(ContextKind::Suggested);
                 error.remove(ContextKind::SuggestedArg);
             }
@@ -260,7 +262,8 @@ fn main() -> ExitCode {
         Err(error) => return Failure::usage(format!("cannot start: {error}")).report(),
     };
     let result = runtime.block_on(run(cli));
-    // A thread may still be waiting for a line from stdin.
+    // Shut down without waiting for blocking tasks, because one may still be waiting for a line
+    // from stdin.
     runtime.shutdown_background();
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -321,7 +324,8 @@ fn tip(error: &clap::Error) -> Option<&'static str> {
 
 async fn run(cli: Cli) -> Result<(), Failure> {
     let mut global = cli.global;
-    // A mistake in the profiles must not stop commands that need no cluster.
+    // Load the profiles only for commands that use a cluster, so that an error in the profile file
+    // cannot break the others.
     if !matches!(
         cli.command,
         Command::DumpLog(_) | Command::Security(_) | Command::Profiles | Command::Completion(_)

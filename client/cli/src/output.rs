@@ -40,15 +40,16 @@ pub(crate) fn visible(text: &str) -> Cow<'_, str> {
     visible.into()
 }
 
-/// Writes to stderr. A message may have several lines, so a name in it that may hold a line break
-/// has to be [`visible`] already.
+/// Writes a message to stderr, escaping all control characters except line breaks. If the message
+/// includes a user-chosen name, pass that through [`visible`] first to escape its line breaks too.
 pub(crate) fn note(text: &str) {
     let lines: Vec<_> = text.split('\n').map(visible).collect();
     // A failed write to stderr cannot be reported.
     let _ = writeln!(io::stderr().lock(), "{}", lines.join("\n"));
 }
 
-/// Ends the process quietly if the reader is gone, as tools in a pipe do.
+/// Checks the result of a write to stdout. On a broken pipe, as after `| head`, exits the process
+/// quietly with code 0.
 pub(crate) fn written(result: io::Result<()>) -> Result<(), Failure> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
@@ -180,7 +181,8 @@ mod tests {
             ("billing\r", r"billing\r"),
             ("\u{1b}[2J\u{1b}[31mX", r"\u{1b}[2J\u{1b}[31mX"),
             ("a\nb\tc\u{7f}\u{9b}d", r"a\nb\tc\u{7f}\u{9b}d"),
-            // Only control characters are escaped, so nothing is escaped twice.
+            // Non-ASCII letters, backslashes and quotes stay unchanged, so escaping already escaped
+            // text has no effect.
             ("zahlungen-é \\r \"", "zahlungen-é \\r \""),
         ] {
             assert_eq!(visible(name), shown);

@@ -31,8 +31,8 @@ use crate::{Bootstrap, Global, waiting};
 
 /// Lines read ahead of the producer.
 const READ_AHEAD: usize = 1024;
-/// Maximum lines in flight, counted from the oldest pending one. The producer's buffer also bounds
-/// them.
+/// The maximum number of input lines sent since the oldest one that is still unacknowledged. The
+/// producer's buffer size is a second limit.
 const MAX_IN_FLIGHT: usize = 100_000;
 /// How many failures are reported individually.
 const MAX_REPORTED_FAILURES: u64 = 10;
@@ -256,7 +256,8 @@ impl Produce {
     fn cut(&self) -> Cut {
         Cut {
             raw: self.raw,
-            // Without a key separator, `--null-value ''` makes a blank line a tombstone.
+            // Keep trailing blank lines in raw mode, and also when they are tombstones, which is
+            // the case with `--null-value ''` and no key separator.
             blank_counts: self.raw
                 || (self.key_separator.is_none() && self.null_value.as_deref() == Some("")),
         }
@@ -436,7 +437,8 @@ fn read_lines(source: Box<dyn Read + Send>, cut: Cut) -> mpsc::Receiver<Result<B
     std::thread::spawn(move || {
         let mut reader = BufReader::new(source);
         let mut is_first = true;
-        // Blank lines are held back until something follows them.
+        // Count blank lines instead of sending them, and send them only once a non-blank line
+        // follows. This drops the blank lines at the end of the input.
         let mut blank: u64 = 0;
         loop {
             let line = match next_line(&mut reader, cut, is_first) {

@@ -236,7 +236,8 @@ fn syntax_errors(text: &str) -> String {
     by_line.values().map(ToString::to_string).collect()
 }
 
-/// Reads one table. TOML takes `[eu.prod]` for a table inside `eu`; here it is a name with a dot.
+/// Adds the profile in `table`, and those in its nested tables, to `profiles`. TOML parses
+/// `[eu.prod]` as a table `prod` inside `eu`, which becomes the profile named `eu.prod`.
 fn read_profiles(name: &str, table: &Table, profiles: &mut Profiles, problems: &mut Vec<String>) {
     let mut profile = Profile::default();
     for (key, value) in table {

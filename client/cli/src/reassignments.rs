@@ -41,8 +41,8 @@ pub(crate) struct Targets {
     brokers: Vec<i32>,
 }
 
-// The argument group lists its members, because the struct's implicit group would include every
-// argument, even `--throttle`.
+// The clap `ArgGroup` here lists its arguments explicitly. The group that clap derives for the
+// struct would include every argument, even `--throttle`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true).multiple(true).args(["topics", "file", "partition"])))]
 pub(crate) struct Run {

@@ -24,7 +24,8 @@ use crate::{Global, topics};
 
 /// Bytes fetched per request in a segment export.
 const CHUNK: u64 = 4 * 1024 * 1024;
-/// Appended to the error when a broker did not report its items.
+/// Appended to the error when a broker was unreachable, so that the list of salvaged items may be
+/// incomplete.
 const INCOMPLETE_HINT: &str = "there may be more";
 
 /// Show, export, replay and delete records truncated after an unclean election
@@ -417,7 +418,8 @@ impl Replay {
             target: self.target,
         };
         loop {
-            // Restart the timeout while the replay is running.
+            // A new `Admin` client has a new deadline, so a long replay does not time out as long
+            // as each poll is answered.
             let admin = Admin::new(global)?;
             let replay: SalvageReplay = admin.send(Method::POST, &path, &request).await?;
             if replay.state == ReplayState::Done {

@@ -54,7 +54,7 @@ fn lacks_a_controller(health: &Health) -> bool {
     reasons.any(|reason| reason.code == "NO_ACTIVE_CONTROLLER")
 }
 
-/// Joins a sample of `count` items, adding how many are omitted.
+/// Joins the items in `shown` with commas. If the total `count` is larger, appends `and N more`.
 fn sample(shown: &[String], count: usize) -> String {
     let more = count.saturating_sub(shown.len());
     let shown = shown.join(", ");

@@ -306,7 +306,8 @@ impl Epochs {
     }
 }
 
-/// Appends `unclean` to an epoch's cause if it applies and is not mentioned yet.
+/// Returns the text that says why a leader epoch began. Appends `, unclean` if the election was
+/// unclean and the text does not say so yet.
 fn cause_of(cause: String, unclean: Option<bool>) -> String {
     match unclean {
         Some(true) if !cause.contains("unclean") => cause + ", unclean",
@@ -342,8 +343,8 @@ fn capped(min_isr: usize, replicas: usize) -> Option<String> {
     })
 }
 
-/// Returns the column headers and one row per partition. The dirty columns appear only for
-/// compacted topics.
+/// Returns the column headers and one row per partition. `DIRTY-BYTES` and `DIRTY-RATIO` appear
+/// only for compacted topics.
 fn rows(
     partitions: &[Partition],
     is_compacted: bool,

@@ -1,7 +1,7 @@
 //! `kuorum transactions`: lists, describes and aborts transactions, and finds hanging ones.
 //!
-//! Invariant: an abort covers all of a transaction's partitions, unless no coordinator tracks the
-//! transaction.
+//! Invariant: an abort covers all of a transaction's partitions. A single partition is aborted on
+//! its own only for a hanging transaction, which no coordinator tracks.
 
 use std::collections::BTreeSet;
 

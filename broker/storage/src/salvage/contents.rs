@@ -1,9 +1,10 @@
-//! Read-only access to a salvaged item: counting its records and iterating over them.
+//! Read-only access to a salvaged item, which is a saved copy of the batches that a replica
+//! truncated after an unclean election. This module counts its records and iterates over them.
 //!
-//! A batch counts if it is valid and has the epoch that the item's metadata lists. Control batches
-//! and aborted or unfinished transactions do not count.
+//! A batch is counted if it is valid and has the leader epoch that the item's metadata lists.
+//! Control batches and the batches of aborted or unfinished transactions are not.
 //!
-//! Invariant: a record's index, its position among the records that count, never changes.
+//! Invariant: a record's index, which is its position among the counted records, never changes.
 
 use std::collections::HashMap;
 use std::io;
@@ -28,9 +29,10 @@ const MARKS: u64 = 1_000;
 /// A summary of an item's contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
-    /// The number of records, excluding markers and skipped transactions.
+    /// The number of records, excluding transaction markers and the records of aborted or
+    /// unfinished transactions.
     pub records: u64,
-    /// The lowest base timestamp of the counted batches.
+    /// The lowest base timestamp among the batches whose records are included in `records`.
     pub first_timestamp: Option<Timestamp>,
     /// The highest timestamp.
     pub last_timestamp: Option<Timestamp>,
@@ -38,13 +40,15 @@ pub struct Summary {
     pub skipped: Vec<Skipped>,
     /// A sparse index of positions from which iteration can start, in ascending order.
     pub marks: Vec<Mark>,
-    /// The length of each file's valid prefix.
+    /// For each of the item's files, the number of bytes before its first corruption, or its whole
+    /// length if it has none.
     pub sound: Vec<u64>,
     /// The location and cause of the first corruption found. The rest of that file is skipped.
     pub damage: Option<String>,
 }
 
-/// A transaction that was aborted, or whose end is not in the item.
+/// A transaction whose records are skipped, because it was aborted or because the salvaged batches
+/// do not include its commit or abort marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skipped {
     pub producer_id: ProducerId,
@@ -71,7 +75,7 @@ pub struct Visit {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// An item's files.
+/// Read access to the files of a salvaged item: the batches that were saved before a truncation.
 #[derive(Clone, Debug)]
 pub struct Contents<D: Dir> {
     dir: D,
@@ -183,7 +187,9 @@ impl<D: Dir> Contents<D> {
         Ok(summary)
     }
 
-    /// Calls `each` with the location and record count of every batch that counts, until it breaks.
+    /// Iterates over the batches from `from` on, skipping those without readable records. Calls
+    /// `each` with a batch's location, record count, header and file, and stops if it returns
+    /// `Break`.
     fn walk(
         &self,
         summary: &Summary,
@@ -212,7 +218,8 @@ impl<D: Dir> Contents<D> {
         Ok(())
     }
 
-    /// Returns how many of a batch's records count.
+    /// Returns how many of a batch's records a reader of the item sees. That excludes control
+    /// batches, the transactions in `skipped`, and records below the item's first offset.
     fn counted(
         &self,
         file: &D::File,
@@ -229,11 +236,12 @@ impl<D: Dir> Contents<D> {
         if batch.base_offset() >= self.item.first_offset {
             return Ok(u64::from(batch.record_count().unsigned_abs()));
         }
-        // `DeleteRecords` had moved the log start into this batch.
+        // The item starts in the middle of this batch, because `DeleteRecords` had moved the log
+        // start offset there. Decode the batch to count only the records from that offset on.
         Ok(self.records(file, header)?.len() as u64)
     }
 
-    /// Decodes a batch's records from the item's first offset on.
+    /// Decodes a batch's records, leaving out those below the salvaged item's first offset.
     fn records(&self, file: &D::File, header: &BatchHeader) -> io::Result<Vec<Record>> {
         let mut bytes = vec![0; header.size as usize];
         file.read_full_at(&mut bytes, header.position)?;
@@ -247,7 +255,8 @@ impl<D: Dir> Contents<D> {
         Ok(records)
     }
 
-    /// Calls `visit` for each record that counts, starting at `index`, until it breaks.
+    /// Calls `visit` for each record from the one numbered `index` on, and stops if it returns
+    /// `Break`. Transaction markers and aborted or unfinished transactions are skipped.
     ///
     /// # Errors
     /// If the disk fails or the files have changed since `summary` was computed.
@@ -308,8 +317,8 @@ impl<D: Dir> Contents<D> {
     }
 }
 
-/// Closes the transaction that a control batch ends. Returns its first offset and whether it was
-/// aborted.
+/// Handles a commit or abort marker by removing its producer's transaction from `open`. Returns
+/// that transaction's first offset and whether it was aborted.
 fn ended(batch: &BatchView<'_>, open: &mut HashMap<ProducerId, Offset>) -> Option<(Offset, bool)> {
     let marker = RecordsReader::copying(batch, DecompressLimit::PRODUCED)
         .ok()?

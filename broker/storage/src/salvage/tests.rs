@@ -1,5 +1,5 @@
-//! Tests which records are salvaged before a truncation, on a simulated disk that loses unsynced
-//! data.
+//! Tests which records are salvaged (saved for an operator to inspect) before a log is truncated.
+//! The tests use a simulated disk that loses unsynced data.
 
 use std::ops::ControlFlow;
 
@@ -64,7 +64,7 @@ fn append(log: &mut Log<SimDir>, batch: &Bytes, epoch: i32) {
         .unwrap();
 }
 
-/// Three records a batch; record n has the value `n`.
+/// Builds a batch of three records, whose values are the numbers from `first` on.
 fn plain(first: i64) -> Bytes {
     let mut builder = BatchBuilder::new(Codec::None);
     for at in first..first + 3 {
@@ -79,7 +79,8 @@ fn plain(first: i64) -> Bytes {
     builder.build()
 }
 
-/// 30 batches: [0, 45) in epoch 1, [45, 60) in epoch 2, [60, 90) in epoch 3.
+/// Returns a log of 30 batches. Offsets 0 to 44 have leader epoch 1, offsets 45 to 59 have epoch 2,
+/// and offsets 60 to 89 have epoch 3.
 fn filled(disk: &SimDir) -> Log<SimDir> {
     let mut log = open(disk);
     for batch in 0..30 {
@@ -193,7 +194,7 @@ fn what_is_cut_is_kept_whole() {
             .collect();
         assert_eq!(epochs, expected, "cut at {cut}");
         assert_eq!(items(&dir).unwrap(), std::slice::from_ref(&item));
-        // Later changes to the log do not affect the item.
+        // Appending to the log afterwards must not change the records that were salvaged.
         for batch in 0..20 {
             append(&mut log, &plain(9_000 + batch * 3), 5);
         }
@@ -250,12 +251,14 @@ fn a_log_that_begins_inside_a_batch_keeps_what_it_still_had() {
 #[test]
 fn bounds_are_kept_and_told() {
     let size = plain(0).len() as u64;
-    /// Where the item ends, and whether it is complete; none if nothing fits.
+    /// The expected salvaged item: an upper bound on its end offset, and whether it holds all the
+    /// truncated records. `None` means that not even one batch fits in the size limit.
     type Kept = Option<(i64, bool)>;
-    // (the item's size limit, whether there is time to copy) → what is salvaged
+    // Each row is (size limit in bytes, whether there is time to copy, expected salvaged item).
     let rows: [(u64, bool, Kept); 5] = [
         (u64::MAX, true, Some((90, true))),
-        // The first chunk is always copied, and the rest is hard-linked.
+        // Even with no time to copy, everything is saved: the first chunk is always copied, and the
+        // later segments are hard-linked.
         (u64::MAX, false, Some((90, true))),
         (size * 4 + 1, true, Some((73, false))),
         (size, true, Some((64, false))),
@@ -287,8 +290,8 @@ fn bounds_are_kept_and_told() {
     }
 }
 
-/// Copying runs out of time. Segments that can be hard-linked are still salvaged, and no item has a
-/// gap.
+/// Salvage runs out of time while copying the first segment, but can still hard-link the later
+/// ones. That leaves a gap in the offsets, so the result must be two separate items.
 #[test]
 fn what_lies_behind_a_gap_is_an_item_of_its_own() {
     let disk = SimDir::new(1);
@@ -341,8 +344,9 @@ fn a_full_disk_does_not_stop_the_cut() {
     assert!(dir.list().unwrap().is_empty());
 }
 
-/// A replica was reassigned away, came back empty, and was reassigned away again. Both items have
-/// the same name.
+/// Different records are salvaged under the name of an existing item, as can happen when a replica
+/// is reassigned away, comes back empty, and is reassigned away again. The second attempt must fail
+/// and leave the first item intact.
 #[test]
 fn an_item_never_takes_the_place_of_other_records() {
     let disk = SimDir::new(1);
@@ -361,16 +365,16 @@ fn an_item_never_takes_the_place_of_other_records() {
     assert_eq!(dir.list().unwrap().len(), 1, "nothing unfinished is left");
 }
 
-/// A whole replica is salvaged twice. The records that the first item already has are not saved
-/// again.
+/// A whole replica is salvaged twice. The second saved item must start after the records that the
+/// first one already holds.
 #[test]
 fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
-    // (the truncation after the first salvage, the epochs of later appends) => the second item's
-    // first offset
+    // Each row is (offset that the log is truncated to after the first salvage, leader epoch of the
+    // batches appended next, expected first offset of the second salvaged item).
     for (cut, epochs, first) in [
         (90, 6, 90),
         (75, 6, 75),
-        // The later records are in the same epoch as the end of the first item.
+        // The new batches continue in epoch 3, the last epoch that the first salvage saved.
         (90, 3, 90),
     ] {
         let disk = SimDir::new(1);
@@ -399,13 +403,15 @@ fn a_later_item_begins_where_an_earlier_one_ends_or_parts_from_it() {
         let summary = contents.summarise().unwrap();
         assert_eq!(summary.records, 120 - first as u64);
 
-        // Together, the items contain every record.
+        // The two salvaged items together hold every record, so a third attempt has nothing to
+        // save.
         let again = only(log.salvage(Offset(0), &later, &dir, ALWAYS));
         assert!(matches!(again, SalvageOutcome::AlreadyKept(_)), "{again:?}");
     }
 }
 
-/// A later attempt completes an item that a limit cut short.
+/// A size limit makes the first salvage attempt save only some of the records. A second attempt
+/// without the limit must replace that item with a complete one.
 #[test]
 fn a_longer_item_takes_the_place_of_its_beginning() {
     let disk = SimDir::new(1);
@@ -423,7 +429,8 @@ fn a_longer_item_takes_the_place_of_its_beginning() {
     assert_eq!(items(&dir).unwrap(), [whole]);
 }
 
-/// A replica salvages and truncates. The power fails at every step, and again during the retry.
+/// A replica salvages records and then truncates them. The power fails at varying steps, and again
+/// during the retry. Exactly one complete salvaged item must exist in the end.
 #[test]
 fn a_power_cut_at_any_step_leaves_one_item() {
     let cut = Offset(50);
@@ -476,7 +483,8 @@ fn what_was_set_aside_and_not_cut_is_forgotten_and_what_was_cut_is_not() {
     let item = kept(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
     let again = only(log.salvage(Offset(60), &cause(), &dir, ALWAYS));
     assert!(matches!(again, SalvageOutcome::AlreadyKept(same) if same == item));
-    // Another unclean election before the truncation still results in one item.
+    // If another unclean election happens before the truncation, the same records must not be saved
+    // a second time.
     let later = Cause {
         unclean_epoch: LeaderEpoch(8),
         ..cause()
@@ -494,7 +502,8 @@ fn what_was_set_aside_and_not_cut_is_forgotten_and_what_was_cut_is_not() {
             .unwrap()
             .is_empty()
     );
-    // The same offsets in another epoch are different records.
+    // Batches appended at the same offsets in another leader epoch are different records from the
+    // salvaged ones.
     for batch in 20..30 {
         append(&mut log, &plain(batch * 3), 5);
     }
@@ -538,7 +547,7 @@ fn only_committed_records_count() {
         one(9, 0, "without an end"),
         marker(7, ControlType::Commit),
     ];
-    // The batches are complete and keep their offsets, as a follower received them.
+    // Append the batches as a follower would, with their offsets and leader epoch already set.
     for batch in batches {
         let mut bytes = batch.to_vec();
         let mut patched = BatchMut::parse(&mut bytes).unwrap();
@@ -626,7 +635,9 @@ fn a_description_is_read_as_it_was_written_or_not_at_all() {
     }
 }
 
-/// The item is kept, because it may be repaired, or read by the version that wrote it.
+/// A new salvaged item needs the name of an existing one whose metadata is unreadable. The old item
+/// must be renamed rather than deleted, because an operator may repair it or read it with the
+/// version that wrote it.
 #[test]
 fn an_item_that_cannot_be_read_keeps_its_records_when_its_name_is_needed() {
     for text in ["kuorum salvage 9\n{}\n00000000\n", "something else"] {

@@ -123,9 +123,11 @@ impl<D: Dir> AbortedIndex<D> {
         self.files.iter().map(|file| file.base).collect()
     }
 
-    /// Durably repairs the index after a possible power loss. `ended` lists all transactions that
-    /// ended since the index was last known to be complete, and `end` is the log end. `segment_of`
-    /// returns the base offset of a marker's segment, if the marker is still in the log.
+    /// Repairs and syncs the index of aborted transactions after a possible power loss.
+    ///
+    /// `ended` lists all transactions that ended since the index was last known to be complete.
+    /// `end` is the log end offset. `segment_of` maps a transaction marker's offset to the base
+    /// offset of its segment, or to `None` if the marker is no longer in the log.
     pub(crate) fn restore<'a>(
         &mut self,
         dir: &D,

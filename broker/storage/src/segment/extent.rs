@@ -17,16 +17,17 @@ use crate::producer_state::transactions::EndedTransaction;
 use crate::segment::offset_index::Hint;
 use crate::segment::scan::{BatchHeader, Scan, Step};
 
-/// The parameters of a read: about `max_bytes` of whole batches, starting with the one that
-/// contains `from` and excluding any that extends past `until`. With `at_least_one`, the first
-/// batch is returned even if it exceeds `max_bytes`.
+/// The parameters of a read. The read returns whole batches, up to about `max_bytes`. It starts
+/// with the batch that contains offset `from`, and stops before any batch that extends past offset
+/// `until`. With `at_least_one`, the first batch is returned even if it exceeds `max_bytes`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wanted {
     pub(crate) from: Offset,
     pub(crate) until: Offset,
     pub(crate) max_bytes: usize,
     pub(crate) at_least_one: bool,
-    /// Whether to omit batches without records, as consumers require.
+    /// Whether to leave out batches that have no records, such as those emptied by compaction.
+    /// Reads for consumers set this.
     pub(crate) omits_empty: bool,
 }
 
@@ -54,7 +55,9 @@ impl Wanted {
 pub struct FoundRecords {
     /// Whole batches.
     pub batches: Bytes,
-    /// Set instead of `batches` if they were left [unread](crate::ReadPlan::unread).
+    /// The location of the batches in the log file, for zero-copy sending. If this is set,
+    /// `batches` is empty. Only a read that allows [unread](crate::ReadPlan::unread) batches sets
+    /// it.
     pub range: Option<FileRange>,
     /// The aborted transactions among the batches, for a `read_committed` read.
     pub aborted: Vec<EndedTransaction>,
@@ -71,7 +74,8 @@ pub(super) fn header_at<F: DirFile>(
     }
 }
 
-/// A snapshot of a segment's bounds, with an index hint for one offset.
+/// A snapshot of a segment's offset range and size, plus a partly completed index lookup for one
+/// offset. It lets a read proceed without the log's lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Extent {
     pub(crate) base: Offset,
@@ -79,7 +83,8 @@ pub(crate) struct Extent {
     pub(crate) next: Offset,
     /// Bytes of the log file that hold batches.
     pub(crate) size: u64,
-    /// Bytes before this position were not written by this process.
+    /// The file position from which this process wrote the data itself. Batches before it are
+    /// CRC-checked on every read.
     pub(crate) trusted_from: u64,
     pub(super) hint: Hint,
 }
@@ -97,8 +102,8 @@ impl Extent {
         Ok(if lands { entry.position } else { 0 })
     }
 
-    /// Finds the first batch whose last offset is at least `offset`. The hint must be for this
-    /// offset.
+    /// Finds the first batch whose last offset is at least `offset`. This `Extent` must have been
+    /// created for the same offset, because it holds an index hint for it.
     pub(crate) fn find<F: DirFile>(
         &self,
         log: &F,
@@ -122,21 +127,24 @@ impl Extent {
         }
     }
 
-    /// Finds the batch that contains `offset`. The hint must be for this offset.
+    /// Finds the batch that contains `offset`. This `Extent` must have been created for the same
+    /// offset, because it holds an index hint for it.
     pub(crate) fn batch_at<F: DirFile>(
         &self,
         log: &F,
         index: &F,
         offset: Offset,
     ) -> Result<BatchHeader, SegmentError> {
-        // A stored log has no gaps, so only damage explains a missing batch.
+        // Every offset in a stored log belongs to some batch, even after compaction. If no batch
+        // contains this one, the segment is corrupt.
         let found = self.find(log, index, offset)?;
         let found = found.filter(|batch| batch.view().base_offset() <= offset);
         found.ok_or(SegmentError::Corrupt(offset))
     }
 
-    /// Skips the batches from `first` on that hold no record at or after `wanted.from`. Returns the
-    /// batch that follows them in this segment, and leaves the last skipped one in `skipped`.
+    /// Starting at `first`, skips the batches in which compaction has left no record at or after
+    /// `wanted.from`. Returns the next batch, or `None` at the end of the segment. Stores the last
+    /// skipped batch in `skipped`.
     pub(crate) fn skip_gap<F: DirFile>(
         &self,
         log: &F,
@@ -181,7 +189,8 @@ impl Extent {
             }
             size = first.size;
         }
-        // A batch without records may have to be shortened.
+        // Zero-copy needs bytes that can be sent unchanged. Data from an earlier process must be
+        // checked first, and an empty first batch may need its offset range narrowed.
         let goes_unchanged = first.position >= self.trusted_from && first.view().record_count() > 0;
         if let Some(file) = sender.filter(|_| goes_unchanged && size >= MIN_RANGE_BYTES)
             && let Some(range) = range(log, file, first, size, wanted)?
@@ -284,9 +293,12 @@ fn remove_empty_batches(bytes: &mut Vec<u8>) {
     bytes.truncate(kept);
 }
 
-/// Returns the file range of `first` and the following batches that fit into `size` bytes and end
-/// at or before `wanted.until`, or `None` if one of them must be omitted. Reads their headers and
-/// the last byte from `log` to check that the range is in the page cache.
+/// Returns a file range for zero-copy sending. It covers `first` and the following batches that fit
+/// into `size` bytes and end at or before `wanted.until`. Returns `None` if one of them is empty
+/// and the reader wants no empty batches.
+///
+/// The batch headers and the range's last byte are read through `log`, to check that the range is
+/// in the page cache.
 fn range<F: DirFile>(
     log: &F,
     file: Arc<dyn DirFile>,
@@ -335,8 +347,9 @@ fn restore_epochs(mut bytes: &mut [u8], epochs: &LeaderEpochs) {
     }
 }
 
-/// Returns the part of an empty filler batch from `from` on, for a reader that has all earlier
-/// offsets. Returns `None` if `batch` is not a filler or `from` is not strictly inside it.
+/// A filler is a batch without records that covers offsets removed by compaction. If `batch` is a
+/// filler and `from` is strictly inside it, returns a filler that starts at `from`, so that it does
+/// not overlap offsets the reader already has. Otherwise returns `None`.
 fn part_of_filler(batch: &BatchView<'_>, from: Offset) -> Option<Vec<u8>> {
     let is_inside = batch.base_offset() < from && from < batch.next_offset();
     (is_filler(batch) && is_inside).then(|| filler(from, batch.next_offset(), batch.leader_epoch()))

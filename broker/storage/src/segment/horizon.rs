@@ -11,7 +11,8 @@ use kuorum_protocol::record::{BatchView, for_each_record};
 pub struct Horizon(Option<Timestamp>);
 
 impl Horizon {
-    /// Includes a whole batch's horizon. Markers are ignored, because they may be needed beyond
+    /// Lowers the tracked delete horizon to that of `batch`, if the batch has an earlier one and
+    /// holds a tombstone. Transaction markers are ignored, because they may have to be kept past
     /// their horizon.
     pub(crate) fn note(&mut self, batch: &BatchView<'_>) {
         let horizon = batch.base_timestamp();

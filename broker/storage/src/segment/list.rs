@@ -84,8 +84,8 @@ impl<D: Dir> Segments<D> {
         Ok(removed)
     }
 
-    /// Returns the index of the run of consecutive inactive segments that start at `bases`, if all
-    /// of them still exist.
+    /// Looks for consecutive segments whose base offsets are `bases`, and returns the index of the
+    /// first. Returns `None` if one of them no longer exists or is the active segment.
     pub(crate) fn position_of(&self, bases: &[Offset]) -> Option<usize> {
         let at = self.list.iter().position(|it| it.base == bases[0])?;
         let here = self.list[at..].iter().map(|it| it.base);

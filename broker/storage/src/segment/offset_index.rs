@@ -40,12 +40,15 @@ fn index_entry(base: Offset, entry: &[u8; 8]) -> IndexEntry {
     }
 }
 
-/// The part of an index lookup that can be done from memory.
+/// The result of searching the in-memory part of the offset index: either the entry itself, or the
+/// part of the index file that still has to be searched.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Hint {
-    /// The last entry whose batch ends at or before the offset.
+    /// The entry was found in memory. It is the last one whose batch ends at or before the
+    /// requested offset.
     Known(IndexEntry),
-    /// The entry, if there is one, is among this many entries at the start of the file.
+    /// The index file has to be searched. The value is the number of entries to search, counted
+    /// from the start of the file.
     Among(u64),
 }
 

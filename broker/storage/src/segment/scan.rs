@@ -20,7 +20,8 @@ const UNCACHED_CHUNK: usize = 2 * 1024 * 1024;
 /// A batch header with the batch's position and size in its file.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchHeader {
-    /// The header with the length of an empty batch, so that it can be viewed on its own.
+    /// A copy of the header, with its length field changed to that of an empty batch so that it can
+    /// be parsed without the records.
     bytes: [u8; HEADER_SIZE],
     pub(crate) position: u64,
     pub(crate) size: u64,
@@ -98,7 +99,8 @@ impl<'a, F: DirFile> Scan<'a, F> {
         let buffered =
             self.buffer_at <= at && at + wanted as u64 <= self.buffer_at + self.buffer.len() as u64;
         if !buffered {
-            // Keep the bytes already buffered, since they may no longer be in the page cache.
+            // Reuse the buffered bytes from `at` on and read only the rest. They may no longer be
+            // in the page cache, so reading them again could cost disk I/O.
             let before = at.checked_sub(self.buffer_at).unwrap_or(u64::MAX);
             let kept = (self.buffer.len() as u64).saturating_sub(before) as usize;
             let stale = self.buffer.len() - kept;

@@ -268,9 +268,9 @@ impl Connection for Box<dyn Socket> {
 struct Dialer {
     connect_timeout: Duration,
     tls: Option<tls::Connector>,
-    /// Handshakes whose callers gave up, at most one per address, for the next attempt to resume.
-    /// Without them, a caller whose deadline covers a request but not a handshake, such as Raft's
-    /// heartbeat on a slow link, would never connect.
+    /// Unfinished TLS handshakes whose requests were cancelled, at most one per address. The next
+    /// request to that address resumes the handshake. Otherwise a caller with a timeout shorter
+    /// than a handshake, such as a Raft heartbeat on a slow link, could never connect.
     suspended: Arc<Mutex<HashMap<String, Handshake>>>,
 }
 

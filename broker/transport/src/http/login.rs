@@ -38,7 +38,7 @@ pub type Users<'a> = &'a (dyn Fn(&str, ScramMechanism) -> Option<ScramCredential
 #[derive(Clone, Debug)]
 pub struct LoginOptions {
     pub security: ListenerSecurity,
-    /// The minimum time between a login and its refusal.
+    /// How long after the start of a failed login its error response is sent, at the earliest.
     pub failed_login_delay: Duration,
 }
 
@@ -55,7 +55,7 @@ pub struct Identity {
     pub principal: Principal,
     /// `Basic`, `Bearer`, `SSL` or `none`.
     pub mechanism: &'static str,
-    /// Present for a password or token.
+    /// The details of the login, if the client authenticated with a password or token.
     pub login: Option<Login>,
 }
 
@@ -105,8 +105,8 @@ impl Authenticator {
     pub fn new(options: LoginOptions, key_sets: KeySets, audit: AuditLog, clock: Clock) -> Self {
         Self {
             options,
-            // The key for unknown users' salts can be random per node, because HTTP never shows a
-            // salt.
+            // This key derives fake salts for unknown users. HTTP login never sends a salt to the
+            // client, so each node can use its own random key.
             verifier: Verifier::new(&random::<32>()),
             derivations: Arc::new(Semaphore::new(MAX_DERIVATIONS)),
             key_sets,
@@ -151,7 +151,8 @@ impl Authenticator {
         credential: Credential,
         users: Users<'_>,
     ) -> Result<Identity, LoginError> {
-        // Measuring the delay from the start hides how long the check took.
+        // Fix the time of a possible refusal before checking the credential, so that the response
+        // time does not reveal how long the check took.
         let refuse_at = Instant::now() + self.options.failed_login_delay;
         let mechanism = match credential {
             Credential::Password { .. } => "Basic",
@@ -209,7 +210,8 @@ impl Authenticator {
     /// Returns the SASL options, if this peer has to log in.
     fn sasl(&self, peer: &Peer) -> Option<&SaslServerOptions> {
         let security = &self.options.security;
-        // The server passes plaintext requests to a TLS listener only with `plaintext.allowed`.
+        // A plaintext request reaches a TLS listener only if `plaintext.allowed` is set. Such a
+        // peer is anonymous and does not have to log in.
         let is_exempt = security.protocol.uses_tls() && !peer.encrypted;
         security.sasl.as_ref().filter(|_| !is_exempt)
     }
@@ -259,7 +261,8 @@ impl Authenticator {
         let permit = Arc::clone(&self.derivations).acquire_owned();
         let permit = timeout(DERIVATION_WAIT, permit).await;
         let permit = permit.map_err(|_| LoginError::Overloaded)?;
-        // The thread holds the permit, because it keeps running if the client disconnects.
+        // Move the permit into the blocking task. The key derivation keeps running if the client
+        // disconnects, and must count against the concurrency limit until it ends.
         let derived = spawn_blocking(move || {
             let _permit = permit;
             derive()
@@ -293,7 +296,8 @@ impl Authenticator {
     }
 }
 
-/// HTTP has no SCRAM, so a SCRAM listener takes the same passwords through Basic.
+/// Whether the listener accepts passwords through HTTP Basic authentication. A listener with only
+/// SCRAM does too, because HTTP clients cannot use SCRAM itself.
 fn takes_passwords(sasl: &SaslServerOptions) -> bool {
     let mut mechanisms = sasl.mechanisms.iter();
     mechanisms.any(|mechanism| *mechanism != Mechanism::OAuthBearer)

@@ -21,8 +21,9 @@ impl PendingConnections {
         }
     }
 
-    /// Adds a connection, and returns a token that is cancelled if it must close. The oldest one
-    /// closes instead of the new one, so that other clients behind the same address get through.
+    /// Adds a connection, and returns a token that is cancelled if it must close. If the address is
+    /// at its limit, its oldest pending connection is evicted rather than the new one, so that
+    /// other clients behind the same address can still connect.
     pub(super) fn insert(&self, address: IpAddr, number: u64) -> CancellationToken {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let mut own = open.range((address, 0)..=(address, u64::MAX));

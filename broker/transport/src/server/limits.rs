@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// After a quiet period, the connections permitted in this much time may be accepted at once.
+/// The burst allowance of the connection rate limit. After a quiet period, this much time's worth
+/// of connections may be accepted at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// Connection limits that may span listeners. Clones share their counts.
@@ -30,7 +31,8 @@ struct State {
 #[derive(Debug, Default)]
 struct Rate {
     interval: Duration,
-    /// The time up to which the rate is used up. Each connection moves it forward by `interval`.
+    /// The rate limiter's virtual clock, which each accepted connection advances by `interval`.
+    /// Connections are delayed when it runs too far ahead of the real time.
     paid_until: Option<Instant>,
 }
 

@@ -1,8 +1,9 @@
 //! Bounds the memory that requests occupy (`queued.max.request.bytes`).
 //!
-//! Invariant: a full budget cannot deadlock. It may be full of incomplete frames, none of which
-//! would ever be released, so the frame that has waited longest may exceed it. Usage is therefore
-//! at most the limit, one ordinary and one large request, and the small requests.
+//! Invariant: a full budget cannot deadlock. If partly read frames filled the budget, none could
+//! complete and release its memory. The frame that has waited longest is therefore allowed to
+//! exceed the limit. Usage is at most the limit plus one ordinary request, one large request, and
+//! the small requests, which never wait.
 //!
 //! Large frames are read only while half of the budget is free. Otherwise a few clients that stall
 //! in the middle of large requests would block all producers.
@@ -15,7 +16,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 /// Frames smaller than this are read even when the budget is full, so that heartbeats get through.
 const SMALL_FRAME: usize = 16 * 1024;
 
-/// Frames of at least this size are large. Clients limit a request to about 1 MiB by default.
+/// Frames of at least this size are read only while half of the memory budget is free. Ordinary
+/// requests are smaller, because clients limit them to about 1 MiB by default.
 pub(crate) const LARGE_FRAME: usize = 4 * 1024 * 1024;
 
 /// A limit on the bytes of requests that have been received but not yet handled. Clones share it.
@@ -29,8 +31,8 @@ struct Inner {
     large: Lane,
 }
 
-/// The admission state for frames of one size class. They wait while the budget's usage is at least
-/// `limit`.
+/// The waiting area for frames of one size class, ordinary or large. Reading such a frame pauses
+/// while the memory budget's usage is at least `limit`.
 #[derive(Debug)]
 struct Lane {
     limit: usize,

@@ -117,8 +117,9 @@ mod tests {
 
     use super::*;
 
-    /// Letters are replies: lower case immediate, upper case deferred. `.` never completes, `!`
-    /// closes.
+    /// Builds a request outcome from one character of a test script. A lower-case letter is an
+    /// immediate reply, and an upper-case letter is a deferred one. `.` never completes, `-`
+    /// completes without a reply, and `!` closes the connection.
     fn outcome(what: char) -> Outcome {
         match what {
             '.' => Outcome::Later(Box::pin(pending())),

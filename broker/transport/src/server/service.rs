@@ -70,9 +70,11 @@ pub struct SessionLimits {
     pub is_node: bool,
     /// A lower limit than the server's `max_request_bytes`.
     pub max_frame_bytes: Option<usize>,
-    /// Accepts frames shorter than a request header: the tokens that follow SaslHandshake v0.
+    /// Whether frames shorter than a request header are accepted. After SaslHandshake v0, a client
+    /// sends bare SASL tokens without a header.
     pub raw_frames: bool,
-    /// No request is read before this time, but responses are sent (KIP-219).
+    /// The end of a quota throttle (KIP-219). No request is read before this time, but responses
+    /// are still sent.
     pub paused_until: Option<Instant>,
     /// No request is read after this time. Outstanding responses are sent, and the connection is
     /// closed.

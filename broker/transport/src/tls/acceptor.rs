@@ -21,7 +21,8 @@ use super::stores::{Side, Stores};
 use super::stream::Stream;
 use crate::tcp::linger;
 
-/// The first byte of a TLS handshake. As a Kafka frame's first byte, it would mean over 350 MiB.
+/// The first byte of a TLS handshake. It cannot be confused with plaintext Kafka: a length prefix
+/// that starts with this byte would declare a request of over 350 MiB.
 const HANDSHAKE: u8 = 0x16;
 
 /// A fatal `protocol_version` alert, from which a plaintext client can tell that this port is TLS.
@@ -105,12 +106,14 @@ impl Acceptor {
     }
 }
 
-/// Runs `future`, holding a permit for each poll but not between polls.
+/// Runs a handshake `future`, holding a permit only while it is being polled. This limits how many
+/// handshakes use the CPU at once, without counting those that are waiting for their peer.
 async fn throttled<F: Future>(permits: &Semaphore, future: F) -> F::Output {
     let mut future = pin!(future);
     loop {
         let permit = permits.acquire().await;
-        // Yielding with the permit lets other tasks run, while further handshakes queue for it.
+        // Yield while holding the permit, so that established connections get to run first and
+        // other handshakes have to wait for a permit.
         tokio::task::yield_now().await;
         if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
             return output;

@@ -53,7 +53,8 @@ impl Connector {
         &self.stores
     }
 
-    /// Returns a configuration for other clients, such as reqwest. It follows reloads.
+    /// Returns a rustls configuration for use by other clients, such as reqwest. It picks up
+    /// reloaded certificates automatically.
     pub fn client_config(&self) -> ClientConfig {
         ClientConfig::clone(&self.config)
     }
@@ -75,8 +76,8 @@ impl Connector {
         let handshake = TlsConnector::from(Arc::clone(&self.config)).connect(name, stream);
         handshake.await.map_err(|error| match explain(&error) {
             Some(why) => AuthenticationError::io(format!("the TLS handshake failed: {why}")),
-            // A server that is restarting also closes the connection, so this is not an
-            // authentication failure.
+            // The failure has no TLS-level cause. The server may just have closed the connection to
+            // restart, so do not report this as an authentication failure.
             None => io::Error::new(
                 error.kind(),
                 format!("the connection closed during the TLS handshake ({error}); it may be a plaintext listener"),
@@ -135,7 +136,8 @@ impl ServerCertVerifier for CurrentStores {
             return Ok(ServerCertVerified::assertion());
         };
         match verifier.verify_server_cert(certificate, intermediates, name, ocsp_response, now) {
-            // The name is checked last, so the chain is valid if only the name is wrong.
+            // Rustls checks the host name last, so a name error means that the certificate chain is
+            // valid. Accept it if host name verification is off.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if !self.verify_host_name => Ok(ServerCertVerified::assertion()),

@@ -22,12 +22,12 @@ pub(super) struct File {
     pub(super) is_world_readable: bool,
 }
 
-/// Everything that the options name, as read at one time.
+/// The contents of all files that the TLS options name, read together in one pass.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Files {
     /// One file, or the certificate file followed by the key file.
     pub(super) key_store: Vec<File>,
-    /// One file, or those of a directory.
+    /// The trust store file or, if the trust store is a directory, the files in it.
     pub(super) trust_store: Vec<File>,
     pub(super) is_trust_directory: bool,
     pub(super) crl: Option<File>,

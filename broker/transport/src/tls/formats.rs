@@ -19,7 +19,8 @@ const WRONG_KEY_PASSWORD: &str = "the private key cannot be decrypted; check ssl
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     pub(super) certificates: Vec<CertificateDer<'static>>,
-    /// An unreadable key is an error only if it is needed, which it is not in a trust store.
+    /// The private keys, or for each unreadable one the reason. The error is deferred until the key
+    /// is used, because a trust store needs no keys.
     pub(super) keys: Vec<Result<PrivateKeyDer<'static>, String>>,
 }
 
@@ -106,7 +107,8 @@ mod tests {
                 *at.get_mut(&mut bytes) = byte;
             }
             bytes.truncate(cut.map_or(usize::MAX, |at| at.index(bytes.len())));
-            // Without the store's password no checksum is verified, so damage reaches the parser.
+            // Pass no store password. That skips the checksum, so the corrupted bytes reach the
+            // parser instead of being rejected early.
             let contents = parse(&bytes, None, Some("key-password")).unwrap_or_default();
             let size: usize = contents.certificates.iter().map(|der| der.len()).sum();
             prop_assert!(size <= bytes.len());

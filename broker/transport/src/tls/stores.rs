@@ -62,9 +62,10 @@ pub(super) enum Side {
 
 pub(super) struct Loaded {
     pub(super) identity: Option<Identity>,
-    /// Set on the server side.
+    /// The rustls server configuration. Present only if these stores belong to a listener.
     pub(super) server_config: Option<Arc<ServerConfig>>,
-    /// Set on the client side, unless verification is turned off.
+    /// The verifier of server certificates. Present only if these stores belong to a client that
+    /// has verification turned on.
     pub(super) server_verifier: Option<Arc<WebPkiServerVerifier>>,
     earliest_expiry: Option<Duration>,
 }
@@ -172,7 +173,8 @@ impl Stores {
             .collect()
     }
 
-    /// Checks that other nodes can accept this side's certificate, from a server and from a client.
+    /// Checks that other nodes can accept this node's certificate in both of its roles: as a TLS
+    /// server and as a TLS client.
     pub fn check_node_certificate(&self) -> Result<(), TlsError> {
         let loaded = self.current();
         let missing = || {
@@ -245,7 +247,8 @@ fn load(
         server_verifier = Some(verifier.map_err(invalid_crl)?);
     }
     let earliest_expiry = identity.as_ref().and_then(|identity| {
-        // Trust stores often hold unrelated expired authorities, so only this chain's root counts.
+        // From the trust store, consider only the expiry of the root that issued this chain. Trust
+        // stores often also hold unrelated authorities that have expired.
         let top = identity.chain.last()?;
         let roots = trusted.iter().flat_map(|der| Certificate::parse(der));
         let root = roots
@@ -350,7 +353,8 @@ fn load_identity(
             );
         }
         let chain = order_chain(certificates, own);
-        // Unlike `from_der`, `new` accepts X.509 version 1, which Java clients can verify.
+        // Use `CertifiedKey::new`, because `CertifiedKey::from_der` rejects X.509 version 1
+        // certificates, which Java clients accept.
         let key = CertifiedKey::new(
             chain
                 .iter()
@@ -442,7 +446,8 @@ fn build_server_config(
     let verifier = if options.client_auth == ClientAuth::None {
         WebPkiClientVerifier::no_client_auth()
     } else {
-        // The system's authorities are never used here: anyone can get a certificate from them.
+        // Verify client certificates against the configured trust store only, never the system's:
+        // anyone can get a certificate from a public authority.
         let builder =
             WebPkiClientVerifier::builder_with_provider(roots(trusted)?, Arc::clone(provider));
         let mut builder = builder.with_crls(crls).allow_unknown_revocation_status();

@@ -14,7 +14,8 @@ use crate::connection::AuthenticationError;
 pub(crate) enum Stream<S> {
     Plaintext {
         stream: S,
-        /// The byte that was read to tell plaintext from TLS, until it is read again.
+        /// The connection's first byte, which was consumed to detect whether the peer speaks TLS.
+        /// The next read returns it.
         first: Option<u8>,
     },
     Tls(Box<TlsStream<S>>),
@@ -63,8 +64,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
                 None => Pin::new(stream).poll_read(cx, buf),
             },
             Self::Tls(stream) => Poll::Ready(match ready!(Pin::new(stream).poll_read(cx, buf)) {
-                // Many clients omit the closing alert. Requests carry their own length, so
-                // truncation is still detected.
+                // Treat a missing TLS `close_notify` alert as a normal end of stream, because many
+                // clients omit it. Requests carry their own length, so truncation is still
+                // detected.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
                 Err(error) if is_certificate_alert(&error) => {
                     Err(AuthenticationError::io(explain(&error).unwrap_or_default()))

@@ -158,7 +158,8 @@ async fn a_stalled_request_is_closed_and_releases_its_memory() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_budget_pauses_large_requests_without_deadlock() {
-    // No request fits, so each can only complete by exceeding the budget.
+    // The budget is smaller than any one request, so each request can complete only by being
+    // allowed to exceed it.
     let memory = MemoryBudget::new(50_000);
     let (pipes, service) = serve(SessionLimits::default(), |config| {
         config.memory = memory.clone()
@@ -172,7 +173,8 @@ async fn a_full_budget_pauses_large_requests_without_deadlock() {
         }));
     }
     for handled in 1..=4 {
-        // This outlasts the read timeout, which must not count time spent waiting for memory.
+        // Sleep for longer than the read timeout. The clients that are waiting for memory must not
+        // be timed out.
         sleep(100 * SECOND).await;
         assert!(
             (100_000..160_000).contains(&memory.used()),

@@ -28,13 +28,14 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The idle timeout after a request with the verb `h`.
+/// The idle timeout that the test service applies after a request whose command byte is `h`.
 const SHORT_IDLE: Duration = Duration::from_millis(30);
 
-/// The delay of the response to a request with the verb `x`.
+/// How long the test service delays its response to a request whose command byte is `x`.
 const CLOSE_DELAY: Duration = Duration::from_millis(100);
 
-/// A service that does what each request's last bytes, an id and a verb, select.
+/// A test service that is controlled by its requests. Each request carries an id and a one-byte
+/// command, called the verb, that selects how the service responds.
 #[derive(Clone, Default)]
 struct Scripted {
     state: Arc<Mutex<State>>,
@@ -107,7 +108,7 @@ fn file_bytes() -> Vec<u8> {
 }
 
 impl Service for Scripted {
-    /// The last verb.
+    /// The command byte (verb) of the connection's most recent request.
     type Session = u8;
 
     fn connected(&self, peer: &Peer) -> u8 {
@@ -127,7 +128,8 @@ impl Service for Scripted {
         if frame.len() < 8 {
             return reply(frame.len() as u8);
         }
-        // The verb follows the API key, version and correlation id.
+        // The command byte (verb) follows the API key, version and correlation id. The request's id
+        // is the last byte of the correlation id.
         let (verb, id) = (frame[8], frame[7]);
         *last = verb;
         self.state.lock().expect("state").begun.push(id);

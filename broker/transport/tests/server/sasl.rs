@@ -35,7 +35,7 @@ impl Exchange for Token {
     }
 }
 
-/// Returns a connection that is already open.
+/// A dialer that always returns the same, already open connection.
 #[derive(Debug)]
 struct Open(Connection);
 

@@ -38,7 +38,8 @@ fn node() -> TlsOptions {
     pair("ec-cert.pem", "ec-sec1.pem", None)
 }
 
-/// Connects with `options` on both sides, and checks the subject or the error.
+/// Connects with `options` on both sides. Asserts that `expected` occurs in the client's
+/// certificate subject as the server saw it, or in the error message if the connection failed.
 async fn check(options: TlsOptions, expected: &str) {
     assert_contains(&connect(&options, &options).await, expected);
 }

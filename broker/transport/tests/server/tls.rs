@@ -58,7 +58,8 @@ impl Authority {
         ]
     }
 
-    /// Returns options with a new certificate, which trust this authority and require certificates.
+    /// Returns TLS options with a newly issued certificate for `name`. They trust this authority
+    /// and require client certificates.
     pub fn options(&self, name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> TlsOptions {
         TlsOptions {
             key_store: Some(KeyStore::Combined(inline(
@@ -158,7 +159,8 @@ async fn server_certificates() {
         params.subject_alt_names = vec![rcgen::SanType::DnsName("kafka.test".try_into().unwrap())];
     };
     let (renamed, foreign) = (ca.options("node", rename), other.options("node", rename));
-    // (server, verify the name, verify the certificate, expected)
+    // Each row is (server, whether the client verifies the host name, whether it verifies the
+    // certificate, expected result).
     for (server, verify_host_name, verify_certificate, expected) in [
         (
             &renamed,

@@ -87,7 +87,8 @@ impl Selection {
         )
     }
 
-    /// The selected operations on resources of one type. The shortcuts are those of `kafka-acls`.
+    /// Returns the operations that the options select for resources of type `kind`. `--producer`
+    /// and `--consumer` expand to the same operations as in `kafka-acls`.
     fn operations(&self, kind: ResourceType) -> Result<BTreeSet<Operation>, Failure> {
         use Operation::{All, Create, Describe, Read, Write};
         let exists =
@@ -114,7 +115,8 @@ impl Selection {
         }
     }
 
-    /// One filter for each combination of the options. Without `--prefix`, names have `pattern`.
+    /// Builds one ACL filter for each combination of resource, operation, user and host in the
+    /// options. `pattern` is the pattern type for resource names, unless `--prefix` is given.
     fn filters(&self, pattern: &str, permission: Option<&str>) -> Result<Vec<AclFilter>, Failure> {
         let mut filters = Vec::new();
         for resource in or_any(self.resources()) {

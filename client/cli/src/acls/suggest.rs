@@ -34,7 +34,7 @@ pub(crate) struct Suggest {
     user: Option<String>,
 }
 
-/// A request that was denied, or would have been.
+/// A request from the audit log that the ACLs denied, or would have denied if they were enforced.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Denial {
     principal: String,
@@ -156,7 +156,7 @@ impl Denial {
         }
     }
 
-    /// Returns `None` if the current rules allow the request.
+    /// Checks a denied request against the current ACLs. Returns `None` if they now allow it.
     async fn recheck(self, admin: &Admin) -> Result<Option<Self>, Failure> {
         if self.resource_name.is_empty() {
             return Ok(Some(self));
@@ -195,7 +195,8 @@ impl Denial {
             ResourceType::Cluster => "--cluster".to_owned(),
             _ => return Err("the resource type is not supported"),
         };
-        // `--user` would take the part before a colon for a principal's type.
+        // If the user name contains a colon, pass the full principal (`User:a:b`). Otherwise
+        // `--user` would read the part before the colon as the principal type.
         let user = if user.contains(':') {
             self.principal.as_str()
         } else {

@@ -58,7 +58,8 @@ impl Http {
         Ok(client.request(method, url))
     }
 
-    /// Starts a request that carries the login, if there is one and `url` is safe for it.
+    /// Starts a request. Adds the configured password or token, if any, but only if `url` uses
+    /// https or a loopback address.
     pub(crate) async fn request(
         &self,
         method: Method,
@@ -193,7 +194,8 @@ mod tests {
 
     use super::*;
 
-    /// The requests are built, but not sent.
+    /// A password must be attached to plain HTTP requests only if the host is loopback. The test
+    /// inspects the built requests without sending them.
     #[tokio::test]
     async fn a_password_stays_off_unencrypted_networks() {
         let file = b"security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\

@@ -87,7 +87,9 @@ impl Reader {
                 polled = self.poll(run, &mut seen) => polled?,
             }
         };
-        // Requesting the end offsets would delay the last records, so do that only as a fallback.
+        // First just wait for the acknowledged records. Only if some do not arrive, look up the end
+        // offsets and read up to them. Doing that lookup first would add to the latency measured
+        // for the last records.
         if !self.wait_for(run, &acknowledged, &mut seen).await? {
             let ends = self.ends().await?;
             self.read_to(ends, |record| count(run, record, &mut seen))
@@ -96,7 +98,8 @@ impl Reader {
         Ok((seen, acknowledged))
     }
 
-    /// Reads a finished run.
+    /// Reads the topic up to its end after writing has finished, and returns which of the run's
+    /// records were found.
     pub(super) async fn read_back(
         &mut self,
         run: Run,

@@ -105,7 +105,8 @@ impl Latencies {
     }
 }
 
-/// The longest time for which a partition had a record due and acknowledged none.
+/// Tracks one partition's longest stall: a period in which a record was scheduled to be sent but
+/// none was acknowledged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Stall {
     pub(super) longest: Duration,
@@ -151,8 +152,9 @@ impl Written {
         }
     }
 
-    /// Counts one record's outcome. Partitions are used round-robin, and the records of each must
-    /// be counted in order.
+    /// Counts one produced record as acknowledged or failed. Its partition follows from `number`,
+    /// because records are assigned round-robin. Calls for one partition must be made in record
+    /// order.
     pub(super) fn outcome(
         &mut self,
         number: u64,

@@ -17,7 +17,8 @@ use crate::failure::{Exit, Failure};
 use crate::output::note;
 use crate::waiting;
 
-/// Values are cut from this many random bytes: more than a batch holds, so they do not compress.
+/// The size of the random buffer from which record values are sliced. It is larger than a batch, so
+/// that values within a batch do not repeat and cannot be compressed.
 const NOISE: usize = 2 << 20;
 /// Maximum pending records per partition. Normally `buffer.memory` is the tighter bound.
 const MAX_IN_FLIGHT: usize = 1 << 20;
@@ -35,7 +36,8 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Writes a record to each partition, so that connecting is not measured.
+    /// Creates the producer and sends a warm-up record to each partition, so that connection setup
+    /// is not part of the measured latency.
     pub(super) async fn open(
         config: ProducerConfig,
         topic: &str,
@@ -89,8 +91,8 @@ impl Writer {
         written
     }
 
-    /// Returns how many records were due and never sent. It blocks its thread, because tokio's
-    /// timer would add a millisecond to every latency.
+    /// Sends the run's records on schedule. Returns how many scheduled records were never sent. It
+    /// waits with a blocking sleep, because tokio's timer would add a millisecond to every latency.
     async fn send(&self, run: Run, queues: &[mpsc::Sender<Sent>], stop: &AtomicBool) -> u64 {
         let mut unsent = 0;
         for number in 0.. {

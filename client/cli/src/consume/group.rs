@@ -79,10 +79,11 @@ enum End {
 /// The reading progress of one `consume` command.
 struct Progress {
     left: u64,
-    /// The next offset to print in each partition of the last poll, or `None` if the whole poll was
-    /// printed.
+    /// Set if only part of the last poll was printed. Holds the first unprinted offset of each
+    /// partition, so that the final commit does not cover unprinted records.
     cut: Option<BTreeMap<TopicPartition, i64>>,
-    /// The first end offset reported for each partition.
+    /// Each partition's end offset when it was first seen. `--exit` stops at these offsets, even if
+    /// the log grows afterwards.
     ends: BTreeMap<TopicPartition, i64>,
     /// The wait reason that was already printed, if any.
     reported: Option<WaitReason>,

@@ -23,7 +23,8 @@ struct Search {
     window: std::ops::Range<i64>,
     /// How many records are still needed after counting the windows already read.
     wanted: usize,
-    /// The last offsets of this window that are records, at most `wanted`.
+    /// The offsets of the most recent records read in the current window. At most `wanted` are
+    /// kept.
     seen: VecDeque<i64>,
 }
 

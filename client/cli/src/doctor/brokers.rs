@@ -23,7 +23,8 @@ use crate::output::or_dash;
 
 const BROKER_RESOURCE: i8 = 4;
 
-/// Returns the cluster as the first bootstrap address that answers describes it.
+/// Probes each bootstrap address, and returns the cluster metadata from the first one that
+/// responds.
 pub(super) async fn probe(
     global: &Global,
     servers: &str,
@@ -128,7 +129,8 @@ async fn mismatch(
     if link.call(&request, deadline).await?.cluster_id != cluster.view().cluster_id {
         return Ok(Some("the address leads to another cluster".to_owned()));
     }
-    // Responses do not identify their sender, but a broker describes only its own configs.
+    // Kafka responses do not say which broker sent them. To find out, request the configs of broker
+    // `id`: any other broker rejects that with INVALID_REQUEST.
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: BROKER_RESOURCE,

@@ -32,7 +32,8 @@ pub(super) async fn probe(
         return Ok(());
     }
     global.admin = Some(controllers.join(","));
-    // Brokers do not register whether their HTTP port has TLS, so the likelier scheme comes first.
+    // A broker's registration does not say whether its HTTP port uses TLS. Try both schemes,
+    // starting with the one that the controllers use.
     let schemes = match controllers.iter().any(|url| url.starts_with("https:")) {
         true => ["https", "http"],
         false => ["http", "https"],

@@ -79,7 +79,8 @@ fn is_local(address: &str) -> bool {
     }
 }
 
-/// Judges the `advertised` address that a client learns at `bootstrap`.
+/// Returns the finding for a broker's `advertised` address. It is a failure if connecting gave an
+/// `error`, and a warning if the address is local although the `bootstrap` address is remote.
 pub(super) fn listener(
     subject: &str,
     bootstrap: &str,
@@ -151,7 +152,8 @@ fn gauge(metrics: &str, series: &str) -> Option<f64> {
     lines.find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
 
-/// Judges the file descriptors on a page of Prometheus metrics.
+/// Returns a finding on how close a process is to its open file limit, given its Prometheus metrics
+/// text.
 pub(super) fn open_files(subject: &str, metrics: &str) -> Finding {
     let gauge = |series| gauge(metrics, series);
     match (gauge("process_open_fds"), gauge("process_max_fds")) {
@@ -164,7 +166,8 @@ pub(super) fn open_files(subject: &str, metrics: &str) -> Finding {
     }
 }
 
-/// Judges each listener's connections on a broker's page of Prometheus metrics.
+/// Returns findings on how close a broker's listeners are to their connection limits, given its
+/// Prometheus metrics text.
 pub(super) fn connections(subject: &str, metrics: &str) -> Vec<Finding> {
     let judge = |line: &str| {
         let rest = line.strip_prefix("kuorum_broker_connections_limit{listener=\"")?;

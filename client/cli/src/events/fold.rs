@@ -99,7 +99,8 @@ pub(super) fn each(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     lines.collect()
 }
 
-/// Whether no event older than `oldest_ms` could be merged into these lines.
+/// Whether `lines` would stay the same if events older than `oldest_ms` were fetched too. That is
+/// so if no mergeable line starts within the merge window of that time.
 pub(super) fn are_complete(lines: &[Line], oldest_ms: i64) -> bool {
     let may_grow =
         |line: &Line| line.merge_key.is_some() && line.begun_ms - oldest_ms <= MERGE_WINDOW_MS;
@@ -176,7 +177,8 @@ mod tests {
             event(8, 1, ("payments", 1), "isr_shrunk", &shrunk([2, 3, 1])),
             event(9, 900, (INTERNAL, 0), "isr_expanded", &grown),
             event(10, 9_000, (INTERNAL, 1), "isr_expanded", &grown),
-            // One event repeats a partition, and the last one comes much later.
+            // Event 11 repeats the partition of event 10, and event 12 is outside the merge window.
+            // Neither may be merged into the line of events 9 and 10.
             event(11, 9_100, (INTERNAL, 1), "isr_expanded", &grown),
             event(12, 30_000, (INTERNAL, 2), "isr_expanded", &grown),
         ];

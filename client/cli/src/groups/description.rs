@@ -22,7 +22,7 @@ pub(super) struct Reading {
     end: Option<i64>,
     /// How many records are left to read, if that is known.
     pub(super) lag: Option<i64>,
-    /// `lag` is an upper bound: it may include offsets that hold no record.
+    /// Whether `lag` is only an upper bound, because it may count offsets that hold no record.
     pub(super) lag_estimated: bool,
     /// The group no longer subscribes to the topic.
     unsubscribed: bool,
@@ -42,8 +42,9 @@ fn left(log: &Range<i64>, committed: Option<i64>) -> Option<i64> {
     }
 }
 
-/// Returns the group's committed or assigned partitions, in order. The coordinator's record counts
-/// in `counted` take precedence over offset differences.
+/// Returns the offsets and lag of each partition that the group has committed or is assigned, in
+/// order. If `counted` has the coordinator's figure for a partition's lag, that is used instead of
+/// the end offset minus the committed offset.
 pub(super) fn readings(
     members: &[Member],
     committed: &BTreeMap<TopicPartition, i64>,

@@ -14,7 +14,7 @@ pub(super) struct Lag {
     /// The sum of the known lags, or `None` if none is known.
     #[serde(rename = "lag")]
     pub(super) records: Option<i64>,
-    /// `records` is an upper bound.
+    /// Whether `records` is only an upper bound on the lag.
     #[serde(rename = "lag_estimated")]
     pub(super) estimated: bool,
     /// The number of partitions with unknown lag, if available.

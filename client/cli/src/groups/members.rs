@@ -57,7 +57,7 @@ pub(super) fn of(group: &DescribedGroup) -> (Vec<Member>, Vec<String>) {
     (members, stdout_closed)
 }
 
-/// Kafka writes `/10.0.0.1` for an address without a name.
+/// Returns the member's host without the leading slash that Kafka adds, as in `/10.0.0.1`.
 fn host(member: &DescribedGroupMember) -> &str {
     let host = &member.client_host;
     host.strip_prefix('/').unwrap_or(host)

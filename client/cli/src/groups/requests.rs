@@ -117,7 +117,8 @@ impl Brokers {
                     Err(error) => return Err(error.into()),
                 }
             }
-            // A failed broker's groups move to other coordinators, so a retry queries all brokers.
+            // Retry until every broker has responded or the time is up. Each retry queries all
+            // brokers again, because a failed broker's groups move to other coordinators.
             if silent.is_empty() || Instant::now() + RETRY_BACKOFF >= until {
                 return Ok((groups.into_values().collect(), silent));
             }
@@ -287,8 +288,8 @@ impl Brokers {
         Ok((logs.collect(), no_end.or(no_start)))
     }
 
-    /// Looks up the offset of `place` in each partition; −1 if no record is at or after the
-    /// timestamp.
+    /// Returns the offset that `position` resolves to in each partition. A timestamp lookup gives
+    /// −1 if no record is at or after that time.
     pub(super) async fn list_offsets(
         &self,
         partitions: &[TopicPartition],
@@ -382,7 +383,8 @@ impl Brokers {
         let result = response.results.first().ok_or_else(empty)?;
         match ErrorCode::from(result.error_code) {
             ErrorCode::NonEmptyGroup => Err(has_members_now(group)),
-            // The group existed a moment ago, so an earlier attempt or another client deleted it.
+            // Treat "not found" as success. The group existed when it was checked a moment ago, so
+            // an earlier attempt of this request or another client has deleted it.
             ErrorCode::GroupIdNotFound => Ok(()),
             _ => Ok(refused(result.error_code, || format!("group {group}"))?),
         }

@@ -16,8 +16,8 @@ use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, table};
 use crate::{Bootstrap, time};
 
-// The argument groups list their members, because the struct's implicit group would include every
-// argument, even `--execute`.
+// Each clap `ArgGroup` here lists its arguments explicitly. The group that clap derives for the
+// struct would include every argument, even `--execute`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("to").required(true).args(
     ["to_earliest", "to_latest", "to_offset", "to_time", "shift_by"])))]
@@ -90,8 +90,8 @@ fn chosen(text: &str) -> Result<TopicSelection, String> {
     }
 }
 
-/// Parses an offset. Negative offsets count from the end in `consume`, so the error points to
-/// `--shift-by`.
+/// Parses the value of `--to-offset`, which must not be negative. A user may try a negative one
+/// because `kuorum consume` accepts those, so the error suggests `--shift-by` instead.
 fn offset(text: &str) -> Result<i64, String> {
     text.parse().ok().filter(|offset| *offset >= 0).ok_or_else(|| {
         "an offset is a number from 0 on; --shift-by -5 goes five records back from what is committed".to_owned()
@@ -180,8 +180,8 @@ impl Reset {
                 true
             }
             None if self.all_topics => return Err(no_group(&self.group)),
-            // Do not create a group whose name has surrounding whitespace: it would be hard to
-            // find.
+            // A reset normally creates a missing group. Refuse if the name has leading or trailing
+            // whitespace, because such a group would be hard to find later.
             None if self.group.trim() != self.group => return Err(no_group(&self.group)),
             None => false,
         };

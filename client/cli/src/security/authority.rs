@@ -13,12 +13,13 @@ use rcgen::{
 
 use crate::failure::Failure;
 
-/// The common name of every node. Because all share it, a new node needs no change to the others'
-/// `node.principals`.
+/// The common name (CN) in every node's certificate. All nodes thus have the same principal, so
+/// adding a node needs no change to the other nodes' `node.principals` setting.
 pub(super) const NODE_NAME: &str = "kuorum-node";
 const AUTHORITY_DAYS: u16 = 20 * 365;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Begins the first line of a key store, from which a renewal takes the host names.
+/// The prefix of the comment on the first line of a generated key store. The comment lists the
+/// node's host names, so that a renewal can reuse them.
 const HOSTS_COMMENT: &str = "# Hosts:";
 
 /// A machine that gets a certificate.
@@ -43,7 +44,8 @@ impl Node {
         })
     }
 
-    /// Takes the hosts from an earlier key store, unless some were given.
+    /// If this node was given no host names, takes them from the `# Hosts:` comment in its previous
+    /// key store.
     pub(super) fn or_hosts_of(mut self, key_store: &str) -> Self {
         let mut lines = key_store.lines();
         if self.hosts.is_empty()
@@ -109,7 +111,8 @@ impl Authority {
         })
     }
 
-    /// Returns its own certificate, without the others in the trust store.
+    /// Returns this authority's certificate as PEM, without any other certificates that its trust
+    /// store holds.
     pub(super) fn certificate(&self) -> String {
         let own =
             certificates(&self.pem).filter(|(_, der)| is_certificate_of(der, self.issuer.key()));
@@ -154,7 +157,8 @@ impl Authority {
     }
 }
 
-/// Returns each certificate in a PEM file, as its text up to the end of its last line, and as DER.
+/// Returns each certificate in a PEM file as a pair: its PEM text, including the trailing line
+/// break, and its decoded DER bytes.
 pub(super) fn certificates(pem: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
@@ -176,8 +180,9 @@ fn contains(der: &[u8], part: &[u8]) -> bool {
     der.windows(part.len()).any(|window| window == part)
 }
 
-/// The name derives from the key, so that two authorities can share a trust store, and so that a
-/// later run needs only the key to sign in this name.
+/// Returns a certificate authority's name, derived from its key. Different authorities thus have
+/// different names and can share a trust store, and a later run can recompute the issuer name from
+/// the key alone.
 fn authority_name(key: &KeyPair) -> String {
     let mut name = "Kuorum authority ".to_owned();
     for byte in key.public_key_raw().iter().rev().take(4) {
@@ -202,7 +207,7 @@ fn params(common_name: &str, days: u16) -> CertificateParams {
     params
         .distinguished_name
         .push(DnType::CommonName, common_name);
-    // A machine whose clock is behind must accept the certificate too.
+    // Backdate the certificate by a day, so that a machine whose clock is behind accepts it too.
     params.not_before = now - DAY;
     params.not_after = now + DAY * u32::from(days);
     params

@@ -221,7 +221,8 @@ fn create_authority_and_administrator(directory: &Path) -> Result<Authority, Fai
     let authority = Authority::generate()?;
     let administrator = Administrator::generate();
     let trusted = directory.join(CA_CERTIFICATE);
-    // The certificate is written last, because its presence means that the other files exist.
+    // The CA certificate is written last, because a later run takes its presence to mean that all
+    // the other files were written.
     let files = [
         (CA_KEY, authority.key_pem(), PRIVATE),
         (ADMIN_SCRAM, administrator.add_scram(), PRIVATE),

@@ -1,7 +1,9 @@
-//! `kuorum security rotate-ca`: replaces the authority of a running cluster.
+//! `kuorum security rotate-ca`: replaces the certificate authority of a running cluster, in the
+//! steps `trust`, `reissue` and `retire`.
 //!
 //! Invariant: after each step, every trust store in the directory accepts every node's certificate.
-//! A step changes its marker file last, so that an interrupted step can be run again.
+//! The files `ca.next.pem` and `ca.previous.pem` record the progress. A step records its completion
+//! last, so that an interrupted step can be run again.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,9 +19,11 @@ use super::{
 use crate::failure::Failure;
 use crate::output::{Output, json, print_line};
 
-/// The new authority's key and certificate, from `trust` until `reissue` is complete.
+/// The file that holds the new authority's key and certificate. The rotation's `trust` step creates
+/// it, and it exists until the `reissue` step is complete.
 const NEXT: &str = "ca.next.pem";
-/// The old authority's certificate, from the end of `trust` until `retire` is complete.
+/// The file that holds the old authority's certificate. It exists from the end of the rotation's
+/// `trust` step until the `retire` step is complete.
 const PREVIOUS: &str = "ca.previous.pem";
 
 #[derive(Debug, Args)]
@@ -76,7 +80,8 @@ impl RotateCa {
         text.lines().try_for_each(print_line)
     }
 
-    /// Returns the names of the nodes.
+    /// Performs the selected rotation step on the files in `directory`. Returns the names of the
+    /// nodes found there.
     fn apply(&self, directory: &Path) -> Result<Vec<String>, Failure> {
         let authority = open_authority(directory)?;
         let nodes = list_nodes(directory)?;

@@ -53,7 +53,8 @@ impl ClientFiles {
             }
             let write = || {
                 std::fs::create_dir_all(directory)?;
-                // Temporary files have mode 0600.
+                // `NamedTempFile` creates the file with mode 0600, so only the owner can read the
+                // password.
                 let mut file = NamedTempFile::new_in(directory)?;
                 file.write_all(text.expose().as_bytes())?;
                 file.as_file().sync_all().map(|()| file)

@@ -17,7 +17,7 @@ const CERTIFICATE_ENTRY: u32 = 2;
 /// The format mixes this fixed text into its checksum.
 const CHECKSUM_SALT: &[u8] = b"Mighty Aphrodite";
 
-/// As in Java, the checksum is not verified if there is no password.
+/// Parses a JKS store. As in Java, its checksum is verified only if a password is given.
 pub(super) fn parse(
     bytes: &[u8],
     password: Option<&str>,

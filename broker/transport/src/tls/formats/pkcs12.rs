@@ -12,7 +12,8 @@ const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.
 const SHROUDED_KEY_BAG: ObjectIdentifier =
     ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
 
-/// Returns every certificate, because OpenSSL does not mark those in a trust store as Java does.
+/// Parses a PKCS12 store. Returns every certificate in it, even those without Java's "trusted"
+/// attribute, because trust stores written by OpenSSL lack that attribute.
 pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Contents, String> {
     let archive =
         Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or("")).map_err(|error| match error {
@@ -39,7 +40,8 @@ fn key(bag: &PrivateKeyBag) -> PrivateKeyDer<'static> {
 }
 
 /// Decrypts a PKCS#8 key that uses PBE-SHA1-3DES, which Kafka's documentation recommends. Returns
-/// `None` for other schemes. The library decrypts only whole stores, so the key is wrapped in one.
+/// `None` for other schemes. The PKCS12 library can decrypt only whole stores, so this function
+/// first wraps the key in a store.
 pub(super) fn decrypt_key(
     der: &[u8],
     password: &str,
