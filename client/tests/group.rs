@@ -59,7 +59,8 @@ const RECORDS: i64 = 10;
 struct MockState {
     port: u16,
     generation: i32,
-    /// Whether the mock responds to fetches with the response of another API.
+    /// Whether the mock misbehaves by answering Fetch requests with the response of a different
+    /// API.
     is_confused: bool,
     /// The member's assignments in the next generations. The last assignment repeats.
     shares: VecDeque<Vec<i32>>,
@@ -328,7 +329,8 @@ struct MockCluster {
 }
 
 impl MockCluster {
-    /// The member gets these partitions, one generation after the other.
+    /// Starts a mock coordinator. `shares` lists the partitions that it assigns to the member in
+    /// each successive generation of the group.
     async fn new(shares: &[&[i32]]) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let mock = Arc::new(Mutex::new(MockState {
@@ -440,7 +442,9 @@ async fn auto_commit_covers_only_earlier_polls() {
 #[tokio::test]
 async fn partitions_are_given_back_with_the_next_poll_and_committed_first() {
     use PartitionChange::{Assigned, Revoked};
-    // The range assignor revokes everything. A cooperative member keeps what it can.
+    // Each row has an assignor, then the revocations and the assignments expected when the member
+    // loses partition 1. `range` revokes both partitions and gets 0 back; `cooperative-sticky`
+    // revokes only partition 1.
     let rows = [
         (
             "range",
@@ -528,7 +532,8 @@ async fn where_nothing_is_committed_the_policy_says_where_to_begin() {
         let mut consumer = servers.consumer(&[("auto.offset.reset", reset)]);
         change(&mut consumer).await;
         if reset == "none" {
-            // The partition is assigned, although it has no position.
+            // With no committed offset and `auto.offset.reset=none`, the consumer has no position
+            // in its assigned partition, and polling must fail.
             assert_eq!(consumer.position(&at(0)).unwrap(), None);
             assert_eq!(consumer.readable_end(&at(0)).unwrap(), None);
             let error = consumer.poll(TIMEOUT).await.unwrap_err();

@@ -65,7 +65,7 @@ struct MockState {
     writes: VecDeque<ErrorCode>,
     /// The transaction requests received, each with its version.
     received: Vec<String>,
-    /// Whether each transaction was committed.
+    /// One entry per ended transaction: `true` if it was committed, `false` if it was aborted.
     ended: Vec<bool>,
 }
 
@@ -94,7 +94,7 @@ impl MockState {
         }
     }
 
-    /// Returns the response, or `None` to close the connection.
+    /// Handles an EndTxn request. Returns the response, or `None` to close the connection instead.
     fn end(&mut self, request: &EndTxnRequest) -> Option<EndTxnResponse> {
         let turn = self.ends.pop_front();
         match turn {
@@ -356,11 +356,12 @@ async fn a_commit_is_retried_and_applied_once() {
 async fn whatever_is_not_committed_is_aborted_before_the_next_begins() {
     for level in [1, 2] {
         let (servers, mut producer) = MockCluster::new(level).await;
-        // The transaction is dropped.
+        // A transaction that is dropped without a commit must be aborted before the next one
+        // begins.
         let transaction = producer.begin().await.unwrap();
         transaction.send(record()).await.unwrap().await.unwrap();
         drop(transaction);
-        // The transaction is aborted.
+        // The application aborts this transaction explicitly.
         let transaction = producer.begin().await.unwrap();
         transaction.send(record()).await.unwrap();
         transaction.abort().await.unwrap();

@@ -54,9 +54,9 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// How a broker handles the next Produce request.
 #[derive(Clone, Copy, Debug)]
 enum Action {
-    /// Appends nothing and names another leader.
+    /// Rejects the batch, and names `leader` as the partition's new leader.
     Elsewhere { leader: i32 },
-    /// Appends nothing and refuses.
+    /// Rejects the batch with this error code.
     Refuse(ErrorCode),
     /// Appends, and closes the connection before responding.
     BreakAfter,
@@ -163,7 +163,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the response, or `None` to close the connection.
+    /// Handles a Produce request. Returns the response, or `None` to close the connection instead.
     fn produce(&mut self, broker: i32, request: &ProduceRequest) -> Option<ProduceResponse> {
         let topic = &request.topic_data[0];
         let bytes = topic.partition_data[0].records.clone().unwrap();
@@ -427,7 +427,8 @@ async fn read(consumer: &mut Consumer, count: usize) -> Vec<i64> {
 #[tokio::test]
 async fn whatever_happens_on_the_way_a_record_is_there_once_and_in_order() {
     let refuse = Action::Refuse;
-    // (the script, each attempt as broker and sequence)
+    // Each row has a name, the faults that the brokers inject, and the Produce requests they are
+    // expected to receive, as (broker id, base sequence).
     type Row<'a> = (&'a str, &'a [Action], &'a [(i32, i32)]);
     let rows: [Row<'_>; 6] = [
         ("nothing", &[], &[(1, 0), (1, 1), (1, 2)]),

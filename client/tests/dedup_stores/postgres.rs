@@ -27,7 +27,8 @@ impl Server {
     pub fn start() -> Option<Self> {
         let server = Self(tempfile::tempdir().unwrap());
         if server.command("initdb").arg("--version").output().is_err() {
-            // This bypasses the captured test output, which is shown only on failure.
+            // Write to stderr directly, because the test harness captures `eprintln!` and shows it
+            // only if the test fails.
             let mut stderr = std::io::stderr();
             writeln!(
                 stderr,
@@ -66,7 +67,8 @@ impl Server {
     }
 
     fn is_root(&self) -> bool {
-        // A file that this process created is owned by its user.
+        // `/proc/self` is owned by the user that runs this process, so uid 0 means that the tests
+        // run as root.
         fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
     }
 
@@ -208,7 +210,8 @@ pub async fn a_role_need_not_create_tables(place: &Path) {
         let id = EventId::random();
         let done = store.once(&id, Source::Group, effect).await;
         assert_eq!(done.unwrap(), Done::Now);
-        // Simulate a restore of the schema without its data.
+        // Empty the store's table, as if only the schema had been restored from a backup. The store
+        // must still open in the next iteration.
         run("DELETE FROM kuorum_store").await;
     }
 }

@@ -1,5 +1,6 @@
-//! A power cut on a real file system: the image of a mounted ext4 is copied, so the copy lacks
-//! what is only in the page cache. Needs root; `kuorum-sled` has a model that does not.
+//! Simulates a power cut on a real file system by copying the disk image of a mounted ext4. The
+//! copy lacks whatever is still only in the page cache. This needs root. The `kuorum-sled` crate
+//! has a simulated power cut that works without root.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -38,7 +39,8 @@ async fn acknowledged_writes_survive_a_power_cut() {
     let (image, copy) = (place.path().join("disk"), place.path().join("copy"));
     let is_formatted = succeeds(Command::new("mkfs.ext4").arg(&image).arg("96M"));
     let Some(disk) = is_formatted.then(|| Mount::new(&image)).flatten() else {
-        // This bypasses the captured test output, which is shown only on failure.
+        // Write to stderr directly, because the test harness captures `eprintln!` and shows it only
+        // if the test fails.
         writeln!(std::io::stderr(), "skipped: no loop device can be mounted").unwrap();
         return;
     };

@@ -1,5 +1,5 @@
-//! Clients with their real timeouts against brokers that fail. The brokers are reached through
-//! memory, so the clock can be paused and minutes take no time.
+//! Tests of clients with their real timeouts against failing brokers. The connections are in-memory
+//! streams, so Tokio's clock can be paused and minutes of waiting pass instantly.
 
 use kuorum_client::{DefaultPartitioner, Partitioner};
 use kuorum_transport::framed::write_all;
@@ -13,7 +13,8 @@ use super::*;
 const SECOND: Duration = Duration::from_secs(1);
 const DEAD_PORT: u16 = 2;
 
-/// The bytes that a broker sends instead of the response, after handling the request.
+/// The kinds of invalid reply, or silence, with which a mock broker answers a request that it has
+/// handled.
 #[derive(Clone, Copy, Debug)]
 enum Nonsense {
     Silence,
@@ -103,8 +104,9 @@ impl Dialing for Memory {
     }
 }
 
-/// A record is sent every 10 s during 145 s without a leader, so three exceed the two-minute
-/// delivery timeout.
+/// The partition has no leader for 150 s, during which a record is sent every 10 s. With the
+/// default two-minute delivery timeout, the first three must fail and the rest must arrive in
+/// order. With a ten-minute timeout, all must arrive.
 #[tokio::test(start_paused = true)]
 async fn records_outlast_an_outage_or_fail_in_order() {
     for (settings, expired) in [(&[("delivery.timeout.ms", "600000")][..], 0), (&[], 3)] {
@@ -115,7 +117,8 @@ async fn records_outlast_an_outage_or_fail_in_order() {
         let mut outcomes = tokio::task::JoinSet::new();
         for number in 0..15_i64 {
             sleep(5 * SECOND).await;
-            // Each fills a batch, and so has a deadline of its own.
+            // The record is large enough to fill a batch, so each record gets its own delivery
+            // deadline.
             let record = ProducerRecord::new(TOPIC, vec![0; 10_000]);
             let delivery = producer.send(record).await.unwrap();
             outcomes.spawn(async move { (number, delivery.await) });
@@ -139,7 +142,9 @@ async fn records_outlast_an_outage_or_fail_in_order() {
     }
 }
 
-/// Reconnects back off, but metadata refreshes must not.
+/// While the leader is dead, the producer waits longer and longer between reconnects. That must not
+/// delay its metadata refreshes: it must deliver to a new leader within about one
+/// `retry.backoff.ms`.
 #[tokio::test(start_paused = true)]
 async fn a_dead_leaders_successor_is_found_within_one_retry_backoff() {
     for millis in [800, 1_700, 5_000, 5_300, 5_600] {

@@ -76,7 +76,8 @@ impl Credentials for Rules {
     }
 }
 
-/// Puts logins and denials in front of a mock broker. Any bearer token but `revoked` is accepted.
+/// Wraps a mock broker to add authentication and authorization errors. It accepts every bearer
+/// token except the string `revoked`.
 struct Guarded {
     broker: Broker,
     uses_sasl: bool,

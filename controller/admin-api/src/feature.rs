@@ -34,7 +34,8 @@ pub struct FeatureUpgrade {
     pub dry_run: bool,
 }
 
-/// The derived schema would allow any 32-bit level.
+/// Builds the OpenAPI schema of the map from feature name to level. It is written by hand because
+/// levels are 16-bit, and the derived schema would allow any 32-bit integer.
 fn levels_schema() -> Object {
     let level = ObjectBuilder::new()
         .schema_type(Type::Integer)

@@ -75,5 +75,6 @@ pub const HEADER_HOPS: &str = "x-forwarded-hops";
 pub const HEADER_REQUEST_ID: &str = "x-request-id";
 /// The header with the metadata offset that a response was read at.
 pub const HEADER_METADATA_OFFSET: &str = "kuorum-metadata-offset";
-/// The header with a session's `csrf_token`. Changes that rely on a session cookie must send it.
+/// The header that carries a browser session's `csrf_token`. A request that changes state and
+/// authenticates with a session cookie must send it.
 pub const HEADER_CSRF: &str = "x-kuorum-csrf";

@@ -3,15 +3,18 @@
 //!
 //! Invariant: the command line and the HTTP API both use this rule.
 
-/// The smallest value that is read as seconds: a time in early 1973. Each unit's range extends from
-/// then to the year 5138. Smaller values are read as milliseconds.
+/// The smallest timestamp that is interpreted as seconds since 1970; it falls in early 1973.
+/// Seconds and each finer unit are recognized for dates from 1973 to 5138, so their ranges do not
+/// overlap. Values below this constant are interpreted as milliseconds.
 pub const SECONDS: i64 = 100_000_000;
-/// The lower bound of the milliseconds range: `SECONDS` in milliseconds.
+/// The start of the range of timestamps that are interpreted as milliseconds: the same instant in
+/// 1973 as `SECONDS`.
 pub const MILLISECONDS: i64 = SECONDS * 1_000;
 const MICROSECONDS: i64 = MILLISECONDS * 1_000;
 const NANOSECONDS: i64 = MICROSECONDS * 1_000;
 
-/// Converts a Unix timestamp in any of these units to milliseconds.
+/// Converts a Unix timestamp to milliseconds. Its unit (seconds, milliseconds, microseconds or
+/// nanoseconds) is inferred from its magnitude.
 #[must_use]
 pub const fn milliseconds(since_1970: i64) -> i64 {
     match since_1970 {

@@ -185,7 +185,8 @@ mod tests {
             ("pay*ments*eu", "payments-eu", true),
             ("pay*eu*ments", "payments-eu", false),
             ("*a*a*", "payments", false),
-            // The prefix and the suffix must not overlap.
+            // The text before `*` and the text after it must match different characters of the
+            // name, so `aba` is too short to match.
             ("aba*ba", "aba", false),
             ("", "payments", false),
         ] {

@@ -17,7 +17,7 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 pub const WILDCARD: &str = "*";
 /// Matches every principal.
 pub const WILDCARD_PRINCIPAL: &str = "User:*";
-/// The code of ANY, which only filters may use.
+/// The wire code of `ANY` in Kafka's ACL enums. It is valid in a filter, but not in an ACL.
 const ANY: i8 = 1;
 
 /// Declares an enum whose variants have a code and a name in Kafka's protocol.
@@ -210,7 +210,8 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// One ACL. Bindings sort by principal, then by resource type; the index relies on that.
+/// One ACL. Keep the field order: the ACL store finds a principal's ACLs by relying on bindings
+/// being sorted by principal, then by resource type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclBinding {
     /// Such as `User:alice`, or [`WILDCARD_PRINCIPAL`].
@@ -226,7 +227,7 @@ pub struct AclBinding {
 }
 
 impl AclBinding {
-    /// Converts and validates one creation of a CreateAcls request.
+    /// Converts and validates one ACL from a CreateAcls request.
     pub fn from_wire(
         resource_type: i8,
         resource_name: &str,

@@ -1,6 +1,6 @@
-//! Admin commands and their responses, sent to the controller by brokers and the admin API.
+//! Admin commands, which brokers and the admin API send to the controller, and their responses.
 //!
-//! As in Kafka's messages, −1 selects the default.
+//! As in Kafka's requests, a partition count or replication factor of −1 selects the default.
 
 use std::collections::BTreeMap;
 
@@ -83,8 +83,8 @@ pub struct QuotaClient {
     /// The principal's name, without its type.
     pub user: String,
     pub client_id: String,
-    /// Whether the client understands THROTTLING_QUOTA_EXCEEDED. A client that does not is
-    /// throttled instead of refused.
+    /// Whether the client understands THROTTLING_QUOTA_EXCEEDED. If so, changes over the quota are
+    /// refused with that error. Otherwise they are applied, and the client is only throttled.
     pub strict: bool,
 }
 
@@ -236,7 +236,7 @@ pub struct AlterConfigsResource {
     pub ops: Vec<ConfigOp>,
 }
 
-/// One change of one value.
+/// One operation of an IncrementalAlterConfigs request, on one config key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigOp {
     pub name: String,
@@ -292,8 +292,8 @@ pub struct AlterConfigsResult {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectLeaders {
     pub election: ElectionType,
-    /// `None` selects all partitions. Those that need no election are then omitted from the
-    /// response.
+    /// The partitions to hold elections for. `None` selects all partitions, and the response then
+    /// omits those that needed no election.
     pub partitions: Option<Vec<(String, PartitionIndex)>>,
 }
 
@@ -384,14 +384,16 @@ pub enum ScramAction {
 }
 
 impl ScramChange {
-    /// Converts a deletion of an AlterUserScramCredentials request.
+    /// Converts one credential deletion from an AlterUserScramCredentials request.
     pub fn deletion(user: &str, mechanism: i8) -> Self {
         Self::new(user, mechanism, |mechanism| {
             Ok(ScramAction::Delete { mechanism })
         })
     }
 
-    /// Converts an upsertion. The keys are derived here, so the salted password is not forwarded.
+    /// Converts one credential upsert from an AlterUserScramCredentials request. The SCRAM stored
+    /// key and server key are derived here, so that the salted password need not be sent on to the
+    /// controller.
     pub fn upsertion(
         user: &str,
         mechanism: i8,

@@ -11,7 +11,8 @@ use kuorum_security::ScramMechanism;
 use crate::image::TopicImage;
 use crate::record::ConfigResource;
 
-/// The names of everything one or several applied entries touched.
+/// Identifies the topics, partitions, brokers and configs that were changed by one or more entries
+/// of the metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataDelta {
     /// Topics that did not exist before. Their partitions are in `partitions_changed` too.
@@ -20,8 +21,8 @@ pub struct MetadataDelta {
     pub topics_removed: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Partitions that were created or changed and still exist.
     pub partitions_changed: BTreeSet<(TopicId, PartitionIndex)>,
-    /// The cause of each partition's latest leader or leader epoch change. Changes that were
-    /// skipped over have no cause.
+    /// The human-readable cause of each partition's latest leader or leader epoch change. A delta
+    /// computed by comparing two images, instead of by applying records, has no causes.
     pub leader_causes: BTreeMap<(TopicId, PartitionIndex), String>,
     /// Brokers that registered, changed state or were unregistered.
     pub brokers_changed: BTreeSet<BrokerId>,
@@ -50,8 +51,8 @@ impl MetadataDelta {
         *self == Self::default()
     }
 
-    /// Merges a later delta into this one. A topic that was created and deleted in between appears
-    /// only as removed.
+    /// Merges a later delta into this one. A topic that this delta creates and the later one
+    /// deletes appears only as removed.
     pub fn merge(&mut self, later: Self) {
         self.topics_created.extend(later.topics_created);
         self.partitions_changed.extend(later.partitions_changed);

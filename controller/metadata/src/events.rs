@@ -22,7 +22,8 @@ pub use filter::EventFilter;
 pub use history::{History, Overrun};
 pub use kind::{EventKind, IsrChange};
 
-/// Bits of an id that count the events of one entry.
+/// The number of low bits of an event id that hold the event's position within its metadata log
+/// entry. The higher bits hold the entry's offset.
 const INDEX_BITS: u32 = 16;
 /// Maximum number of events per entry. If there are more, the last event reports how many were
 /// dropped.

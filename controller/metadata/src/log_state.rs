@@ -80,8 +80,8 @@ impl LogStates {
     }
 }
 
-/// Wire format of `LogStates`. Version 0.1.0 knows only the first two lists, so it treats a new
-/// replica as intact.
+/// The wire format of `LogStates`: lists of partitions, grouped by log state. Kuorum 0.1.0 does not
+/// know `new_replicas`, so it treats the replicas in that list as intact.
 #[derive(Serialize, Deserialize)]
 struct Lists {
     not_intact: Vec<Key>,
@@ -119,7 +119,8 @@ impl From<Lists> for LogStates {
 mod tests {
     use super::*;
 
-    /// The wire format is compatible with commit 78cc046 in both directions.
+    /// Checks that log states sent by older builds (commit 78cc046) still decode, and that they are
+    /// encoded in a form those builds can read.
     #[test]
     fn the_lists_on_the_wire() {
         let topic = "00000000-0000-0000-0000-000000000007";

@@ -27,8 +27,9 @@ pub enum Owner {
 }
 
 impl Owner {
-    /// Whether the broker may follow the quorum that wrote `image`. An image that is out of date
-    /// can be refused wrongly, but never accepted wrongly.
+    /// Whether a broker with these log directories may use the metadata of the controller quorum
+    /// that wrote `image`. With an outdated image this may refuse the right quorum, but it never
+    /// accepts a wrong one.
     pub fn accepts(&self, image: &MetadataImage) -> bool {
         match self {
             Self::Quorum(id) => image.quorum_id() == Some(*id),
@@ -48,7 +49,8 @@ impl Owner {
     }
 }
 
-/// Explains to an operator why a broker and the controllers refuse each other.
+/// Builds the error message for a broker whose logs were created under a different controller
+/// quorum than the one it is connecting to.
 pub fn foreign_quorum(of_logs: Option<QuorumId>, of_controllers: Option<QuorumId>) -> String {
     let mismatch = match (of_logs, of_controllers) {
         (Some(logs), Some(controllers)) => {

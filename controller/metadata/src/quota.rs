@@ -79,8 +79,8 @@ impl fmt::Display for QuotaEntity {
     }
 }
 
-/// Kafka also resolves host names. Here a decision must not depend on DNS, whose answers differ
-/// between nodes and over time.
+/// Parses the IP address of a quota entity. Unlike Kafka, this rejects host names, because the
+/// controller's decisions must not depend on DNS answers, which differ between nodes and over time.
 fn parse_address(text: &str) -> Result<IpAddr, Refusal> {
     let address = text.parse().map(|address: IpAddr| address.to_canonical());
     address.map_err(|_| Refusal::invalid_request(format!("{text:?} is not an IP address")))
@@ -104,7 +104,8 @@ pub enum QuotaKey {
     ConsumerByteRate,
     RequestPercentage,
     ControllerMutationRate,
-    /// The only key of `ip` entities, and valid only for them.
+    /// Connections per second. This is the only quota allowed for an `ip` entity, and it is not
+    /// allowed for users or client ids.
     ConnectionCreationRate,
 }
 
@@ -240,7 +241,8 @@ impl QuotaAlteration {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaFilter {
     components: BTreeMap<String, NameFilter>,
-    /// Whether to exclude entities that have a type which the filter does not name.
+    /// Kafka's `strict` flag: whether to exclude entities that have a component the filter does not
+    /// mention. A strict filter on a user then omits the (user, client id) entities.
     strict: bool,
 }
 
@@ -252,7 +254,8 @@ enum NameFilter {
 }
 
 impl QuotaFilter {
-    /// Converts components of entity type, match type (0 exact, 1 default, 2 any) and name.
+    /// Converts the filter of a DescribeClientQuotas request. Each component is a tuple of entity
+    /// type, match type (0 exact, 1 default, 2 any) and name.
     pub fn from_wire<'a>(
         components: impl IntoIterator<Item = (&'a str, i8, Option<&'a str>)>,
         strict: bool,

@@ -22,7 +22,8 @@ use crate::quota::{QuotaEntity, QuotaKey, QuotaValue};
 
 /// The name of the metadata log. No topic may have it.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
-/// The setting of [`CLUSTER_METADATA`] that holds the quorum's id.
+/// The config key under which the quorum's id is stored, as if it were a topic config of
+/// [`CLUSTER_METADATA`].
 pub const QUORUM_ID: &str = "quorum.id";
 
 /// One entry of the metadata log. Its records are applied atomically.
@@ -92,7 +93,8 @@ fn unknown_time() -> Timestamp {
 pub enum MetadataRecord {
     /// Finalizes a feature's level. A new cluster's log starts with one for `metadata.version`.
     FeatureLevel { name: String, level: i16 },
-    /// Activates a controller. This is the only record accepted under a new epoch.
+    /// Activates a controller and starts its epoch. A batch from a new controller epoch is accepted
+    /// only if it contains this record.
     ControllerEpoch {
         epoch: ControllerEpoch,
         controller_id: u64,
@@ -112,7 +114,7 @@ pub enum MetadataRecord {
         fenced: Option<bool>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         in_controlled_shutdown: Option<bool>,
-        /// The directories that are online, when that changed.
+        /// The broker's online log directories, or `None` if they are unchanged.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         online_directories: Option<Vec<DirectoryId>>,
         /// The human-readable reason shown in events, as in [`PartitionChange`].
@@ -124,7 +126,8 @@ pub enum MetadataRecord {
     BrokerDrain { broker_id: BrokerId, draining: bool },
     /// A topic is created; its partitions follow in the same batch.
     Topic { name: String, topic_id: TopicId },
-    /// A topic and all its partitions are deleted. In a snapshot: a topic that was deleted.
+    /// Deletes a topic and all its partitions. In a snapshot, this record only preserves the id of
+    /// a topic that was deleted earlier.
     RemoveTopic { topic_id: TopicId },
     /// A partition is created.
     Partition(PartitionRecord),
@@ -136,7 +139,8 @@ pub enum MetadataRecord {
         name: String,
         value: Option<String>,
     },
-    /// A block of producer ids was handed out; the next block begins here.
+    /// A block of producer ids was allocated to a broker. The record holds the first id of the next
+    /// block.
     ProducerIds {
         broker_id: BrokerId,
         broker_epoch: BrokerEpoch,
@@ -145,10 +149,11 @@ pub enum MetadataRecord {
     /// An event reported by a broker. Its only effect on the image is to advance the broker's last
     /// report number.
     BrokerEvent(BrokerEvent),
-    /// A salvaged item is being replayed into a topic, using a producer id reserved for this item
-    /// and target. Rewritten as the replay progresses.
+    /// Tracks the replay of a salvaged item (records saved from truncation after an unclean
+    /// election) into a topic. It reserves a producer id for this item and target, and is written
+    /// again as the replay progresses.
     SalvageReplay {
-        /// The item's id.
+        /// The id of the salvaged item that is being replayed.
         item: String,
         /// The topic that the item is replayed into.
         target: TopicId,
@@ -157,16 +162,18 @@ pub enum MetadataRecord {
         /// The item's record count when the replay was requested.
         #[serde(default)]
         records: u64,
-        /// Identifies the records by offset and leader epoch.
+        /// The offsets and leader epochs of the salvaged records, used to tell whether two brokers
+        /// saved the same records.
         #[serde(default)]
         history: SalvageHistory,
-        /// The number of records known to be in the target.
+        /// The number of records known to have been written to the target topic.
         acknowledged: u64,
         /// Whether the replay was stopped. It resumes when requested again.
         #[serde(default)]
         stopped: bool,
     },
-    /// A replay finished. Repeated requests return this result.
+    /// A replay of salvaged records finished. If the same replay is requested again, this result is
+    /// returned instead.
     SalvageReplayed {
         item: String,
         target: TopicId,
@@ -174,7 +181,7 @@ pub enum MetadataRecord {
         records: u64,
         at: Timestamp,
     },
-    /// Creates an ACL. This and the next five records need `kuorum.version` 2.
+    /// Creates an ACL. Like all ACL, SCRAM and quota records, it needs `kuorum.version` 2.
     Acl(AclBinding),
     /// Deletes an ACL.
     RemoveAcl(AclBinding),
@@ -199,31 +206,37 @@ pub enum MetadataRecord {
         key: QuotaKey,
         value: Option<QuotaValue>,
     },
-    /// Names the client that requested one of the entry's decisions. Informational only.
+    /// Names the client whose request produced a range of this log entry's records, for the event
+    /// history. It does not change the metadata image.
     RequestedBy {
         actor: Actor,
-        /// The number of the decision's records, not counting informational ones.
+        /// The number of records that the client's request produced, counting only those that
+        /// change the metadata image.
         count: usize,
-        /// The index of the decision's first record in the entry. Set by [`finish_entry`].
+        /// The index in the log entry of the first record that the client's request produced. It is
+        /// `None` until [`finish_entry`] sets it.
         first: Option<usize>,
     },
-    /// Retention deleted records on a partition's leader. Informational only.
+    /// Retention deleted records on a partition's leader. This is only for the event history, and
+    /// does not change the metadata image.
     RecordsDeleted {
         broker_id: BrokerId,
         deletion: DeletedRecords,
     },
-    /// A consumer group coordinated by this broker started a new generation. Informational only.
+    /// A consumer group coordinated by this broker started a new generation. This is only for the
+    /// event history, and does not change the metadata image.
     GroupRebalanced {
         broker_id: BrokerId,
         rebalance: GroupRebalance,
     },
-    /// This broker, as transaction coordinator, fenced a producer. Informational only.
+    /// This broker, as transaction coordinator, fenced a producer. This is only for the event
+    /// history, and does not change the metadata image.
     ProducerFenced {
         broker_id: BrokerId,
         fenced: FencedProducer,
     },
-    /// The reply to a command that a broker forwarded. A retry gets the same reply, even from the
-    /// next active controller. Informational only.
+    /// Stores the reply to a command that a broker forwarded, so that a retry gets the same reply,
+    /// even from the next active controller. It does not change the metadata image.
     CommandDecided {
         request_id: Uuid,
         reply: CommandReply,
@@ -231,8 +244,9 @@ pub enum MetadataRecord {
 }
 
 impl MetadataRecord {
-    /// The record that gives the quorum its id. It is a setting because every release keeps
-    /// settings in its log and snapshots, so the id survives a rollback.
+    /// Builds the record that stores the quorum's id. It is a config record instead of a new record
+    /// type, because older releases also keep configs in their logs and snapshots, so the id
+    /// survives a downgrade.
     pub fn quorum_id(id: QuorumId) -> Self {
         Self::Config {
             resource: ConfigResource::Topic(CLUSTER_METADATA.to_owned()),
@@ -255,11 +269,13 @@ impl MetadataRecord {
     }
 }
 
-/// Turns the concatenated records of several decisions into one log entry.
+/// Prepares the concatenated records of several controller decisions to be written as one log
+/// entry.
 ///
-/// Informational records are stored last, so they are moved there, and every controller applies
-/// the same order. A `RequestedBy` record then no longer follows its decision, so it is given the
-/// decision's position first.
+/// Informational records (those that do not change the image) are moved to the end. Serialization
+/// puts them there anyway, so the writer then applies the same order as the other controllers. The
+/// move separates each `RequestedBy` record from the records it describes, so their starting index
+/// is stored in it first.
 pub fn finish_entry(records: &mut [MetadataRecord]) {
     let mut decided = 0_usize;
     for record in records.iter_mut() {
@@ -376,8 +392,9 @@ pub enum DeletionReason {
     StartMoved,
 }
 
-/// Identifies the records of a salvaged item, starting at its first offset. An offset and its
-/// leader epoch identify a record uniquely.
+/// The offsets and leader epochs of a salvaged item (records saved from truncation after an unclean
+/// election). An offset and its leader epoch identify a record uniquely, so this tells whether two
+/// brokers saved the same records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvageHistory {
     /// The offset after the item's last record.
@@ -387,7 +404,8 @@ pub struct SalvageHistory {
 }
 
 impl SalvageHistory {
-    /// Whether one history is a prefix of the other. Both must start at the same offset.
+    /// Whether the two histories have the same leader epochs at every offset that both cover, so
+    /// that one set of records is a prefix of the other. Both must start at the same offset.
     #[must_use]
     pub fn agrees_with(&self, other: &Self) -> bool {
         let until = self.end_offset.min(other.end_offset);
@@ -455,8 +473,8 @@ pub struct RegisterBroker {
     pub in_controlled_shutdown: bool,
     /// The broker's software version, for display.
     pub version: String,
-    /// The number of the broker's last [`BrokerEvent`]. Set in snapshots, but not in a new
-    /// registration.
+    /// The sequence number of the last [`BrokerEvent`] that the broker reported. It is set in
+    /// snapshots, and is 0 in a new registration.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub last_report: u64,
     /// The maximum number of replicas, or `None` for no limit.
@@ -518,24 +536,26 @@ pub enum BrokerEventKind {
         /// The epoch of the leader that caused the restart.
         leader_epoch: LeaderEpoch,
     },
-    /// A replica salvaged the records it had to truncate after an unclean election.
+    /// A replica saved a copy of the records that it had to truncate after an unclean election. The
+    /// copy is called a salvaged item, and can be replayed later.
     SalvageSetAside {
-        /// The item's id.
+        /// The id of the saved copy of the truncated records.
         item: String,
         first_offset: Offset,
         /// The offset after the item's last record.
         end_offset: Offset,
         /// The size of the item's batches, in bytes.
         bytes: u64,
-        /// Whether the item holds all truncated records.
+        /// Whether all truncated records were saved, and not only some of them.
         complete: bool,
     },
     /// A replica failed to salvage the records it had to truncate after an unclean election. They
     /// may be lost for good.
     SalvageFailed { reason: String },
-    /// A salvaged item was deleted.
+    /// A broker deleted a salvaged item: its saved copy of records that were truncated after an
+    /// unclean election.
     SalvageDeleted {
-        /// The item's id.
+        /// The id of the salvaged item that was deleted.
         item: String,
         /// The item's record count, if it had been computed.
         records: Option<u64>,
@@ -628,7 +648,8 @@ pub struct PartitionChange {
     pub partition_epoch: PartitionEpoch,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_epoch: Option<LeaderEpoch>,
-    /// `Some(None)` takes the leader away.
+    /// The new leader. `None` leaves the leader unchanged, and `Some(None)` makes the partition
+    /// leaderless.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "nullable")]
     pub leader: Option<Option<BrokerId>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -688,7 +709,8 @@ impl PartitionChange {
     }
 }
 
-/// JSON cannot tell "absent" from "null" by itself: absent is `None`, null is `Some(None)`.
+/// Serde helpers for `Option<Option<T>>` fields. An absent JSON field is `None`, and `null` is
+/// `Some(None)`. By default, serde would read both as `None`.
 mod nullable {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -166,7 +166,8 @@ settings! {
         voters: Vec<Voter> = values.get("controller.quorum.voters");
         log_format: LogFormat = values.get("log.format");
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
-        /// The longest session timeout to expect. The controllers determine the actual timeout.
+        /// The longest broker session timeout that this broker should expect. The timeout that is
+        /// actually enforced comes from the controllers' config.
         session_timeout: Duration = values.get::<Option<Duration>>("broker.session.timeout.ms")
             .unwrap_or_else(|| default_session(heartbeat_interval).max(FALLBACK_SESSION));
         /// The listeners for Kafka's protocol. Exactly one is the inter-broker listener.
@@ -177,7 +178,8 @@ settings! {
             let own_listener = listeners::inter_broker_name(values);
             SecurityConfig::read(values, log_dirs.first().map_or(Path::new(""), PathBuf::as_path), &own_listener)
         };
-        /// The memory for received requests. It holds at least two of the largest.
+        /// The memory limit for received requests, in bytes. It is at least twice the maximum
+        /// request size.
         queued_max_request_bytes: usize = request_memory
             .and_then(|bytes| usize::try_from(bytes).ok())
             .filter(|bytes| *bytes > 0)
@@ -188,10 +190,10 @@ settings! {
         follower_reads: bool = replica_selector.is_some();
         /// Whether groups may use the protocol of KIP-848.
         group_consumer_enable: bool = group_protocols.iter().any(|protocol| protocol == "consumer");
-        /// The limits of one group's own session timeout.
+        /// The range allowed for a group's `consumer.session.timeout.ms` override.
         group_consumer_session_timeouts: RangeInclusive<Duration> =
             group_consumer_min_session_timeout..=group_consumer_max_session_timeout;
-        /// The limits of one group's own heartbeat interval.
+        /// The range allowed for a group's `consumer.heartbeat.interval.ms` override.
         group_consumer_heartbeat_intervals: RangeInclusive<Duration> =
             group_consumer_min_heartbeat_interval..=group_consumer_max_heartbeat_interval;
         /// The values set explicitly in the config file, for DescribeConfigs. Secrets are blank.

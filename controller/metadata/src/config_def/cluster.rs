@@ -1,7 +1,8 @@
 //! Cluster-wide settings, which are read from the metadata image by name.
 //!
-//! The defaults of topic settings follow from the rows in `topic.rs`. Only those that differ from
-//! their topic setting in unit, range or default are declared here.
+//! Most cluster-wide defaults of topic settings (such as `log.retention.bytes`) are generated from
+//! the table in `topic.rs`. One is declared here only if its unit, range or default differs from
+//! that of its topic setting.
 
 use super::key::Kind::{Boolean, Short};
 use super::key::{ConfigKey, LONG_MAX, int, long};

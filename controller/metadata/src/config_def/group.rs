@@ -21,8 +21,9 @@ fn key(name: &'static str, kind: Kind, default: &'static str, doc: &'static str)
     ConfigKey::new(name, Scope::Group, kind, KeyDefault::Is(default), doc)
 }
 
-/// Defines a key that defaults to the broker config of the same name prefixed with `group.`. The
-/// default is spelled out only if brokers do not have that config.
+/// Defines a group config key that falls back to the broker config with the same name plus the
+/// prefix `group.`. The built-in default is taken from that broker config. If Kuorum has no such
+/// broker config, pass the default as an argument.
 macro_rules! inherited {
     ($name:literal, $kind:expr, $doc:expr) => {
         inherited!($name, $kind, broker_default(concat!("group.", $name)), $doc)
@@ -37,7 +38,9 @@ fn broker_default(name: &str) -> &'static str {
     default.expect("the broker key exists and has a default")
 }
 
-/// The keys that are always described. Those without effect have Kafka's default limits.
+/// The group config keys that DescribeConfigs always lists. Some are accepted only for
+/// compatibility and have no effect; their allowed ranges are those of a Kafka broker with default
+/// settings.
 #[rustfmt::skip]
 pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     inherited!("consumer.session.timeout.ms", Kind::Int { min: 1 },
@@ -69,7 +72,8 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     inherited!("streams.session.timeout.ms", range(45_000, 60_000), "45000", STREAMS_GROUPS),
 ]);
 
-/// The keys that Kafka calls internal: accepted, but described only where they are set.
+/// The group config keys that Kafka marks as internal. They can be set, but DescribeConfigs lists
+/// them only for groups that set them.
 #[rustfmt::skip]
 pub static INTERNAL_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     inherited!("consumer.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
@@ -94,7 +98,7 @@ pub fn did_you_mean(name: &str) -> Option<&'static str> {
     with_prefix.or_else(|| nearest(name, names()))
 }
 
-/// Checks the rules for a value that its type does not express.
+/// Checks the extra rules for a group config value, beyond the type and range of its key.
 pub(crate) fn check(name: &str, value: &str) -> Result<(), ConfigError> {
     let is_strategy = matches!(value, "earliest" | "latest") || value.starts_with("by_duration:P");
     let rule = match name {

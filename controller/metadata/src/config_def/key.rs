@@ -36,8 +36,8 @@ pub enum Kind {
     Int {
         min: i64,
     },
-    /// A 32-bit integer from `min` to `max`. `or` is an extra allowed value that selects the
-    /// codec's default level.
+    /// A compression level: a 32-bit integer from `min` to `max`. The field `or` holds one extra
+    /// allowed value, which selects the codec's default level.
     Level {
         min: i64,
         max: i64,
@@ -110,8 +110,8 @@ pub enum KeyDefault {
     Required,
 }
 
-/// The cluster-wide name of a topic key, with the factor that converts its value to the topic key's
-/// unit.
+/// A cluster-wide key that supplies the default of a topic key, as `log.retention.hours` does for
+/// `retention.ms`. It includes the factor that converts between their units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: &'static str,
@@ -129,7 +129,7 @@ pub struct ConfigKey {
     pub default: KeyDefault,
     /// For a topic key, the cluster-wide keys it falls back to, highest precedence first.
     pub synonyms: &'static [Synonym],
-    /// If only the default value is accepted, the reason why.
+    /// If set, this key accepts only its default value, and the text explains why.
     pub only_default: Option<&'static str>,
     pub doc: &'static str,
 }
@@ -146,7 +146,7 @@ pub(super) const fn range(min: i64, max: i64) -> Kind {
     Kind::Level { min, max, or: None }
 }
 
-/// A synonym with the same unit.
+/// Declares a cluster-wide key that supplies a topic key's default and uses the same unit.
 pub(super) const fn is(name: &'static str) -> Synonym {
     Synonym { name, factor: 1 }
 }

@@ -79,8 +79,9 @@ pub fn file_key(name: &str) -> Option<&'static ConfigKey> {
     find(&FILE_KEYS, name)
 }
 
-/// Returns the definition of a key that can be set dynamically for the whole cluster. A topic key
-/// name resolves to its highest-precedence synonym.
+/// Returns the definition of a key that can be set dynamically for the whole cluster. Given a topic
+/// key such as `retention.ms`, returns the first cluster-wide key that it falls back to
+/// (`log.retention.ms`).
 pub fn cluster_key(name: &str) -> Option<&'static ConfigKey> {
     let is_cluster =
         |key: &&'static ConfigKey| matches!(key.scope, Scope::Cluster | Scope::BrokerLive);
@@ -130,7 +131,8 @@ pub(super) fn split_listener_prefix(name: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// Returns advice for a key that Kafka changes at runtime and Kuorum does not.
+/// Returns advice for an operator who tries to change a key at runtime that is dynamic in Kafka but
+/// not in Kuorum.
 pub(crate) fn why_not_dynamic(name: &str) -> Option<&'static str> {
     match split_listener_prefix(name) {
         Some((_, key)) if !key.starts_with("ssl.") => {
@@ -161,7 +163,8 @@ pub fn unknown_key(name: &str, suggestion: Option<&str>) -> String {
 /// Returns the entry of `names` closest to `name` by edit distance, or `None` if none is close.
 pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let length = name.chars().count();
-    // For short names, more than half of the characters must match.
+    // The edit distance allowed is a quarter of the name's length, clamped to 2 to 6. It is also
+    // kept below half the length, so that a short name does not match unrelated ones.
     let tolerated = (length / 4).clamp(2, 6).min(length.saturating_sub(1) / 2);
     names
         .filter(|known| known.chars().count().abs_diff(length) <= tolerated)

@@ -22,7 +22,8 @@ pub(crate) const HTTP: &str = "HTTP";
 const CONTROLLER: &str = "CONTROLLER";
 const PLAINTEXT: &str = "PLAINTEXT";
 
-/// The listeners that are plaintext unless they are mapped.
+/// The listener names that default to plaintext if `listener.security.protocol.map` has no entry
+/// for them.
 pub(super) const BUILT_IN: [&str; 5] = [CLIENT, INTERNAL, CONTROLLER, ADMIN, HTTP];
 
 pub(super) const LISTENERS: &str = "listeners";
@@ -70,7 +71,7 @@ pub(super) fn is_per_listener(name: &str) -> bool {
 }
 
 settings! {
-    /// One listener, with its prefixed settings applied.
+    /// The configuration of one listener, including its `listener.name.<name>.` overrides.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ListenerConfig: Process {
         /// Whether a TLS listener also accepts plaintext connections, which are not authenticated.
@@ -117,7 +118,7 @@ pub(super) enum Role {
     Http,
 }
 
-/// A listener before its settings are applied.
+/// A listener's name, address and role, before its other settings have been read.
 #[derive(Debug)]
 pub(super) struct Endpoint {
     name: String,
@@ -128,7 +129,8 @@ pub(super) struct Endpoint {
     role: Role,
 }
 
-/// Reads keys with one listener's prefix, and falls back to the plain key.
+/// Reads the settings of one listener: `listener.name.<name>.<key>` if it is set, and otherwise the
+/// plain `<key>`.
 pub(super) struct Prefixed<'a> {
     values: &'a mut Values,
     prefix: String,
@@ -140,7 +142,8 @@ impl<'a> Prefixed<'a> {
         Self { values, prefix }
     }
 
-    /// Returns the key that supplies this listener's value of `name`.
+    /// Returns the config key to read for the setting `name`: the key with this listener's prefix
+    /// if the file sets it, and otherwise `name` itself.
     fn key(&self, name: &str) -> String {
         let own = format!("{}{name}", self.prefix);
         match self.values.explicit(&own) {
@@ -176,7 +179,8 @@ impl<'a> Prefixed<'a> {
             self.values.reject(PROTOCOL_MAP, message);
             return ListenerSecurity::default();
         }
-        // Nodes are recognised by their certificates, so the listeners they use must ask for one.
+        // Brokers and controllers identify each other by TLS client certificates, so the listeners
+        // they connect to must ask for one, even if `ssl.client.auth` is off.
         let auth_key = format!("{}ssl.client.auth", self.prefix);
         let configured = match protocol.uses_sasl() {
             true => self.values.text(&auth_key),
@@ -245,14 +249,17 @@ impl FromValue for ProtocolMap {
 pub(super) fn protocol(values: &mut Values, name: &str) -> SecurityProtocol {
     let map: ProtocolMap = values.get(PROTOCOL_MAP);
     let mapped = map.0.get(name).copied().or_else(|| name.parse().ok());
-    // As in Kafka, the controllers' listener needs no entry as long as there is no map at all.
+    // Built-in listener names default to plaintext. As in Kafka, so does the controller listener
+    // under any name, provided that `listener.security.protocol.map` is empty.
     let is_plaintext =
         BUILT_IN.contains(&name) || (map.0.is_empty() && name == controller_name(values));
     let message = format!(
         "{PROTOCOL_MAP} has no protocol for {name}; add {name}:SSL or {name}:PLAINTEXT, for example"
     );
     values.require(mapped.is_some() || is_plaintext, &[PROTOCOL_MAP], message);
-    // Otherwise a typing mistake would silently leave the listener open.
+    // If the protocol map lacks this listener but has a secured entry whose name differs by one
+    // character, assume a typo and reject it. Otherwise the listener could silently default to
+    // plaintext.
     let is_typo = |(other, protocol): &(&String, &SecurityProtocol)| {
         **protocol != SecurityProtocol::Plaintext && strsim::damerau_levenshtein(other, name) == 1
     };
@@ -285,7 +292,8 @@ pub(super) fn inter_broker_name(values: &Values) -> String {
     }
 }
 
-/// Reads a listener whose address has a key of its own.
+/// Reads the config of the controller, admin or HTTP listener. Their addresses come from dedicated
+/// keys such as `admin.listener`, not from `listeners`.
 pub(super) fn single(values: &mut Values, role: Role, address: &ListenAddress) -> ListenerConfig {
     let (name, configured_name) = match role {
         Role::Controller => (CONTROLLER, controller_name(values)),
@@ -423,14 +431,17 @@ fn parse_endpoint(item: &str) -> Option<(String, ListenAddress)> {
     Some((name.to_ascii_uppercase(), address))
 }
 
-/// Returns the name under which a listener is registered.
+/// Returns the name under which a broker registers a listener with the controller. It can differ
+/// from `name`, the name in the config file.
 fn registered_name(values: &Values, name: &str) -> String {
     let listeners = values.text(LISTENERS).to_ascii_uppercase();
     let has = |prefix| items(&listeners).any(|item| item.starts_with(prefix));
     match name {
-        // Earlier releases register PLAINTEXT as CLIENT, and all brokers must agree on the name.
+        // Earlier releases register a listener named PLAINTEXT under the name CLIENT. Keep doing
+        // so, because all brokers must use the same name, unless the file defines both listeners.
         PLAINTEXT if !(has("CLIENT:") && has("PLAINTEXT:")) => CLIENT,
-        // Nodes look up the inter-broker listener as INTERNAL, so no other can have that name.
+        // The registered name INTERNAL is reserved for the inter-broker listener, so rename a
+        // client listener that the file calls INTERNAL.
         INTERNAL if inter_broker_name(values) != INTERNAL => "INTERNAL_CLIENT",
         _ => name,
     }

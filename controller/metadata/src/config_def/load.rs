@@ -137,7 +137,8 @@ fn find_key(raw: &RawConfig, name: &str) -> Result<(String, &'static ConfigKey),
         Some(_) if has_mechanism && !is_per_mechanism => {
             format!("{name}: {suffix} cannot be set for one mechanism; remove it from the prefix")
         }
-        // Kafka ignores such a key, but a typo here would leave a listener without its protection.
+        // The key's prefix names a listener that does not exist. Kafka ignores such a key, but we
+        // reject it, because a misspelled name would silently drop a listener's security settings.
         Some(_) if !names_listener(raw, listener) => {
             format!("{name}: {listener} is not in {LISTENERS} or {PROTOCOL_MAP}")
         }
@@ -152,7 +153,8 @@ fn names_listener(raw: &RawConfig, listener: &str) -> bool {
         [LISTENERS, PROTOCOL_MAP, CONTROLLER_NAMES].map(|key| raw.get(key).unwrap_or_default());
     let entries = lists.into_iter().flat_map(items);
     let names = entries.filter_map(|entry| entry.split(':').next());
-    // A list that comes from a config provider may name any listener.
+    // A listener list with a `${...}` config provider reference is not resolved yet and could
+    // contain any name, so accept the listener.
     lists.iter().any(|list| list.contains("${"))
         || names
             .chain(BUILT_IN)

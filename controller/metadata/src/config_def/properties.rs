@@ -29,8 +29,9 @@ pub fn read_properties(file: &[u8]) -> Result<RawConfig, ConfigError> {
     RawConfig::read(file)
 }
 
-/// Unvalidated keys and values. `Debug` shows neither, because a line that was meant to continue a
-/// secret reads as a key.
+/// The keys and values of a config file, not yet validated. The `Debug` output hides the keys as
+/// well as the values, because part of a multi-line secret is parsed as a key if a backslash is
+/// missing.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct RawConfig {
     values: BTreeMap<String, Secret>,

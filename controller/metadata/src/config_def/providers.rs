@@ -27,7 +27,8 @@ pub type ReadExternal<'a> = &'a dyn Fn(External<'_>) -> io::Result<Vec<u8>>;
 /// The prefix of the keys that declare providers.
 pub(super) const PREFIX: &str = "config.providers.";
 
-/// Returns the settings of a client's file that `is_used` selects, with their references replaced.
+/// Returns the settings of a client's config file with config provider references such as
+/// `${env:NAME}` resolved. Only the keys for which `is_used` returns true are included.
 pub fn resolve_providers(
     raw: &RawConfig,
     read: ReadExternal<'_>,
@@ -62,7 +63,8 @@ pub(super) struct Providers<'a> {
 }
 
 impl<'a> Providers<'a> {
-    /// Returns the built-in providers under their usual names and under those that `raw` declares.
+    /// Creates the set of config providers: `file`, `directory` and `env`, plus any aliases for
+    /// them that the config file `raw` declares.
     pub fn new(
         raw: &'a RawConfig,
         read: ReadExternal<'a>,
@@ -125,7 +127,7 @@ impl<'a> Providers<'a> {
         value.map(Some)
     }
 
-    /// Reads an external text, without its final line break.
+    /// Reads a file or an environment variable as text, and strips its final line break.
     pub fn text(&self, external: External<'_>) -> Result<String, String> {
         let name = match external {
             External::File(path) => path.display().to_string(),

@@ -122,8 +122,10 @@ impl FromValue for BTreeSet<Principal> {
 }
 
 impl NodeTls {
-    /// Each target uses the TLS settings of its listener. If those have no key store, it uses the
-    /// settings of `own_listener`, this node's listener for other nodes.
+    /// Reads the TLS options for connecting to controllers, to brokers and to brokers' HTTP
+    /// listeners. Each kind of connection uses the TLS settings of the listener it connects to. If
+    /// those have no key store, it uses the settings of `own_listener`, the listener on which this
+    /// node accepts other nodes.
     fn read(values: &mut Values, own_listener: &str) -> Self {
         let names = [
             listeners::controller_name(values),

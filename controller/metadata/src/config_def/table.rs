@@ -87,7 +87,7 @@ pub(super) trait FromValue: Sized {
     /// Converts a canonical value of the key `name`. The error is a complete message.
     fn from_value(name: &str, text: &str) -> Result<Self, String>;
 
-    /// Whether an `Option` of this type reads the value as `None`.
+    /// Whether `text` means "not set", so that a field of type `Option<Self>` becomes `None`.
     fn is_none(text: &str) -> bool {
         text.is_empty()
     }

@@ -1,7 +1,8 @@
 //! Topic settings. Times are in milliseconds, like record timestamps.
 //!
-//! A row's synonyms are the cluster-wide keys that supply its default. They take the row's type,
-//! default and description unless `cluster.rs` declares them.
+//! Each setting lists its synonyms: the cluster-wide keys that supply its default, such as
+//! `log.retention.bytes` for `retention.bytes`. A synonym has the same type, default and
+//! description as the topic setting, unless `cluster.rs` declares it separately.
 
 use super::key::Kind::{Boolean, Double, Level, ListOf, Replicas};
 use super::key::{ConfigKey, LONG_MAX, Synonym, int, is, long, range};
@@ -41,7 +42,7 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// What an acknowledgement promises.
+/// Where a record must be stored before the broker acknowledges it (`acks.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// On the disk of every in-sync replica.
@@ -195,7 +196,7 @@ pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
     "remote.storage.enable", Boolean, "false", TIERING, only_default(NO_TIERING);
 };
 
-/// Returns the effective value of a topic key.
+/// Wraps a function that returns the effective value of a topic config key, given its name.
 pub(super) struct Lookup<'a>(&'a dyn Fn(&'static str) -> String);
 
 impl Lookup<'_> {

@@ -28,7 +28,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
         "No effect: log start offsets are checkpointed with the high watermarks.";
 };
 
-/// The keys that Kafka lets one change without a restart.
+/// The settings that have no effect in Kuorum but are dynamic in Kafka. Changing them at runtime is
+/// accepted, so that existing tools keep working.
 pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
     "background.threads", int(1), "10", THREADS;
     "num.io.threads", int(1), "8", THREADS;

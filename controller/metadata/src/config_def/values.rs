@@ -42,7 +42,8 @@ impl Values {
         self.explicit(name).or_else(default).unwrap_or_default()
     }
 
-    /// Returns parsed options, or a placeholder after rejecting the offending key.
+    /// Unwraps the result of parsing security options. On an error, records it against the
+    /// offending key and returns a default value, so that validation can continue.
     pub fn or_reject<T: Default>(&mut self, options: Result<T, kuorum_security::ConfigError>) -> T {
         options.unwrap_or_else(|error| {
             self.require(false, &[&error.key], error.to_string());
@@ -67,15 +68,17 @@ impl Values {
         !keys.any(|key| key == Some(name))
     }
 
-    /// Rejects the first of `names` unless `holds` is true. Skipped if one of the keys is already
-    /// rejected, because the condition was then computed from a placeholder.
+    /// Records `message` as an error for the first key in `names` if the condition `holds` is
+    /// false. Does nothing if one of those keys already has an error, because the condition was
+    /// then computed from a placeholder value.
     pub fn require(&mut self, holds: bool, names: &[&str], message: impl Into<String>) {
         if !holds && names.iter().all(|name| self.is_valid(name)) {
             self.reject(names[0], message);
         }
     }
 
-    /// Requires that the duration `low` is shorter than the duration `high`.
+    /// Records an error unless the duration setting named `low` is shorter than the one named
+    /// `high`.
     pub fn require_below(&mut self, low: &str, high: &str) {
         let holds = self.get::<Duration>(low) < self.get(high);
         self.require(
@@ -85,7 +88,8 @@ impl Values {
         );
     }
 
-    /// Requires that the duration `name` is within the durations `min` and `max`.
+    /// Records an error unless the duration setting `name` lies between the settings named `min`
+    /// and `max`.
     pub fn require_between(&mut self, name: &str, min: &str, max: &str) {
         let limits = self.get::<Duration>(min)..=self.get(max);
         let holds = limits.contains(&self.get(name));

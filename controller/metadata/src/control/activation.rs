@@ -1,8 +1,9 @@
-//! Controller activation: the first batch of a new controller epoch.
+//! Controller activation: the first batch of records that a controller writes, which starts its
+//! controller epoch.
 //!
-//! Invariant: the new epoch is the image's epoch plus one. If two controllers activate
-//! concurrently, the first batch in the log wins. The other is skipped, which shows its controller
-//! that it is not active.
+//! Invariant: the new epoch is the metadata image's epoch plus one. If two controllers activate
+//! concurrently, the first batch in the log wins. The second is skipped when it is applied, and
+//! that is how its author learns that it is not the active controller.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +13,14 @@ use super::features::{self, ControllerFeatures, FEATURES, Feature};
 use crate::image::{METADATA_VERSION, MetadataImage};
 use crate::record::{ConfigResource, MetadataRecord, RecordBatch};
 
-/// Builds a controller's activation batch: the initial feature levels (new clusters only), the new
-/// controller epoch, and the cluster-wide values from its config file that differ from the recorded
-/// ones. A quorum without an id gets `new_quorum_id`.
+/// Builds the batch of records that makes a controller active. It holds the initial feature levels
+/// (new clusters only), the new controller epoch, and the cluster-wide values from the controller's
+/// config file that differ from those in the metadata. If the quorum has no id yet, it gets
+/// `new_quorum_id`.
 ///
-/// `file` is [`crate::config_def::ControllerConfig::recorded_values`]. `controllers` matters only
-/// in a new cluster. The caller sets the batch's timestamp.
+/// `file` holds those config values (see [`crate::config_def::ControllerConfig::recorded_values`]).
+/// `controllers` holds the feature levels that each controller supports, and is used only in a new
+/// cluster. The caller sets the batch's timestamp.
 #[must_use = "a batch that is not proposed never happens"]
 pub fn activate(
     image: &MetadataImage,
@@ -62,7 +65,8 @@ pub struct Difference {
     pub recorded: Option<String>,
 }
 
-/// Compares the cluster-wide values of a config file with the recorded ones.
+/// Compares the cluster-wide values in a config file with those that the active controller copied
+/// from its own file into the metadata log.
 pub fn differences(image: &MetadataImage, file: &BTreeMap<String, String>) -> Vec<Difference> {
     let recorded = image.configs_of(&ConfigResource::ControllerFile);
     let recorded = |name: &str| recorded.and_then(|recorded| recorded.get(name)).cloned();

@@ -1,9 +1,11 @@
 //! Broker lifecycle: registration, unfencing, controlled shutdown, fencing and unregistration
 //! (KIP-631).
 //!
-//! Invariant: a new incarnation never inherits the roles of the previous one. An intact replica
-//! stays in the ISR only while the partition has no live leader, and otherwise moves to the ELR if
-//! there is one. A replica that is not intact leaves both immediately, even as the last member.
+//! Invariant: a restarted broker (a new incarnation) does not simply inherit its leaderships and
+//! ISR memberships. If its replica lost no records, it stays in the ISR only while the partition
+//! has no live leader. Otherwise it leaves the ISR, and joins the eligible leader replicas (ELR) if
+//! the partition has any. A replica that may have lost records leaves both the ISR and the ELR
+//! immediately, even if it is the last member.
 
 use std::collections::BTreeSet;
 
@@ -22,11 +24,11 @@ use crate::rpc::{AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, Reg
 /// Registers a broker, initially fenced. Once the decision is applied, the caller must read the
 /// broker epoch from the image and pass it to [`Heartbeats::registered`].
 ///
-/// A retry by the same incarnation keeps its epoch. A new incarnation on the same directory is
-/// accepted as soon as the previous session stream has ended, because the directory lock proves
-/// that the old process is dead. If the stream is still open, one of the two runs on a copy of the
-/// directory. An incarnation on a different directory is accepted only after the previous session
-/// has expired.
+/// A retry by the same process (incarnation) keeps its epoch. A new process on the same log
+/// directory is accepted as soon as the old one's session connection has closed, because holding
+/// the directory lock proves that the old process is dead. If that connection is still open, one of
+/// the two may be running on a copy of the directory. A process on a different directory is
+/// accepted only after the old session has expired.
 pub fn register(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -35,7 +37,8 @@ pub fn register(
 ) -> Result<Decision<()>, Refusal> {
     check_registration(image, request)?;
     let Some(known) = image.broker(request.broker_id) else {
-        // An unregistered broker may still have replicas assigned to it.
+        // Partitions may still list this broker id as a replica although it is not registered, so
+        // check whether it must give up leaderships or ISR memberships.
         let mut records = revoke_roles(image, soft, None, request);
         records.push(registration_record(request, None));
         return Ok(decided(records));
@@ -106,7 +109,8 @@ fn check_registration(image: &MetadataImage, request: &RegisterRequest) -> Resul
     Ok(())
 }
 
-/// Builds the registration record. A known incarnation keeps its epoch and state.
+/// Builds the registration record. If the same broker process is registering again, it keeps its
+/// broker epoch and state.
 fn registration_record(
     request: &RegisterRequest,
     known: Option<&std::sync::Arc<BrokerImage>>,
@@ -128,7 +132,8 @@ fn registration_record(
     })
 }
 
-/// Returns the records that remove the partition roles a new incarnation must not inherit.
+/// Returns the partition changes that take away the leaderships and the ISR and ELR memberships
+/// that a restarted broker must not keep.
 fn revoke_roles(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -177,8 +182,9 @@ fn revoke_roles(
             change.unfilled = Some([&partition.unfilled[..], &[id]].concat());
         }
         if !intact && elected.leader.is_none() {
-            // `last_known_elr` shows the operator which replicas used to be complete. The most
-            // recently removed one comes last.
+            // This replica may have lost records, and the partition has no leader. Append it to
+            // `last_known_elr`, which lists the replicas that used to have all committed records,
+            // most recent last.
             let mut last_known = partition.last_known_elr.clone();
             last_known.retain(|member| *member != id);
             last_known.push(id);
@@ -189,16 +195,20 @@ fn revoke_roles(
     records
 }
 
-/// Whether a replica that returns in this state may stay in the ISR and the ELR.
+/// Whether a restarted broker's replica with this log state may stay in the ISR and among the
+/// eligible leader replicas (ELR).
 #[cfg_attr(feature = "mutations", without(WipedCountsAsIntact => true))]
 fn is_intact(state: LogState) -> bool {
     state.has_lost_nothing()
 }
 
-/// Infers a replica's state from the directories its broker registered with, independently of the
-/// broker's own report, since the broker's metadata may be stale. If the replica's directory was
-/// never recorded, all previous directories must be present. For an unregistered broker these are
-/// unknown.
+/// Infers whether a replica's log survived a restart, by checking whether the broker registered
+/// with the directory that held it. This does not use the broker's own report, which may be based
+/// on stale metadata.
+///
+/// If the replica's directory was never recorded, the log counts as intact only if all directories
+/// of the previous registration (`known`) are still present. Without a previous registration, it
+/// counts as empty.
 fn state_by_directory(
     partition: &PartitionImage,
     known: Option<&BrokerImage>,
@@ -206,7 +216,8 @@ fn state_by_directory(
 ) -> LogState {
     let is_back = |directory: &DirectoryId| request.directories.contains(directory);
     match (partition.directory(request.broker_id), known) {
-        // A replica whose directory is `LOST` never held any data, so it has lost none.
+        // `LOST` marks a replica whose directory failed while its new log was still empty, so no
+        // records were lost.
         (Some(DirectoryId::LOST), _) => LogState::Intact,
         (Some(directory), _) if is_back(&directory) => LogState::Intact,
         (Some(_), _) if request.some_offline => LogState::Unreadable,
@@ -295,7 +306,7 @@ pub fn heartbeat(
     })
 }
 
-/// Whether another leader has this broker in its ISR.
+/// Whether the broker is in the ISR of any partition that another broker leads.
 #[cfg_attr(feature = "mutations", without(LetGoWhileCountedOn => false))]
 fn is_in_other_leaders_isr(image: &MetadataImage, id: BrokerId) -> bool {
     image.partitions().any(|(_, _, partition)| {
@@ -303,9 +314,11 @@ fn is_in_other_leaders_isr(image: &MetadataImage, id: BrokerId) -> bool {
     })
 }
 
-/// Whether a broker in controlled shutdown may stop: it leads no partition, is in no other leader's
-/// ISR, and every active broker has applied that state. This also waits for leaders that a newly
-/// active controller has not heard from yet. Their ISRs are left unchanged, so their writes would
+/// Whether a broker in controlled shutdown may stop: it leads no partition, it is in no other
+/// leader's ISR, and every active broker has applied the metadata that says so.
+///
+/// After a controller failover, this also waits for leaders that have not contacted the new
+/// controller yet. The controller does not shrink their ISRs until they do, so their writes would
 /// block on the stopped broker.
 fn may_shut_down(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
     let leads = image
@@ -337,8 +350,8 @@ pub fn fence(
         return Decision::unchanged(());
     };
     let records = vec![state_change(broker, Some(true), None)];
-    // Do not elect brokers that are also about to be fenced. An unclean election in particular
-    // would discard this broker's records for nothing.
+    // When electing replacements, skip brokers whose sessions have also expired, since they are
+    // fenced next. An unclean election of such a broker would discard records for nothing.
     let eligibility = |after: &MetadataImage, other| match soft.is_due(after, other, now) {
         true => Eligibility::Suspect,
         false => soft.eligibility(after, other),
@@ -421,9 +434,9 @@ pub fn drain(
     }
 }
 
-/// Records the log directories of a broker's replicas, ignoring partitions it has no replica of. A
-/// replica in an offline directory (one that failed before the assignment was reported) is
-/// unusable, so another leader is elected.
+/// Records which log directory holds each of a broker's replicas, ignoring partitions that it has
+/// no replica of. If a reported directory has failed in the meantime, the replica is unusable, so
+/// another leader is elected if it was leading.
 pub fn assign_directories(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -476,7 +489,8 @@ pub(super) fn registered(image: &MetadataImage, id: BrokerId) -> Result<&BrokerI
     })
 }
 
-/// The broker, if the request comes from its registered incarnation.
+/// Returns the broker's registration, or an error unless the request comes from the process that is
+/// currently registered under that id.
 pub(super) fn known_incarnation(
     image: &MetadataImage,
     id: BrokerId,

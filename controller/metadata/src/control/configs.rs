@@ -1,7 +1,8 @@
 //! Dynamic config changes for topics, groups, brokers and the cluster default.
 //!
-//! Invariant: the changes to one resource are atomic, and only validated values are recorded.
-//! Cluster-wide values have no per-broker variant. Internal topics never allow unclean elections.
+//! Invariant: the changes to one resource are atomic, and only validated values are recorded. A
+//! cluster-wide setting cannot be overridden for a single broker. Internal topics never allow
+//! unclean elections.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ use crate::record::{ConfigResource, MetadataRecord};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
-/// Applies operations, each to one value (KIP-339).
+/// Handles IncrementalAlterConfigs (KIP-339), in which each operation changes one config value.
 pub fn alter(image: &MetadataImage, request: &AlterConfigs) -> Decision<Vec<AlterConfigsResult>> {
     let resources = request.resources.iter().map(|change| &change.resource);
     let repeated = repeated(resources);

@@ -1,10 +1,11 @@
-//! Partition leader election and the resulting partition changes.
+//! Partition leader election and the resulting partition changes. The ELR (eligible leader
+//! replicas, KIP-966) holds replicas that left the ISR but are still safe to elect.
 //!
-//! Invariant: only an unclean election can choose a replica outside ISR ∪ ELR, and every member of
-//! ISR ∪ ELR has all records below the high watermark. A replica that leaves an ISR smaller than
-//! `min.insync.replicas` moves to the ELR, and the high watermark does not advance while the ELR is
-//! non-empty. Elections never empty the ISR: the last member stays until it returns or registers
-//! with a replica that is not intact.
+//! Invariant: only an unclean election can choose a replica outside the ISR and the ELR, and every
+//! member of either has all records below the high watermark. A replica moves to the ELR if its
+//! departure leaves the ISR smaller than `min.insync.replicas`, and the high watermark does not
+//! advance while the ELR is non-empty. Elections never empty the ISR: the last member is removed
+//! only if its broker restarts and may have lost records.
 
 use std::collections::BTreeMap;
 
@@ -24,26 +25,30 @@ pub enum Eligibility {
     Active,
     /// Active but being drained. Leads only partitions that no other replica can lead.
     Draining,
-    /// Unfenced, but its session stream broke or this controller has not heard from it yet. Keeps
-    /// its current roles and gets no new ones.
+    /// Unfenced, but possibly dead: its connection to the controller broke, or this controller has
+    /// not heard from it yet. It keeps its leaderships and ISR memberships, but is not elected.
     Suspect,
     /// In controlled shutdown. Hands over every partition that another replica can lead.
     Leaving,
-    /// Fenced but sending heartbeats, so it is starting up. Treated like `Out`, except that unclean
-    /// elections wait for it.
+    /// Fenced but sending heartbeats, so it is starting up. It cannot be elected yet. If it is in
+    /// the ISR or the ELR, no unclean election is held, because it will soon be able to lead
+    /// safely.
     Returning,
-    /// Fenced and silent, unknown, or its directory is offline.
+    /// Unavailable: the broker is fenced and sends no heartbeats, or is not registered, or the
+    /// replica's log directory is offline.
     Out,
 }
 
-/// Whether a replica outside ISR ∪ ELR may lead when no other can.
+/// Whether an unclean election is allowed, that is, whether a replica outside the ISR and the
+/// eligible leader replicas (ELR) may lead when no member of either can.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// Not allowed: the partition stays leaderless.
+    /// Unclean election is not allowed, so the partition stays leaderless.
     Clean,
-    /// Allowed, although records may be lost.
+    /// Unclean election is allowed by the topic's config, although records may be lost.
     Unclean,
-    /// Allowed at an operator's request, even if all records may be lost.
+    /// An operator requested an unclean election. It may even choose an empty replica, which loses
+    /// all records.
     Manual,
 }
 
@@ -52,7 +57,7 @@ pub enum Policy {
 pub struct ElectionConfig {
     /// The policy that applies when no member of the ISR or the ELR can lead.
     pub policy: Policy,
-    /// `min.insync.replicas`, but never more than there are replicas.
+    /// The topic's `min.insync.replicas`, capped at the partition's replication factor.
     pub min_isr: usize,
 }
 
@@ -80,18 +85,19 @@ pub struct Elected {
     pub unclean: bool,
 }
 
-/// Elects the leader of a partition. Takes the first match below, breaking ties by assignment
-/// order:
+/// Elects the leader of a partition. The ELR (eligible leader replicas, KIP-966) holds replicas
+/// outside the ISR that have all committed records. Takes the first match below, breaking ties by
+/// assignment order:
 ///
-/// 1. the present leader, if it still may lead;
+/// 1. the current leader, if it is active or only suspected of having failed;
 /// 2. an active member of the ISR;
-/// 3. the present leader, if it is being drained or is shutting down. A member of the ELR would
-///    lead as safely, but without what was written since with less than acks=all: it catches up
-///    first, and takes over from the ISR;
-/// 4. an active member of the ELR: the members of the ISR are out, and what the ELR has is
-///    complete;
+/// 3. the current leader, if it is being drained or is shutting down (one that is shutting down
+///    yields to an ISR member that is being drained). Electing an ELR member now would lose recent
+///    `acks=0` and `acks=1` writes, so that member must first catch up and rejoin the ISR;
+/// 4. an active member of the ELR;
 /// 5. a member of the ISR, then of the ELR, that is being drained;
-/// 6. only under an unclean policy, and when every member of the ISR and ELR is out: [`unclean_candidate`].
+/// 6. the replica that [`unclean_candidate`] picks, but only if unclean election is allowed and
+///    every member of the ISR and the ELR is unavailable.
 pub fn elect(
     partition: &PartitionImage,
     eligibility: impl Fn(BrokerId) -> Eligibility,
@@ -163,8 +169,8 @@ pub fn elect(
     unchanged(None)
 }
 
-/// Whether a leader that is not active keeps its leadership: a suspect one does, one that is
-/// shutting down does not.
+/// Whether a leader that is not `Active` keeps its leadership anyway. It does only if it is
+/// `Suspect`, that is, out of contact with the controller but not fenced yet.
 #[cfg_attr(feature = "mutations", without(
     LeavingKeepsLeading if leader == Eligibility::Leaving => true
 ))]
@@ -172,8 +178,9 @@ fn keeps_leadership(leader: Eligibility) -> bool {
     leader == Eligibility::Suspect
 }
 
-/// Returns the ISR for a leader that is shutting down without a successor. Unavailable members are
-/// removed, because otherwise no other replica could join the ISR and take over.
+/// Returns the ISR for a leader that is shutting down but has no successor yet. Unavailable members
+/// are removed, because an ISR proposal that includes them is rejected, so the leader could never
+/// add a replica to take over.
 #[cfg_attr(feature = "mutations", without(LeavingLeaderKeepsTheDead => partition.isr.clone()))]
 fn isr_of_leaving_leader(
     partition: &PartitionImage,
@@ -185,12 +192,13 @@ fn isr_of_leaving_leader(
     isr
 }
 
-/// Picks the leader for an unclean election: the replica that most recently lost its complete
-/// status, if it is active, or else the first replica.
+/// Picks the leader for an unclean election. It prefers the active replica that most recently had
+/// all committed records (the last in `last_known_elr`), and otherwise takes the first available
+/// replica.
 ///
-/// A replica that restarted with an empty log would make the others truncate theirs. An automatic
-/// election picks one only if all replicas are in that state, and a manual election only if every
-/// replica that may have more data is unavailable.
+/// Electing a replica that restarted with an empty log would make the others truncate all their
+/// records. An automatic election therefore picks one only if all replicas are empty, and a manual
+/// election only if every non-empty replica is unavailable.
 pub fn unclean_candidate(
     partition: &PartitionImage,
     eligibility: impl Fn(BrokerId) -> Eligibility,
@@ -227,7 +235,8 @@ fn has_filled_log(partition: &PartitionImage, replica: BrokerId) -> bool {
     !partition.log_state(replica).has_nothing()
 }
 
-/// Returns the replica that a manual unclean election would choose, based on the image alone.
+/// Returns the replica that a manual unclean election would choose, judging only by the metadata
+/// image and not by broker heartbeats.
 pub fn manual_unclean_candidate(
     image: &MetadataImage,
     partition: &PartitionImage,
@@ -241,8 +250,8 @@ pub fn manual_unclean_candidate(
     unclean_candidate(partition, eligibility, Policy::Manual)
 }
 
-/// Computes the ISR and ELR under `leader`. Members that are unavailable or shutting down leave the
-/// ISR.
+/// Computes the ISR and the eligible leader replicas (ELR) that result from electing `leader`.
+/// Members that are unavailable or shutting down leave the ISR.
 fn under_leader(
     partition: &PartitionImage,
     leader: BrokerId,
@@ -327,7 +336,8 @@ pub fn change(
 }
 
 /// Updates leaders and ISRs to match the brokers' current state. All broker state changes reach
-/// partitions through this function. If `of` is set, only that broker's partitions are considered.
+/// partitions through this function. If the parameter `of` names a broker, only the partitions with
+/// a replica on that broker are considered.
 pub fn reconcile(
     image: &MetadataImage,
     eligibility: impl Fn(BrokerId) -> Eligibility,
@@ -350,8 +360,8 @@ pub fn reconcile(
     records
 }
 
-/// Reconciles one partition. A replica in an offline directory is unavailable regardless of its
-/// broker's state.
+/// Updates one partition's leader and ISR to match the brokers' current state. A replica in an
+/// offline directory counts as unavailable even if its broker is alive.
 pub fn reconcile_partition(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -408,8 +418,8 @@ pub fn policy_of(image: &MetadataImage, topic: &TopicImage) -> Policy {
     }
 }
 
-/// How many replicas of a partition must be in sync for the high watermark to move: never more than
-/// there are.
+/// Returns how many replicas must be in sync for the high watermark to advance:
+/// `min.insync.replicas`, capped at the partition's replication factor.
 pub fn effective_min_isr(
     image: &MetadataImage,
     topic: &TopicImage,

@@ -32,8 +32,8 @@ pub const FEATURES: [Feature; 3] = [
         min_level: 25,
         max_level: 25,
     },
-    // From level 2, every transaction has its own producer epoch (KIP-890). Clusters created by
-    // earlier versions are at 0.
+    // From level 2, the producer epoch is bumped after every transaction (KIP-890). Clusters
+    // created by earlier Kuorum releases are at level 0.
     Feature {
         name: TRANSACTION_VERSION,
         min_level: 0,
@@ -47,8 +47,9 @@ pub const FEATURES: [Feature; 3] = [
     },
 ];
 
-/// The highest level of each feature that a controller supports, by controller id. `None` if the
-/// controller did not answer. Releases before `kuorum.version` answer with no features.
+/// For each controller id, the highest level of each feature that the controller supports, or
+/// `None` if it did not answer. A controller whose release predates the `kuorum.version` feature
+/// answers with an empty map.
 pub type ControllerFeatures = BTreeMap<u64, Option<BTreeMap<String, i16>>>;
 
 /// The highest level of each feature that this build supports.
@@ -58,8 +59,9 @@ pub fn supported() -> BTreeMap<String, i16> {
         .collect()
 }
 
-/// Returns the first feature finalized at a level above the one in `supported`. Older brokers
-/// report no features and support only `metadata.version`.
+/// Returns the first feature whose finalized level is too high for a node. `supported` holds the
+/// node's highest level of each feature. Older brokers report no features at all, and are assumed
+/// to support only `metadata.version`.
 pub fn first_unsupported<'a>(
     image: &'a MetadataImage,
     supported: &BTreeMap<String, i16>,

@@ -16,13 +16,14 @@ use crate::rpc::HeartbeatRequest;
 pub use crate::timings::Timings;
 use crate::timings::{FALLBACK_SESSION, default_session};
 
-/// Minimum delay between a broken stream and fencing, even if the broker's address refuses
-/// connections. It lets the controller notice all brokers that died together, so that none of them
-/// is elected or removed from the ISR.
+/// Minimum delay between a broker's connection breaking and the broker being fenced, even if its
+/// address refuses connections. If several brokers die at once, this gives the controller time to
+/// notice them all. Otherwise, fencing the first could elect another dead broker or shrink the ISR
+/// to it.
 const MIN_DISCONNECT_GRACE: Duration = Duration::from_millis(50);
 
-/// Identifies one session stream, so that the end of an old stream is not mistaken for the end of
-/// its successor.
+/// Identifies one session stream, the long-lived connection from a broker to the controller. The id
+/// keeps the close of an old stream from being mistaken for the close of the one that replaced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SessionId(u64);
 
@@ -48,22 +49,23 @@ struct Contact {
     /// The broker's heartbeat interval, if reported.
     interval: Option<Duration>,
     stream: Stream,
-    /// During controlled shutdown, the offset every active broker must apply before this broker may
-    /// stop.
+    /// Set during controlled shutdown: the metadata offset at which this broker had handed over all
+    /// its partitions. It may stop once every active broker has applied that offset.
     shutdown_offset: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stream {
-    /// No stream was opened to this controller, or a broken one was cleared. Only the session
-    /// timeout applies.
+    /// The broker has no session stream to this controller: it never opened one, or a broken one
+    /// was forgotten when the broker was unfenced. Only the session timeout can fence it.
     None,
     Open {
         session: u64,
         /// The broker announced that it will close the stream, so the close is not a failure.
         goodbye: bool,
     },
-    /// The stream ended without a goodbye message.
+    /// The broker's connection to the controller closed without the broker announcing it, so the
+    /// broker may have crashed.
     Broken {
         at: Monotonic,
         /// The broker's address also refuses connections, so its process is gone.
@@ -72,8 +74,8 @@ enum Stream {
     /// No stream was opened to this controller and the broker's address refuses connections, so its
     /// process is gone.
     Refused { at: Monotonic },
-    /// The stream ended after a goodbye message. Only the session timeout fences the broker, but
-    /// its id is free to register again.
+    /// The broker closed its session stream deliberately, after announcing it. It is fenced only
+    /// when its session times out, but a new process may register with its id right away.
     Left,
 }
 
@@ -164,8 +166,8 @@ impl Heartbeats {
             .collect();
     }
 
-    /// Records an applied registration as contact with the broker, whether or not the incarnation
-    /// is new.
+    /// Counts a broker's registration as a sign of life, like a heartbeat. Call this once the
+    /// registration is applied, whether it came from a new process or was a retry.
     pub fn registered(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Now) {
         self.contact(broker, epoch, now);
     }
@@ -267,9 +269,9 @@ impl Heartbeats {
         Some(now.monotonic.since(since)).filter(|reason| *reason >= forgiven)
     }
 
-    /// Records that a missing broker's address refuses connections. For a broker that never
-    /// contacted this controller, any contact clears this. For one whose stream broke, only a new
-    /// stream does.
+    /// Records that a probe of a possibly dead broker's address was refused, so that the broker is
+    /// fenced sooner. If the broker has never contacted this controller, any later contact cancels
+    /// this. If its session stream broke, only opening a new stream does.
     pub fn refused(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Now) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && contact.epoch == epoch
@@ -303,12 +305,14 @@ impl Heartbeats {
             .any(|(id, deadline, _)| id == broker && deadline <= now.monotonic)
     }
 
-    /// Returns the earliest deadline of any unfenced broker.
+    /// Returns the earliest time at which an unfenced broker is due to be fenced, unless it makes
+    /// contact first.
     pub fn next_deadline(&self, image: &MetadataImage) -> Option<Monotonic> {
         self.deadlines(image).map(|(_, deadline, _)| deadline).min()
     }
 
-    /// Whether some process holds this broker's id and may well be alive.
+    /// Whether the broker's session has neither expired nor been closed deliberately, so that the
+    /// process registered under this id may still be alive.
     pub fn has_valid_session(&self, broker: BrokerId, now: Now) -> bool {
         self.brokers.get(&broker).is_some_and(|contact| {
             contact.stream != Stream::Left && contact.deadline(&self.timings).0 > now.monotonic
@@ -345,17 +349,18 @@ impl Heartbeats {
         }
     }
 
-    /// Whether the broker's last contact is within one session of the latest contact with any
-    /// broker.
+    /// Whether the broker was heard from recently: less than one session timeout before the last
+    /// message from any broker. That message's time stands in for the current time.
     fn is_recent(&self, broker: BrokerId) -> bool {
         self.brokers.get(&broker).is_some_and(|contact| {
             self.latest < contact.last_heard + contact.session(&self.timings)
         })
     }
 
-    /// Whether the broker's stream just broke and its address refuses connections, so a heartbeat
-    /// arriving now was sent before it died. Holds for at most `broker.disconnect.grace.ms`, since
-    /// a live broker may not know that its stream broke.
+    /// Whether the broker appears to have just died: its session stream broke and its address
+    /// refuses connections. A heartbeat that arrives now must have been sent before that. This
+    /// stays true for at most `broker.disconnect.grace.ms`, in case the broker is alive after all
+    /// and has not noticed the broken stream.
     pub(crate) fn is_gone(&self, broker: BrokerId, now: Now) -> bool {
         let grace = self.timings.disconnect_grace;
         self.brokers.get(&broker).is_some_and(|contact| {
@@ -387,8 +392,8 @@ impl Heartbeats {
         heard.map(|(id, contact)| (*id, contact.last_heard, contact.metadata_offset))
     }
 
-    /// Records `offset` as the point from which the broker leads no partition, unless one is
-    /// already recorded. Returns the recorded offset.
+    /// Returns the metadata offset at which a broker in controlled shutdown had handed over all its
+    /// partitions. The first call stores `offset` as that value, and later calls return it.
     pub(crate) fn shutdown_offset(&mut self, broker: BrokerId, offset: i64) -> i64 {
         self.brokers.get_mut(&broker).map_or(offset, |contact| {
             *contact.shutdown_offset.get_or_insert(offset)

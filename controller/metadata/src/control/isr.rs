@@ -1,9 +1,10 @@
 //! AlterPartition: a leader's request to change its ISR (KIP-497, KIP-841, KIP-903).
 //!
 //! Invariant: the order of the checks is part of the protocol, because the leader infers from the
-//! error whether its change may still be applied. A replica joins only with the broker epoch the
-//! leader saw. A replica that leaves an ISR smaller than `min.insync.replicas` moves to the ELR.
-//! The response includes the ELR, and the leader holds its high watermark until the ELR is empty.
+//! error code whether its change may still be applied. A replica joins the ISR only if its broker
+//! epoch is still the one the leader saw. A replica whose removal leaves the ISR below
+//! `min.insync.replicas` joins the eligible leader replicas (ELR). The response includes the ELR,
+//! and the leader does not advance its high watermark until the ELR is empty.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +48,8 @@ pub fn alter_partition(
                 let partition = after.partition(proposal.topic_id, proposal.partition);
                 match partition.and_then(|partition| partition.leader) {
                     Some(leader) if leader == request.broker_id => ErrorCode::None,
-                    // The change was accepted and also caused a leader change.
+                    // The ISR change was accepted, but it completed a reassignment that moved
+                    // leadership away from the requesting broker.
                     _ => ErrorCode::NewLeaderElected,
                 }
             }
@@ -142,9 +144,11 @@ fn check(
 }
 
 /// Whether a replica may be in the ISR: its broker is registered, unfenced and not shutting down
-/// (unless it is the leader), its directory is online, and its broker epoch matches the one the
-/// leader saw. An unknown epoch is allowed only for a current member, since a restart would have
-/// removed it and bumped the partition epoch.
+/// (unless it is the leader), its directory is online, and its broker epoch matches `epoch`, the
+/// one the leader saw.
+///
+/// The leader may omit the epoch only for a current ISR member. That is safe: had the member
+/// restarted, the partition epoch would have changed and the request would be rejected.
 fn is_eligible(
     image: &MetadataImage,
     partition: &PartitionImage,

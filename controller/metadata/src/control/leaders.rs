@@ -92,7 +92,7 @@ fn preferred(
             "the preferred leader is not in sync, not alive, or being drained",
         ));
     };
-    // Elect as if the current leader were unavailable, but keep it in the ISR.
+    // Only the leader changes. The previous leader stays in the ISR.
     let elected = Elected {
         leader: Some(leader),
         isr: partition.isr.clone(),

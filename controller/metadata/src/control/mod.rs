@@ -1,8 +1,8 @@
 //! The controller's decision logic. Each function takes a metadata image plus transient inputs
 //! (broker liveness, the time) and returns the records to append and a response.
 //!
-//! Invariant: a decision mutates only the soft state passed to it. Its response is valid only after
-//! its records are applied.
+//! Invariant: these functions never modify the image, only in-memory state that is passed to them,
+//! such as the heartbeat tracker. A response may be sent only after its records are applied.
 
 pub mod activation;
 pub mod brokers;
@@ -58,8 +58,8 @@ impl<R> Decision<R> {
         }
     }
 
-    /// Records who requested the decision, so that its events name them. Call this after the last
-    /// record that changes the image was added.
+    /// Appends a record that names the client who requested this decision, so that the event
+    /// history can show it. Call this last, because it covers only the records added so far.
     pub fn by(mut self, actor: Option<Actor>) -> Self {
         let count = self
             .records
@@ -88,9 +88,10 @@ impl From<Refusal> for RpcError {
     }
 }
 
-/// Decides a command that a client sent through a broker or the admin API.
+/// Validates an admin command that a client sent through a broker or the admin API, and returns the
+/// records to append and the reply.
 ///
-/// `random` is fresh for every decision: topic ids and placement come from it.
+/// `random` supplies topic ids and replica placement, so it must be freshly seeded for each call.
 pub fn decide(
     image: &MetadataImage,
     soft: &Heartbeats,

@@ -14,10 +14,12 @@ use crate::image::MetadataImage;
 use crate::quota::QuotaKey;
 
 const MAX_BUCKETS: usize = 100_000;
-/// A bucket's debt is forgotten after an hour without a request, as in Kafka.
+/// As in Kafka, a client's token bucket is dropped after an hour without a request, even if the
+/// client was over its quota.
 const IDLE_MS: i64 = 3_600_000;
 
-/// The usage of all clients. It is soft state: a new active controller starts with full buckets.
+/// Each client's usage of its `controller_mutation_rate` quota. It is kept only in memory, so after
+/// a controller failover every client starts with a full token bucket.
 #[derive(Debug)]
 pub struct MutationQuotas {
     /// The token buckets, keyed by a hash of the user and client id, because clients could make
@@ -36,8 +38,10 @@ impl Default for MutationQuotas {
 }
 
 impl MutationQuotas {
-    /// Decides `command` with `decide`, within the quota of `client`. Topics are admitted in order
-    /// until the bucket is in debt. For a strict client, the rest are refused.
+    /// Runs `command` through the callback `decide`, and charges the partitions it creates or
+    /// deletes to the client's quota. Topics are charged in request order. Once the quota is
+    /// exceeded, the remaining topics are refused if the client understands
+    /// THROTTLING_QUOTA_EXCEEDED. Other clients only get a throttle time.
     pub fn decide(
         &mut self,
         image: &MetadataImage,
@@ -87,7 +91,8 @@ impl MutationQuotas {
     }
 }
 
-/// The partitions that each topic of a command creates or deletes, or `None` if it fails.
+/// Returns, for each topic in the command, the number of partitions that it creates or deletes, or
+/// `None` if the operation on that topic fails.
 fn costs(image: &MetadataImage, command: &Command, reply: &CommandReply) -> Vec<Option<usize>> {
     match (command, reply) {
         (_, CommandReply::CreateTopics(results)) => (results.iter())
@@ -116,7 +121,8 @@ fn costs(image: &MetadataImage, command: &Command, reply: &CommandReply) -> Vec<
     }
 }
 
-/// The command with only its admitted topics.
+/// Returns a copy of the command without the topics that the quota refused. `admitted` has one flag
+/// per topic.
 fn only(command: &Command, admitted: &[bool]) -> Command {
     let mut admitted = admitted.iter();
     let mut keep = || admitted.next() == Some(&true);
@@ -130,8 +136,9 @@ fn only(command: &Command, admitted: &[bool]) -> Command {
     command
 }
 
-/// Copies the results of the admitted topics from `decided` into `all`. Other topics that would
-/// have succeeded get `refusal`.
+/// Builds the reply to a command that partly exceeded the quota. `all` is the reply computed
+/// without the quota, and `decided` is the reply for only the topics that fit it. Those topics take
+/// their result from `decided`. The others get `refusal`, unless they had already failed.
 fn merge(all: &mut CommandReply, decided: CommandReply, admitted: &[bool], refusal: &Outcome) {
     fn each<T>(all: &mut [T], decided: Vec<T>, admitted: &[bool], refuse: impl Fn(&mut T)) {
         let mut decided = decided.into_iter();

@@ -1,8 +1,9 @@
 //! CreatePartitions: adds partitions to a topic.
 //!
-//! Invariant: the partition count never decreases, and existing partitions do not move. Warning
-//! that keys will map to other partitions is up to the caller. Coordinator topics cannot grow,
-//! because existing keys would no longer be found.
+//! Invariant: the partition count never decreases, and existing partitions do not move. The caller
+//! is responsible for warning the user that keys will hash to different partitions.
+//! `__consumer_offsets` and `__transaction_state` cannot grow, because existing groups and
+//! transactional ids would then map to the wrong partition.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex};

@@ -28,8 +28,8 @@ enum LimitPolicy {
     Unlimited,
     /// Full brokers are skipped.
     Limited,
-    /// Full brokers are skipped, and those with the most free capacity come first. Finds a
-    /// placement if one exists.
+    /// Full brokers are skipped, and the brokers with the most free capacity are chosen first. This
+    /// gives up even balance, but always finds a placement if one exists.
     Scarce,
 }
 
@@ -42,7 +42,7 @@ struct Candidate {
     leads: usize,
     /// The number of replicas on the broker.
     holds: usize,
-    /// The value of `holds` before this placer added any replicas.
+    /// The number of replicas that the broker had before this placer added any.
     held: usize,
     limit: Option<u32>,
 }
@@ -91,8 +91,8 @@ impl Placer {
         }
     }
 
-    /// Returns a copy for placing one topic, so that a topic rejected halfway does not count as
-    /// load.
+    /// Returns a scratch copy of the placer for placing one topic. If the topic is rejected
+    /// halfway, the copy is dropped, so its replicas do not count towards the brokers' load.
     #[must_use]
     pub fn trial(&self, topic: &str) -> Self {
         let room = match is_internal_topic(topic) {
@@ -122,7 +122,8 @@ impl Placer {
             placed.map(|placed| (placed, trial))
         };
         let (placed, after) = match place(self.room) {
-            // Even placement may fill the wrong brokers first, so retry by free capacity.
+            // Balanced placement hit the brokers' replica limits. The partitions may still fit, so
+            // retry, choosing the brokers with the most free capacity first.
             Err(refusal) if refusal.code == ErrorCode::PolicyViolation => {
                 place(LimitPolicy::Scarce)?
             }
@@ -167,8 +168,9 @@ impl Placer {
         let Some(leader) = leader else {
             return Err(self.capacity_error());
         };
-        // Rotate the first follower across a leader's partitions, because it takes over on
-        // failover.
+        // The first follower takes over if the leader fails. Choose a different one for each
+        // partition that this broker leads, so that a failover spreads its load over several
+        // brokers.
         let turn = self.brokers[leader].leads;
         let mut chosen = vec![leader];
         while chosen.len() < replication_factor {
@@ -193,7 +195,8 @@ impl Placer {
             .collect())
     }
 
-    /// Accounts for a partition with a manual assignment.
+    /// Adds a manually assigned partition to the brokers' load counts. Fails if that would exceed a
+    /// broker's replica limit.
     pub fn take(&mut self, replicas: &[BrokerId]) -> Result<(), Refusal> {
         for broker in &mut self.brokers {
             if !replicas.contains(&broker.id) {

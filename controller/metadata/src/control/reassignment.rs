@@ -1,8 +1,8 @@
 //! Partition reassignment: start, replace, complete, cancel and plan (KIP-455).
 //!
 //! Invariant: new replicas are added first, and old ones are removed once all target replicas are
-//! in sync. Removing replicas bumps the leader epoch so that they no longer count. The last
-//! complete replica is never removed unless unclean election is allowed.
+//! in sync. Removing replicas bumps the leader epoch, which fences them. The last replica that has
+//! all committed records is never removed unless unclean election is allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,8 +156,9 @@ fn check_target(
 /// Returns the change that starts a reassignment or replaces the ongoing one, or `None` if the
 /// target is unchanged.
 ///
-/// Replicas that the ongoing reassignment added but the new target omits are marked as removing
-/// instead of being dropped, since one of them may be the only complete replica.
+/// If the ongoing reassignment added replicas that the new target omits, they go into
+/// `removing_replicas` instead of being dropped at once. One of them may be the only replica that
+/// has all committed records.
 fn begin(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -195,8 +196,8 @@ fn begin(
     Some(change)
 }
 
-/// Cancels a reassignment. Fails if that would remove the last complete replica, unless the topic
-/// allows unclean election.
+/// Cancels a reassignment. Fails if that would remove the last replica that has all committed
+/// records, unless the topic allows unclean election.
 fn cancel(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -219,7 +220,8 @@ fn cancel(
             format!("replicas: {message}"),
         ))
     };
-    // The election below would fail too, but this gives a clearer error.
+    // None of the original replicas has all committed records, so no leader could be elected
+    // cleanly. Refuse here, with a clearer error than the election would give.
     if !complete && config.policy == Policy::Clean {
         return refuse(
             "none of the original replicas is in sync, so going back would lose records; let the move complete, or wait for one of them",
@@ -246,9 +248,9 @@ fn cancel(
     Ok(change)
 }
 
-/// Extends `change` to complete the reassignment if it brings all target replicas in sync. The
-/// other replicas are removed in the same record, and a new leader is elected if the current one is
-/// among them. Returns whether it completed.
+/// Completes the partition's reassignment if all target replicas are in sync once `change` is
+/// applied. In that case it extends `change` to remove the old replicas, and to elect a new leader
+/// if the current one is among them. Returns whether the reassignment completed.
 pub(super) fn complete(
     image: &MetadataImage,
     topic: &TopicImage,
@@ -331,7 +333,8 @@ fn originals(partition: &PartitionImage) -> Vec<BrokerId> {
     partition.replicas.iter().filter(is_old).copied().collect()
 }
 
-/// Returns the partition restricted to the replicas in `to`, with no ongoing reassignment.
+/// Returns a copy of the partition that has only the replicas listed in `to`, and no ongoing
+/// reassignment.
 fn narrowed(partition: &PartitionImage, to: Vec<BrokerId>) -> PartitionImage {
     let mut kept = partition.clone();
     kept.directories = directories(partition, &to);
@@ -350,7 +353,8 @@ fn narrowed(partition: &PartitionImage, to: Vec<BrokerId>) -> PartitionImage {
     kept
 }
 
-/// Fills in `change` so that it turns `partition` into `kept` with the given election result.
+/// Fills in `change` to end a reassignment. `partition` is the current state, `kept` is that state
+/// with only the remaining replicas, and `elected` gives the new leader and ISR.
 fn settle(
     partition: &PartitionImage,
     kept: &PartitionImage,
@@ -408,8 +412,9 @@ fn throttle(
         return Vec::new();
     };
     let mut records = Vec::new();
-    // Any replica may lead during the move, but only added replicas need a follower throttle. `*`
-    // already covers them all.
+    // Throttle all replicas on the leader side, since any of them may lead during the move, but
+    // only the added replicas on the follower side. A list that contains the wildcard `*` is left
+    // unchanged.
     let lists = [
         (LEADER_REPLICAS, &partition.replicas),
         (FOLLOWER_REPLICAS, &partition.adding_replicas),
@@ -623,7 +628,8 @@ struct PlannedLoad {
     racks: BTreeMap<BrokerId, Option<String>>,
     holds: BTreeMap<BrokerId, usize>,
     leads: BTreeMap<BrokerId, usize>,
-    /// Maximum number of existing replicas a broker keeps.
+    /// The maximum number of its current replicas that a broker keeps in the plan: an even share of
+    /// all replicas, rounded up.
     most: usize,
     rack_count: usize,
 }
@@ -642,7 +648,7 @@ impl PlannedLoad {
         }
     }
 
-    /// Counts the `replicas` in the same rack as `broker`.
+    /// Counts how many of `replicas` are in the same rack as `broker`.
     fn beside(&self, broker: BrokerId, replicas: &[BrokerId]) -> usize {
         let rack = self.racks.get(&broker).and_then(Option::as_ref);
         let same = |other: &&BrokerId| {
@@ -651,7 +657,8 @@ impl PlannedLoad {
         replicas.iter().filter(same).count()
     }
 
-    /// Returns the replicas of a partition that can stay on their brokers.
+    /// Given a partition's current replicas in `now`, returns those that need not move: their
+    /// broker is part of the plan, and neither it nor its rack exceeds an even share.
     fn keep(&mut self, now: &[BrokerId]) -> Vec<BrokerId> {
         let allowed = now.len().div_ceil(self.rack_count.max(1)).max(1);
         let mut stay = Vec::new();
@@ -668,8 +675,8 @@ impl PlannedLoad {
         stay
     }
 
-    /// Adds replicas up to `factor`, preferring other racks, then the least loaded brokers, then
-    /// round-robin.
+    /// Adds brokers to `replicas` until it has `factor` entries. Prefers racks that the partition
+    /// does not use yet, then the least loaded brokers, and breaks ties round-robin.
     fn fill(&mut self, mut replicas: Vec<BrokerId>, factor: usize, turn: usize) -> Vec<BrokerId> {
         while replicas.len() < factor {
             let count = self.holds.len();
@@ -690,8 +697,9 @@ impl PlannedLoad {
         replicas
     }
 
-    /// Puts the preferred leader first: the current one if it is below its quota, otherwise the
-    /// replica with the fewest leaderships.
+    /// Chooses the preferred leader and moves it to the front of `replicas`. The current one
+    /// (`present`) is kept if it leads fewer than `most` partitions so far. Otherwise the replica
+    /// with the fewest leaderships is chosen.
     fn lead(
         &mut self,
         mut replicas: Vec<BrokerId>,

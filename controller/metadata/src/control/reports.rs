@@ -1,7 +1,8 @@
-//! Events that brokers report for the event history, such as truncations.
+//! Events that brokers report for the cluster's event history, such as log truncations.
 //!
-//! Invariant: a numbered event is recorded once, even if it is resent. Its only effect on the image
-//! is to advance the broker's last reported event number.
+//! Invariant: an event that carries a sequence number is recorded once, even if the broker resends
+//! it. Its only effect on the metadata image is to advance the last sequence number seen from that
+//! broker.
 
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -12,12 +13,13 @@ use crate::record::{
 };
 use crate::rpc::{MAX_REPORTED_EVENTS, ReportEventsRequest, ReportedEvent};
 
-/// Records the new events of a report. One invalid item rejects the whole report.
+/// Records the events in a broker's report that were not recorded before. One invalid event rejects
+/// the whole report.
 ///
 /// # Errors
-/// STALE_BROKER_EPOCH or BROKER_ID_NOT_REGISTERED if another incarnation is registered, or none;
-/// INVALID_REQUEST if there are too many events, their numbers do not rise, or an offset is
-/// negative.
+/// STALE_BROKER_EPOCH if the broker has since registered again, and BROKER_ID_NOT_REGISTERED if it
+/// is not registered. INVALID_REQUEST if there are too many events, their sequence numbers do not
+/// increase, or an offset is negative.
 pub fn report(
     image: &MetadataImage,
     request: &ReportEventsRequest,

@@ -1,8 +1,10 @@
-//! Tracks replays of salvaged items, so that each is written exactly once.
+//! Tracks replays of salvaged items, so that each is written exactly once. A salvaged item is a
+//! range of records that a replica saved before truncating them after an unclean election. A replay
+//! produces those records to a target topic.
 //!
 //! Invariant: each pair of item and target has one permanent producer id, which is in the metadata
-//! log before the first record is produced. A finished replay reopens only if a broker with more
-//! records of the item returns.
+//! log before the first record is produced. A finished replay is resumed only if a broker comes
+//! back with a longer copy of the item.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, Timestamp, TopicId};
@@ -11,15 +13,17 @@ use super::{Decision, Refusal};
 use crate::image::{MetadataImage, SalvageReplayImage, SalvageReplayedImage, is_internal_topic};
 use crate::record::{MetadataRecord, SalvageHistory};
 
-/// Reserves a producer id for replaying `item` into a partition of `target`, and returns the replay
-/// with the name it is stored under. `records` and `history` describe the item.
+/// Reserves a producer id for replaying salvaged records (saved from truncation after an unclean
+/// election) into a partition of the topic `target`. `item` is the id of the salvaged data,
+/// `records` its record count, and `history` its offsets and leader epochs. Returns the replay and
+/// the name it is stored under.
 ///
-/// A repeated call returns the existing replay. It resumes a stopped replay, and a finished one
-/// that did not cover all these records.
+/// A repeated call returns the existing replay. That replay is resumed if it was stopped, or if it
+/// finished with fewer than `records` records.
 ///
 /// # Errors
-/// UNKNOWN_TOPIC_ID, INVALID_PARTITIONS if the target has no such partition,
-/// INVALID_TOPIC_EXCEPTION for the coordinators' own topics.
+/// UNKNOWN_TOPIC_ID if the target does not exist, INVALID_PARTITIONS if it has no such partition,
+/// and INVALID_TOPIC_EXCEPTION if it is an internal topic.
 pub fn reserve(
     image: &MetadataImage,
     item: &str,
@@ -113,7 +117,8 @@ fn is_replay_of(replay: &SalvageReplayImage, history: &SalvageHistory) -> bool {
     replay.history.agrees_with(history)
 }
 
-/// Records that `acknowledged` records of a replay are durably in the target.
+/// Records the progress of a replay of salvaged records. `acknowledged` is the number of records
+/// that are durably written to the target topic.
 ///
 /// # Errors
 /// RESOURCE_NOT_FOUND if there is no such replay because its target was deleted.
@@ -137,7 +142,8 @@ pub fn acknowledge(
     })
 }
 
-/// Stops a replay until it is requested again, with `acknowledged` records in the target.
+/// Stops a replay of salvaged records until it is requested again. `acknowledged` is the number of
+/// records written to the target topic so far.
 ///
 /// # Errors
 /// RESOURCE_NOT_FOUND if there is no such replay because its target was deleted.
@@ -176,11 +182,12 @@ fn record_of(item: &str, target: TopicId, replay: &SalvageReplayImage) -> Metada
     }
 }
 
-/// Marks a replay as finished. Later calls return the result of the first.
+/// Marks a replay of salvaged records as finished. `records` is the number of records replayed.
+/// Later calls return the result of the first.
 ///
 /// # Errors
 /// RESOURCE_NOT_FOUND if there is no such replay because its target was deleted. INVALID_REQUEST if
-/// the replay was reserved for more than `records`.
+/// fewer records were replayed than were requested.
 pub fn finish(
     image: &MetadataImage,
     item: &str,

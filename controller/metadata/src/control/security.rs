@@ -61,15 +61,16 @@ pub fn create_acls(image: &MetadataImage, acls: &[AclBinding]) -> Decision<Vec<O
     Decision { records, response }
 }
 
-/// Handles DeleteAcls. Every filter sees the ACLs as they were before the request. A filter that
-/// would exceed the request's limit deletes nothing.
+/// Handles DeleteAcls. Every filter is matched against the ACLs as they were before the request. A
+/// filter fails and deletes nothing if its matches would take the request over
+/// `MAX_RECORDS_PER_COMMAND`.
 pub fn delete_acls(
     image: &MetadataImage,
     filters: &[AclFilter],
 ) -> Decision<Vec<DeleteAclsResult>> {
     let mut removed = BTreeSet::new();
-    // Count an ACL once per matching filter, because the reply lists it that often and is stored in
-    // the log too.
+    // The number of ACLs in the reply so far. It is limited because the reply is stored in the
+    // metadata log. An ACL that matches several filters is listed, and so counted, once for each.
     let mut listed = 0;
     let mut delete = |filter: &AclFilter| -> Result<Vec<AclBinding>, Refusal> {
         check_request(image, filters.len())?;
@@ -178,13 +179,14 @@ fn scram_record(
     }
 }
 
-/// Adds the credentials from `format --add-scram` to the activation batch that founds the quorum.
-/// `image` is the state before the batch. Any later activation adds nothing, so a user that was
-/// deleted stays deleted.
+/// Adds the SCRAM credentials given to `format --add-scram` to the very first batch of a new
+/// cluster's metadata log. `image` is the state before the batch. When a controller becomes active
+/// later, nothing is added, so a deleted user stays deleted.
 ///
 /// # Errors
-/// The batch founds the quorum below the security level, because a voter did not answer or runs an
-/// older version. Proposing it would lose the credentials, so the caller must retry instead.
+/// Fails if the batch sets `kuorum.version` too low to store credentials, because a controller did
+/// not answer or runs an older version. Proposing the batch would lose the credentials, so the
+/// caller must retry instead.
 pub fn add_initial_credentials(
     image: &MetadataImage,
     batch: &mut RecordBatch,
@@ -211,8 +213,9 @@ pub fn add_initial_credentials(
     Ok(())
 }
 
-/// Returns the record that gives a cluster with users its salt key, if it has none yet. `key` must
-/// be unpredictable.
+/// Returns a record that sets the SCRAM salt key, if the cluster has users but no such key yet.
+/// Brokers derive fake salts for unknown users from this key, so `key` must return an unpredictable
+/// value.
 pub fn missing_salt_key(
     image: &MetadataImage,
     key: impl FnOnce() -> String,

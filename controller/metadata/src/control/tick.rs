@@ -1,7 +1,8 @@
-//! Periodic controller work: fencing, reconciliation and completing reassignments.
+//! Periodic controller work: fencing dead brokers, updating leaders and ISRs, and completing
+//! reassignments.
 //!
-//! Invariant: each decision fences at most one broker, so it sees the partition changes of the
-//! previous one. Brokers that are also about to be fenced are not elected.
+//! Invariant: each call fences at most one broker, so that the next call sees the resulting
+//! partition changes. Brokers that are also about to be fenced are not elected.
 
 use kuorum_protocol::{BrokerId, Now};
 

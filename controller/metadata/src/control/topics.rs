@@ -79,7 +79,7 @@ pub fn create(
     Decision { records, response }
 }
 
-/// A topic that may be created, before it has an id.
+/// A topic that passed validation and has its replicas placed, but has no topic id yet.
 struct Plan {
     replicas: Vec<Vec<BrokerId>>,
     configs: BTreeMap<String, String>,
@@ -156,7 +156,8 @@ fn initial_configs(
     configs::topic_values(image, &topic.name, &given)
 }
 
-/// Returns the configs that a coordinator topic requires, regardless of the request.
+/// Returns the configs that `__consumer_offsets` or `__transaction_state` must have, whatever the
+/// request asks for.
 fn internal_configs(image: &MetadataImage, name: &str) -> BTreeMap<String, String> {
     let shared = |key: &str| image.cluster_value(key).unwrap_or_default();
     let configs = match name {
@@ -339,9 +340,9 @@ pub(super) fn partition<'a>(
 /// Builds the record for a new partition. Its active replicas form the ISR, and the first of them
 /// leads.
 ///
-/// Directories stay unassigned until the brokers report them, even for brokers with a single
-/// directory. A replica missing from its assigned directory counts as lost, and an unreported
-/// replica may not have been created yet.
+/// Each replica's log directory is left unassigned until its broker reports it, even if the broker
+/// has only one directory. If it were assigned now, a broker that restarts before creating the log
+/// would appear to have lost it.
 pub(super) fn new_partition(
     image: &MetadataImage,
     topic_id: TopicId,
@@ -485,7 +486,8 @@ pub fn delete(image: &MetadataImage, request: &DeleteTopics) -> Decision<Vec<Del
             )
             .into(),
             None => missing(selector).into(),
-            // A duplicate may be a typo for another topic, so reject it.
+            // Reject a topic that the request names twice, because one of the entries may be a typo
+            // for another topic.
             Some(topic) if named[&topic.id] > 1 => Refusal::new(
                 ErrorCode::InvalidRequest,
                 format!("the request names topic {} twice", topic.name),

@@ -16,8 +16,8 @@ use crate::record::{
     PartitionChange,
 };
 
-/// The events of one applied entry: its offset, the time it was decided, its records, and the image
-/// before it.
+/// Returns the events caused by one entry of the metadata log. `before` is the image before the
+/// entry, `offset` is the entry's offset, and `at` is the time at which the controller created it.
 pub fn derive(
     before: &MetadataImage,
     offset: i64,
@@ -32,8 +32,9 @@ pub fn derive(
         created: BTreeMap::new(),
         grown: BTreeMap::new(),
     };
-    // Informational records are stored separately, so not every node knows their original position.
-    // Always process them last.
+    // Informational records (those that do not change the image) are serialized apart from the
+    // others, so their original position in the entry is lost. Process them last, so that every
+    // node derives the events in the same order.
     let (informational, decided): (Vec<_>, Vec<_>) =
         records.iter().partition(|record| record.is_informational());
     let mut actors = vec![None; decided.len()];
@@ -142,8 +143,8 @@ struct Derivation {
     delta: MetadataDelta,
     offset: i64,
     found: Vec<PendingEvent>,
-    /// Index in `found` of each topic this entry creates. `grown` does the same for topics that
-    /// gain partitions.
+    /// For each topic that this entry creates, the index of its `TopicCreated` event in the list
+    /// `found`. `grown` does the same for `PartitionsAdded` events.
     created: BTreeMap<TopicId, usize>,
     grown: BTreeMap<TopicId, usize>,
 }
@@ -554,7 +555,7 @@ fn why_deleted(deletion: &DeletedRecords) -> String {
     }
 }
 
-/// A broker's report as an event, and its cause.
+/// Converts an event that a broker reported into its cause text and its `EventKind`.
 fn reported(what: &BrokerEventKind, happened_at: Timestamp) -> (&str, EventKind) {
     match what {
         BrokerEventKind::ReplicaTruncated {

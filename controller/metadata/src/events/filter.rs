@@ -1,4 +1,4 @@
-//! Event filtering. Gap events pass every filter.
+//! Event filtering. `Gap` events, which report that events were dropped, pass every filter.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,8 @@ pub struct EventFilter {
 }
 
 impl EventFilter {
-    /// Whether an event passes the filter. Gap events always do.
+    /// Whether an event passes the filter. A `Gap` event, which reports dropped events, always
+    /// does.
     pub fn matches(&self, event: &Event) -> bool {
         if matches!(event.what, EventKind::Gap { .. }) {
             return true;

@@ -141,7 +141,7 @@ impl History {
         self.events.is_empty()
     }
 
-    /// The bytes that follow the image in a snapshot.
+    /// Serializes the event history for a metadata snapshot, where it is stored after the image.
     pub fn encode(&self) -> Vec<u8> {
         let mut text = line(&Header {
             floor: self.floor,

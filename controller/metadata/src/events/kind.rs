@@ -87,13 +87,14 @@ pub enum EventKind {
         /// Whether the new leader may lack acknowledged records.
         unclean: bool,
     },
-    /// The new leader may lack acknowledged records, because no complete replica could lead.
-    /// Follows the election's `leader_changed` event.
+    /// A replica that may lack acknowledged records was elected, because no replica with all
+    /// committed records was available. This event comes right after the election's
+    /// `leader_changed` event.
     UncleanElection {
         leader: BrokerId,
         leader_epoch: LeaderEpoch,
-        /// The previous ISR. Records that only these replicas have are lost, unless the replicas
-        /// return and the records are salvaged.
+        /// The ISR before the election. Records that only these replicas have are lost, unless a
+        /// replica returns and saves them for replay (salvage) before it truncates its log.
         lost_isr: Vec<BrokerId>,
         lost_elr: Vec<BrokerId>,
     },
@@ -146,8 +147,8 @@ pub enum EventKind {
         /// The time of the restart, by the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// A replica salvaged the records it had to truncate after an unclean election. See
-    /// [`crate::record::BrokerEventKind::SalvageSetAside`].
+    /// A replica saved a copy of the records that it had to truncate after an unclean election, so
+    /// that they can be replayed. See [`crate::record::BrokerEventKind::SalvageSetAside`].
     SalvageSetAside {
         item: String,
         first_offset: Offset,
@@ -157,13 +158,14 @@ pub enum EventKind {
         /// The time at which the records were salvaged, by the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// A replica failed to salvage truncated records. See
-    /// [`crate::record::BrokerEventKind::SalvageFailed`].
+    /// A replica failed to save a copy of the records that it had to truncate after an unclean
+    /// election. See [`crate::record::BrokerEventKind::SalvageFailed`].
     SalvageFailed {
         /// The time of the failure, by the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// A salvaged item was deleted. See [`crate::record::BrokerEventKind::SalvageDeleted`].
+    /// A broker deleted its saved copy of records that were truncated after an unclean election.
+    /// See [`crate::record::BrokerEventKind::SalvageDeleted`].
     SalvageDeleted {
         item: String,
         records: Option<u64>,
@@ -199,7 +201,8 @@ pub enum EventKind {
         /// The time of the abort, by the transaction coordinator's clock.
         happened_at_ms: Timestamp,
     },
-    /// A transactional producer lost its id to another one; [`crate::record::FencedProducer`].
+    /// A transactional producer was fenced because another producer took over its transactional id.
+    /// See [`crate::record::FencedProducer`].
     ProducerFenced {
         transactional_id: String,
         producer_id: ProducerId,
@@ -207,9 +210,11 @@ pub enum EventKind {
         /// The time at which the producer was fenced, by the transaction coordinator's clock.
         happened_at_ms: Timestamp,
     },
-    /// A salvaged item is being replayed into a topic.
+    /// Records that were saved from truncation after an unclean election are being replayed into a
+    /// topic. `item` is the id of the saved data.
     SalvageReplayStarted { item: String },
-    /// All records of a salvaged item were replayed into the topic exactly once.
+    /// A replay of records that were saved from truncation after an unclean election has finished.
+    /// Each was written to the topic exactly once.
     SalvageReplayed { item: String, records: u64 },
     /// An ACL was created.
     AclCreated(AclBinding),
@@ -233,7 +238,8 @@ pub enum EventKind {
         value: Option<QuotaValue>,
         previous_value: Option<QuotaValue>,
     },
-    /// Events were dropped, because one log entry produced more than event ids can number.
+    /// Events were dropped, because one metadata log entry produced more events than the 65,535 ids
+    /// available per entry. `missing` is the number dropped.
     Gap { missing: usize },
 }
 
@@ -350,7 +356,8 @@ impl EventKind {
         }
     }
 
-    /// Whether a broker is involved in the event other than as its subject.
+    /// Whether the event's details involve `broker`, for example as the old or new leader, or as a
+    /// replica that joined or left the ISR. The event's own `broker` field is not considered here.
     pub(super) fn involves(&self, broker: BrokerId) -> bool {
         let differs =
             |one: &[BrokerId], other: &[BrokerId]| one.contains(&broker) != other.contains(&broker);

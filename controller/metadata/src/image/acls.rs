@@ -29,7 +29,8 @@ pub struct Acls {
 struct Index {
     literal: HashMap<Arc<str>, Rules>,
     prefixed: HashMap<Arc<str>, Rules>,
-    /// The number of prefixed ACLs per prefix length. A lookup tries only these lengths.
+    /// For each prefix length, the number of prefixed ACLs of that length. A lookup for a resource
+    /// name needs to try only its prefixes of these lengths.
     prefix_lengths: Arc<BTreeMap<usize, usize>>,
 }
 
@@ -335,9 +336,10 @@ impl<'a> Authorizer<'a> {
             .is_allowed()
     }
 
-    /// Whether the operation is allowed on at least one resource of a type, existing or not.
-    /// InitProducerId asks this for Write on topics. As in Kafka, implied operations do not count.
-    /// The cost grows with the number of ACLs of the principal and of `User:*`.
+    /// Whether the operation is allowed on at least one resource name of this type, whether or not
+    /// such a resource exists. InitProducerId uses this to check for Write on any topic. As in
+    /// Kafka, an ACL that only implies the operation (as Read implies Describe) does not count. The
+    /// cost grows with the number of ACLs of the principal and of `User:*`.
     pub fn allows_any(
         &self,
         principal: &str,
@@ -345,8 +347,9 @@ impl<'a> Authorizer<'a> {
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        // Only wildcard ACLs cover the empty name. This also settles super users and
-        // `allow.everyone.if.no.acl.found`.
+        // First authorize the empty resource name, which only wildcard ACLs match. If a wildcard
+        // ACL matches, its verdict holds for every resource. This call also lets through super
+        // users and applies `allow.everyone.if.no.acl.found`.
         let unnamed = self.authorize(
             principal,
             address,
@@ -367,8 +370,9 @@ impl<'a> Authorizer<'a> {
                 && Hosts::parse(&acl.host).contains(address)
         });
         allowing.any(|acl| {
-            // A literal Deny cannot cancel a prefixed Allow, so probe a longer name under the
-            // prefix. The suffix is a Unicode noncharacter, which no real resource name contains.
+            // Check that no Deny overrides this Allow, by authorizing a name that it covers. For a
+            // prefixed Allow, use a name longer than the prefix, so that a literal Deny on the
+            // prefix itself does not match. The added Unicode noncharacter occurs in no real name.
             let name = match acl.pattern_type {
                 PatternType::Literal => acl.resource_name.clone(),
                 PatternType::Prefixed => format!("{}{}", acl.resource_name, char::MAX),
@@ -397,7 +401,8 @@ impl<'a> Authorizer<'a> {
     }
 }
 
-/// Whether an ACL decides about an operation. Only an Allow implies other operations.
+/// Whether an ACL applies to `operation`. An Allow also covers the operations that it implies (Read
+/// implies Describe, for example), but a Deny does not.
 fn applies_to(acl: &AclBinding, operation: Operation) -> bool {
     use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     let is_implied = matches!(

@@ -21,8 +21,8 @@ use crate::record::{
 /// The leader change cause for a newly created partition.
 const CREATED: &str = "partition created";
 
-/// How many deleted topics are remembered. A broker that misses more deletions than this keeps the
-/// logs of the older ones as strays.
+/// How many deleted topic ids the image remembers. If a broker misses more deletions than this, it
+/// cannot tell that the oldest of those topics were deleted, so it leaves their logs on disk.
 const MAX_DELETED_TOPICS: usize = 10_000;
 
 /// The result of applying a batch.
@@ -61,7 +61,8 @@ impl MetadataImage {
         }
     }
 
-    /// Applies the records of an already accepted entry, as delivered by the metadata feed.
+    /// Applies the records of one log entry without checking the controller epoch. Brokers use this
+    /// for entries streamed from the controller, which has already done that check.
     pub fn apply_records(&mut self, offset: i64, records: &[MetadataRecord]) -> MetadataDelta {
         let mut delta = MetadataDelta::default();
         for record in records {
@@ -349,7 +350,8 @@ impl MetadataImage {
             .is_some_and(|broker| broker.epoch == epoch)
     }
 
-    /// Whether a report comes from the registered incarnation and was not recorded before.
+    /// Whether an event that a broker reported is new: it carries the broker's current epoch, and
+    /// its sequence number has not been recorded yet.
     pub(crate) fn is_new_report(&self, event: &BrokerEvent) -> bool {
         self.broker(event.broker_id).is_some_and(|broker| {
             broker.epoch == event.broker_epoch && broker.last_report < event.number

@@ -48,8 +48,8 @@ pub enum ConfigSource {
     Broker = 2,
     /// The cluster's dynamic default.
     ClusterDefault = 3,
-    /// A config file. For cluster-wide settings, this is the value recorded from the controller's
-    /// file.
+    /// The value comes from a config file. For a cluster-wide setting, that is the active
+    /// controller's file, whose values are copied into the metadata log.
     File = 4,
     /// The built-in default.
     BuiltIn = 5,
@@ -131,16 +131,17 @@ impl MetadataImage {
         value.and_then(|value| value.parse().ok()).unwrap_or(0)
     }
 
-    /// Returns the effective value for `broker` of a numeric per-broker setting
-    /// (`ConfigKey::is_per_broker`).
+    /// Returns the value of a numeric setting for `broker`: its per-broker dynamic override if it
+    /// has one, and otherwise the cluster-wide value. See `ConfigKey::is_per_broker`.
     pub fn broker_number(&self, broker: BrokerId, name: &str) -> i64 {
         let own = self.config_value(&ConfigResource::Broker(broker), name);
         own.and_then(|value| value.trim().parse().ok())
             .unwrap_or_else(|| self.cluster_number(name))
     }
 
-    /// Returns the effective value for `broker` of a dynamic numeric setting. `file` is the value
-    /// from its config file.
+    /// Returns the value of a numeric broker setting that can change at runtime: the dynamic
+    /// override for `broker`, or else the dynamic cluster default, or else `file`, the value from
+    /// the broker's config file.
     pub fn live_number<T: FromStr>(&self, broker: BrokerId, name: &str, file: T) -> T {
         let places = [
             ConfigResource::Broker(broker),
@@ -364,7 +365,8 @@ impl MetadataImage {
     }
 }
 
-/// Converts hours or minutes to milliseconds. −1 stays −1.
+/// Converts a cluster-wide value to the unit of the topic setting by multiplying it by `factor`,
+/// for example from hours to milliseconds. Negative values, which mean no limit, are unchanged.
 fn in_units_of_the_topic(value: &str, factor: i64) -> String {
     let value = value.trim();
     match value.parse::<i64>() {

@@ -35,8 +35,8 @@ use crate::record::{
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature whose level selects the transaction protocol.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
-/// The feature that gates Kuorum's own stored formats. At level 0 nothing is written that the last
-/// release without this feature cannot read, so an upgrade can be rolled back.
+/// The feature that gates Kuorum's own storage formats. At level 0, nodes write only what releases
+/// that predate this feature can read, so an upgrade can still be rolled back.
 pub const KUORUM_VERSION: &str = "kuorum.version";
 /// The level of [`KUORUM_VERSION`] from which ACLs, SCRAM credentials and quotas may be stored.
 pub const SECURITY_LEVEL: i16 = 2;
@@ -58,7 +58,8 @@ pub struct MetadataImage {
     pub(crate) deleted_topics: Vector<TopicId>,
     pub(crate) configs: OrdMap<ConfigResource, OrdMap<String, String>>,
     pub(crate) producer_ids: Option<ProducerIdsImage>,
-    /// The salvage replays, by item name and target topic.
+    /// The replays of salvaged records (saved from truncation after an unclean election), keyed by
+    /// the name of the saved item and the topic it is replayed into.
     pub(crate) salvage_replays: OrdMap<(String, TopicId), SalvageReplayImage>,
     pub(crate) acls: Acls,
     /// The SCRAM credentials, by user. A user without credentials has no entry.
@@ -87,8 +88,8 @@ pub struct BrokerImage {
     /// broker is undrained.
     pub draining: bool,
     pub version: String,
-    /// The number of the last [`crate::record::BrokerEvent`] that this incarnation reported, 0
-    /// before the first.
+    /// The sequence number of the last [`crate::record::BrokerEvent`] that this broker process
+    /// reported, or 0 if it has reported none.
     pub last_report: u64,
     /// The maximum number of replicas, if the broker reported one.
     pub replica_limit: Option<u32>,
@@ -119,7 +120,8 @@ pub struct PartitionImage {
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<BrokerId>,
     pub last_known_elr: Vec<BrokerId>,
-    /// Replicas that are [`LogState::Empty`].
+    /// The replicas whose log started empty and that have not been in sync since
+    /// ([`LogState::Empty`]). Unclean elections pick them last.
     pub unfilled: Vec<BrokerId>,
     /// The leader epoch of the last unclean election.
     pub last_unclean_epoch: Option<LeaderEpoch>,
@@ -147,18 +149,21 @@ pub struct ProducerIdsImage {
     pub next: ProducerId,
 }
 
-/// The replay of a salvaged item into a topic.
+/// The progress of replaying a salvaged item into a topic. A salvaged item is a range of records
+/// that a replica saved before truncating them after an unclean election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SalvageReplayImage {
     pub partition: PartitionIndex,
-    /// The producer id used for the replay. A record's sequence number is its index in the item.
+    /// The idempotent producer id used for the replay. Each record's sequence number is its index
+    /// among the salvaged records, so a retry writes no duplicates.
     pub producer_id: ProducerId,
-    /// The item's record count when the replay was requested. A copy with fewer records is
-    /// incomplete.
+    /// The number of salvaged records to replay, as counted when the replay was requested. A broker
+    /// whose copy has fewer records cannot finish the replay.
     pub records: u64,
-    /// Identifies the records by offset and leader epoch.
+    /// The offsets and leader epochs of the salvaged records, used to tell whether two brokers
+    /// saved the same records.
     pub history: SalvageHistory,
-    /// The number of records known to be in the target.
+    /// The number of records known to have been written to the target topic.
     pub acknowledged: u64,
     /// Whether the replay was stopped. It resumes when requested again.
     pub stopped: bool,
@@ -212,8 +217,9 @@ impl MetadataImage {
         self.controller_id
     }
 
-    /// The id of the quorum that wrote this image. `None` in an empty image, and in an upgraded
-    /// cluster until an upgraded controller has been active.
+    /// The id of the controller quorum that wrote this image. It is `None` in an empty image. It is
+    /// also `None` in a cluster created by a release without quorum ids, until a newer controller
+    /// becomes active and assigns one.
     pub fn quorum_id(&self) -> Option<QuorumId> {
         let settings = self.configs_of(&ConfigResource::Topic(CLUSTER_METADATA.to_owned()))?;
         settings.get(QUORUM_ID)?.parse().ok().map(QuorumId)
@@ -317,15 +323,17 @@ impl MetadataImage {
         }
     }
 
-    /// The replay into a topic that is kept under this name, if there is one.
+    /// Returns the replay of salvaged records that is stored under `name` and writes to the topic
+    /// `target`, if there is one.
     pub fn salvage_replay(&self, name: &str, target: TopicId) -> Option<SalvageReplayImage> {
         self.salvage_replays
             .get(&(name.to_owned(), target))
             .cloned()
     }
 
-    /// Returns all replays of an item, each with its name and target topic. Diverging histories of
-    /// one item are stored as `{id}.{epoch}`.
+    /// Returns all replays of the salvaged item with the id `item`, each with its stored name and
+    /// target topic. Brokers can hold different records under the same item id. The replay of such
+    /// a variant is named `{id}.{epoch}`, after the leader epoch of its last record.
     pub fn salvage_replays(
         &self,
         item: &str,
@@ -379,7 +387,8 @@ impl MetadataImage {
         self.scram.get(user)?.get(&mechanism)
     }
 
-    /// The key of [`crate::MetadataRecord::ScramSaltKey`].
+    /// The secret key from which brokers derive fake SCRAM salts for unknown users. See
+    /// [`crate::MetadataRecord::ScramSaltKey`].
     pub fn scram_salt_key(&self) -> Option<&Secret> {
         self.scram_salt_key.as_deref()
     }

@@ -11,8 +11,9 @@ use crate::quota::{QuotaEntity, QuotaFilter, QuotaKey, QuotaValue};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas(OrdMap<QuotaEntity, BTreeMap<QuotaKey, QuotaValue>>);
 
-/// The quota that applies to a client. Clients with the same `user` and `client_id` here share one
-/// bucket; `None` means that the quota does not distinguish by that name.
+/// The quota that applies to a client. The fields `user` and `client_id` identify the token bucket:
+/// clients that get equal values share the limit. For example, `client_id` is `None` if all of a
+/// user's clients share it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ClientQuota<'a> {
     pub limit: f64,
@@ -56,8 +57,9 @@ impl Quotas {
 
     /// Finds a client's quota. `user` is the principal's name, without `User:`.
     ///
-    /// The first entity that sets `key` wins: the user with the client id, with the default client
-    /// id, and alone; the same three for the default user; the client id; the default client id.
+    /// As in Kafka, the most specific entity that sets `key` wins. The order is: (user, client id),
+    /// (user, default client id), user, (default user, client id), (default user, default client
+    /// id), default user, client id, default client id.
     pub fn client_quota<'a>(
         &self,
         key: QuotaKey,

@@ -184,8 +184,9 @@ impl MetadataImage {
     pub fn digest(&self) -> u64 {
         let mut digest = 0xcbf2_9ce4_8422_2325_u64;
         for record in self.to_records() {
-            // Skip deleted topics. Snapshots of older releases omit them, so upgraded nodes may
-            // remember different ones.
+            // Leave the list of deleted topics out of the digest. Snapshots of older releases omit
+            // that list, so after an upgrade it can differ between nodes that agree on everything
+            // else.
             if matches!(record, MetadataRecord::RemoveTopic { .. }) {
                 continue;
             }
