@@ -110,7 +110,8 @@ impl Controller {
             directory.dir.clone(),
             directory.identity.clone(),
             quorum_config(&config),
-            // Raft gets its own client, because connections run on the threads that opened them.
+            // Give Raft an HTTP client of its own. A connection is driven by the runtime that
+            // opened it, so shared connections would make Raft depend on the busier main runtime.
             controller_client(),
             clock.clone(),
             supervisor.clone(),
@@ -173,7 +174,8 @@ impl Controller {
             clock: clock.clone(),
             going_down: going_down.clone(),
         };
-        // Peers forward admin requests over the quorum listener, which only members can use.
+        // Besides the RPCs, the quorum listener serves this controller's security report and the
+        // admin requests that other controllers forward. Only cluster nodes may use it.
         let reporter = admin.clone();
         let report = move || ready(Json(reporter.certificates.report(&reporter.config)));
         let rpc_router =
@@ -206,7 +208,8 @@ impl Controller {
                 http::serve_with(listener, options, router, clock.clone(), going_down.clone());
             supervisor.spawn(what, serving);
         }
-        // This task ends when the quorum stops, which the quorum reports itself.
+        // This task may end without that counting as a failure: it ends when the Raft member stops,
+        // and the Raft member reports that itself.
         supervisor.spawn_finite("active controller's loop", active.clone().run());
         let member = quorum.clone();
         supervisor.spawn_finite("quorum bootstrap", async move {

@@ -36,7 +36,9 @@ const TOPICS: [(&str, &str, &str); 2] = [
 pub(crate) struct Demand(Mutex<[Option<Monotonic>; TOPICS.len()]>);
 
 impl Demand {
-    /// Brokers request the topic whenever a client looks for a coordinator and it is missing.
+    /// Notes the time if `command` tries to create `__consumer_offsets` or `__transaction_state`.
+    /// Brokers send such a command whenever a client looks for a coordinator and the topic is
+    /// missing, so it shows that a client is waiting.
     pub(crate) fn observe(&self, command: &Command, now: Monotonic) {
         let Command::CreateTopics(create) = command else {
             return;

@@ -136,7 +136,9 @@ pub fn frames(
                 if at.offset() < end || end == 0 {
                     last_contact = now;
                 } else if now.since(last_contact) >= CONTACT_TIMEOUT {
-                    // The client's position is ahead of this history, so the cluster was recreated.
+                    // The client's position has stayed beyond the end of this controller's log for
+                    // too long to be mere lag. Assume that the cluster was recreated, and tell the
+                    // client to reset.
                     let end = published.with_history(|history| history.end());
                     yield Ok(reset(at, end));
                     (at, said, last_contact) = (end, now, now);
@@ -168,7 +170,8 @@ fn frame(event: &Event) -> String {
     format!("id: {}\ndata: {json}\n\n", event.id)
 }
 
-/// Builds the `reset` frame, which signals that events after `asked` are no longer available.
+/// Builds the `reset` frame, which tells a client that the events following its position `asked`
+/// are no longer available.
 fn reset(asked: EventId, floor: EventId) -> Bytes {
     let text = format!(
         "id: {floor}\nevent: reset\ndata: {{\"asked_after\":{asked},\"dropped_through\":{floor}}}\n\n"

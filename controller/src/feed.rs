@@ -16,15 +16,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::quorum::{Next, Quorum};
 
-/// Maximum time between two lines of a feed.
+/// Maximum time that the metadata stream to a broker stays silent. After that, an `Idle` line is
+/// sent.
 const IDLE: Duration = Duration::from_secs(1);
 /// Bytes to send before yielding to other tasks.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// How long a controller may be without a leader, or a leader without a majority, before its feeds
-/// end.
+/// How long a controller may be without a leader, or a leader without a majority, before it closes
+/// its metadata streams to brokers.
 pub(crate) const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The lines of the feed from an offset on, each ended by a newline.
+/// Streams the metadata log from the given offset on, as newline-terminated `FeedLine`s.
 pub fn lines(
     quorum: Quorum,
     clock: Clock,
@@ -40,8 +41,8 @@ pub fn lines(
             applied.mark_unchanged();
             match quorum.published().next(next, CHUNK_BYTES) {
                 Next::Image(image, end) => {
-                    // The image covers the offsets below `end`, but a feed line names its last
-                    // offset.
+                    // `end` is exclusive, while the `offset` of a `Snapshot` line is the last
+                    // offset that it covers.
                     yield Ok(line(&FeedLine::Snapshot {
                         offset: end - 1,
                         records: image.to_records(),
@@ -51,8 +52,8 @@ pub fn lines(
                 Next::Entries(entries, end) => {
                     let more = !entries.is_empty();
                     for (offset, records) in entries {
-                        // Brokers do not need informational records, and older brokers cannot parse
-                        // them.
+                        // Leave out informational records, which do not change the metadata image.
+                        // Brokers do not need them, and older brokers cannot parse them.
                         let records = records.iter().filter(|record| !record.is_informational());
                         let records = records.cloned().collect();
                         yield Ok(line(&FeedLine::Entry { offset, records }));

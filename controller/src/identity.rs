@@ -180,8 +180,9 @@ fn read(dir: &RealDir) -> Result<Option<Identity>, IdentityError> {
         reason: reason.to_owned(),
     };
     let Some(bytes) = bytes else {
-        // Do not treat a directory with Raft state as unformatted. Formatting would give its vote
-        // and log a new directory id that no voter knows.
+        // `meta.properties` is missing. That means "unformatted" only if there is no Raft state
+        // either. Otherwise formatting would give the existing vote and log a new directory id,
+        // which the other voters would reject.
         return match quorum::has_state(dir) {
             Ok(false) => Ok(None),
             Ok(true) => Err(damaged(

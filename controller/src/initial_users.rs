@@ -1,4 +1,5 @@
-//! The SCRAM users from `format --add-scram`, which are committed when the quorum is founded.
+//! The SCRAM users from `format --add-scram`. They are kept in a file until the cluster's first
+//! active controller writes them to the metadata log.
 //!
 //! Invariant: the file holds only derived keys, which are not enough to log in.
 

@@ -130,7 +130,7 @@ fn read_users(format: &Format) -> Result<Vec<UserCredential>> {
     initial_users::parse(arguments.chain(lines)).map_err(anyhow::Error::msg)
 }
 
-/// Stores the initial users, and returns the line that says so.
+/// Stores the initial SCRAM users, and returns a status message to print.
 fn store_users(config: &ControllerConfig, users: &[UserCredential]) -> Result<String> {
     let directory = identity::open(&config.metadata_log_dir, config.node_id)?;
     let is_stored = initial_users::store(&directory, users).context("cannot store the users")?;
@@ -201,7 +201,8 @@ async fn serve(config: ControllerConfig) -> Result<()> {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
         ended = controller.failed() => {
-            // Memory and disk may disagree, so exit without writing anything more.
+            // An essential task has failed, so the state in memory may no longer match the disk.
+            // Restart or exit without a graceful shutdown, which would write more.
             match ended.can_restart {
                 true => return Err(restart(&ended.what)),
                 false => bail!("{}; repair the cause and start this controller again", ended.what),

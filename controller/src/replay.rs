@@ -1,9 +1,11 @@
-//! Replays salvaged items: the active controller copies their records from a broker that holds them
-//! to the target partition's leader.
+//! Replays salvaged items, which are records saved from truncation after an unclean election. The
+//! active controller reads them from a broker that holds them, and produces them to the target
+//! partition's leader.
 //!
-//! Invariant: a record's index is its producer sequence number, so the leader's log shows the
-//! progress and deduplicates concurrent replays. The active controller resumes every replay that is
-//! neither finished nor stopped. A replay holds one page in memory, and every step has a timeout.
+//! Invariant: a record's index in the item is its producer sequence number, so the leader's log
+//! shows the progress and deduplicates concurrent replays. The active controller resumes every
+//! replay that is neither finished nor stopped. A replay holds one page of records in memory, and
+//! every step has a timeout.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,24 +28,26 @@ use crate::quorum::Quorum;
 
 /// Maximum number of concurrent replays.
 const MAX_CONCURRENT: usize = 4;
-/// The largest page, in bytes before compression.
+/// The most record data to fetch and produce in one step, in bytes before compression.
 const PAGE_BYTES: usize = 512 * 1024;
 /// Progress is recorded in the metadata log after this many records.
 const CHECKPOINT_RECORDS: u64 = 10_000;
-/// A replay stops after this long without an acknowledged record or an available holder. It resumes
-/// when requested again.
+/// A replay stops if for this long the target acknowledges no record, or no broker with the
+/// salvaged records is reachable. It resumes when requested again.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a produce request.
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Backoff before retrying a failed step.
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-/// This version addresses topics by id, so records cannot go to a recreated topic of the same name.
+/// The version of the Produce requests. Version 13 addresses topics by id, so records cannot go to
+/// a recreated topic of the same name.
 const PRODUCE_VERSION: i16 = 13;
 const CLIENT_ID: &str = "kuorum-salvage-replay";
 /// The wire value of `acks=all`.
 const ACKS: i16 = -1;
 
-/// The name that a replay is kept under, and the topic it goes into.
+/// Identifies a replay of salvaged records: its name in the metadata, and the id of its target
+/// topic.
 type Key = (String, TopicId);
 
 /// The progress of a replay.
@@ -157,8 +161,9 @@ impl Replays {
         }
     }
 
-    /// Resumes unfinished replays one at a time: those of a previous controller on activation, and
-    /// later any that lost their task. Runs until dropped.
+    /// Resumes unfinished replays of salvaged records, one at a time. These are the replays left by
+    /// the previous active controller, and any whose task on this controller has ended early. Runs
+    /// until dropped.
     pub async fn resume_all(self) {
         let mut epoch = self.active.watch();
         loop {
@@ -184,7 +189,8 @@ impl Replays {
         let began = self.clock.now().monotonic;
         while self.active.epoch().is_some() {
             let image = self.quorum.image();
-            // A request may have restarted and finished the replay in the meantime.
+            // Check again on each attempt that the replay is unfinished, because an admin request
+            // may have run it to completion in the meantime.
             let running = image
                 .salvage_replay(name, target)
                 .filter(|known| known.replayed.is_none() && !known.stopped);
@@ -222,7 +228,8 @@ impl Replays {
     pub async fn give_up(&self, name: &str, target: TopicId, replayed: u64, why: &str) {
         tracing::warn!(item = name, %target, replayed, why, "replay stopped");
         if let Err(error) = self.active.stop_replay(name, target, replayed).await {
-            // The next active controller resumes the replay, unless its target was deleted.
+            // Failing to record the stop is harmless: the next active controller will resume the
+            // replay, unless its target topic was deleted.
             tracing::debug!(item = name, %target, %error.message, "cannot record that the replay stopped");
         }
     }
@@ -319,7 +326,8 @@ impl ReplayTask {
         self.replays.clock.now().monotonic.0
     }
 
-    /// Refreshes the item's holders, since brokers may have left or returned.
+    /// Looks up again which brokers hold the salvaged item, since brokers may have left or
+    /// returned.
     async fn find_holders(&mut self) {
         let image = self.replays.quorum.image();
         let id = &self.held.stored_as;
@@ -328,13 +336,15 @@ impl ReplayTask {
             return;
         };
         let is_too_short = self.held.item.records < self.requested_records();
-        // Switch to a copy of a different length only if the current one is shorter than requested.
+        // Brokers' copies of the item can differ in length. Accept the newly found copy if it is as
+        // long as the current one, or if the current one has fewer records than must be replayed.
         if held.item.records == self.held.item.records || is_too_short {
             self.held = held;
         }
     }
 
-    /// Returns the number of records to replay. It grows if a later request found a longer copy.
+    /// Returns the number of records to replay. It can grow while the replay runs, if a later
+    /// request finds a broker with a longer copy of the salvaged item.
     fn requested_records(&self) -> u64 {
         let image = self.replays.quorum.image();
         let known = image.salvage_replay(&self.name, self.target);
@@ -464,7 +474,8 @@ impl ReplayTask {
                 StepError::Retriable("the target's leader did not respond".to_owned())
             })?;
         let Some(last) = report.last_sequence else {
-            // The producer state has expired (after a day), or nothing was written yet.
+            // The leader does not know the replay's producer: either nothing was written yet, or
+            // the producer state has expired. Use the progress recorded in the metadata instead.
             return Ok(self.replay.acknowledged);
         };
         if report
@@ -517,8 +528,8 @@ impl ReplayTask {
             None => code.name().to_owned(),
         };
         Err(match code {
-            // Another task may be replaying the same records. The retry reads the progress from the
-            // leader.
+            // An out-of-order sequence can mean that another task is replaying the same records. A
+            // retry is safe, because it first reads the current progress from the leader.
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownTopicId => {
                 StepError::Retriable(words)
             }
@@ -528,7 +539,7 @@ impl ReplayTask {
     }
 }
 
-/// Validates a page from a holder and returns its record count.
+/// Validates a batch of salvaged records fetched from a broker, and returns its record count.
 fn checked(page: &[u8], index: u64, producer: ProducerId) -> Result<u64, StepError> {
     let wrong = |what: &str| StepError::Retriable(format!("a broker's batch {what}"));
     let batch = BatchView::parse(page).map_err(|error| wrong(&error.to_string()))?;

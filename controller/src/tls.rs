@@ -46,7 +46,8 @@ impl Certificates {
         Ok(certificates)
     }
 
-    /// The stores whose certificates other nodes see.
+    /// Returns the key and trust stores that this controller uses on connections to and from other
+    /// nodes.
     fn node_stores(&self) -> impl Iterator<Item = (&'static str, &Stores)> {
         let connectors = [
             ("to-controllers", &self.to_controllers),

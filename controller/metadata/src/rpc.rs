@@ -1,7 +1,7 @@
 //! Request and response types of the HTTP RPCs between brokers and controllers.
 //!
-//! Invariant: every request carries the headers below, and a mismatch is rejected before the body
-//! is read.
+//! Invariant: every request carries headers that name its cluster, sender and recipient. If one has
+//! an unexpected value, the request is rejected before its body is read.
 
 pub mod internal;
 pub mod security;
@@ -39,9 +39,11 @@ pub fn is_cluster_id(text: &str) -> bool {
 pub const HEADER_FROM: &str = "kuorum-from";
 /// The intended recipient, in the same format as the sender.
 pub const HEADER_TO: &str = "kuorum-to";
-/// The quorum that a broker's logs belong to. Controllers of any other quorum reject the request.
-/// Absent until the broker knows it. Zero if the logs record no quorum and the broker found that
-/// they do not belong to this one, which the cluster health check reports.
+/// The header with the id of the controller quorum that a broker's logs belong to. Controllers of
+/// any other quorum reject the request. The header is absent until the broker knows the id.
+///
+/// The value is zero if the logs record no quorum id, and the broker has found that they do not
+/// belong to the quorum it is contacting. The cluster health check reports such brokers.
 pub const HEADER_QUORUM_ID: &str = "kuorum-quorum-id";
 /// The RPC version, currently `1`.
 pub const HEADER_VERSION: &str = "kuorum-rpc-version";
@@ -55,7 +57,8 @@ pub const PATH_HEARTBEAT: &str = "/rpc/v1/brokers/heartbeat";
 /// POST, `SessionRequest` → a streaming body with one newline per second. The controller detects a
 /// dead broker when the stream ends.
 pub const PATH_SESSION: &str = "/rpc/v1/brokers/session";
-/// POST, `SessionRequest` → `()`: the session will be closed on purpose.
+/// POST, `SessionRequest` → `()`. A broker announces that it is about to close its session stream
+/// on purpose, so that the controller does not take the close for a crash.
 pub const PATH_GOODBYE: &str = "/rpc/v1/brokers/goodbye";
 /// POST, `AlterPartitionRequest` → `AlterPartitionReply`.
 pub const PATH_ALTER_PARTITION: &str = "/rpc/v1/partitions/alter";
@@ -68,12 +71,14 @@ pub const PATH_REPORT_EVENTS: &str = "/rpc/v1/brokers/events";
 /// POST, `control::Command` → `control::CommandReply`: forwards a client's admin request to the
 /// controller. The query string is a [`CommandQuery`].
 pub const PATH_COMMAND: &str = "/rpc/v1/command";
-/// POST, `MeteredCommand` → `MeteredReply`: as [`PATH_COMMAND`], for a client that has a
-/// `controller_mutation_rate`. No quota can be set until every controller serves this path.
+/// POST, `MeteredCommand` → `MeteredReply`. Like [`PATH_COMMAND`], but for a client that has a
+/// `controller_mutation_rate` quota. Older controllers lack this path, so no quota can be set until
+/// all controllers are upgraded.
 pub const PATH_METERED_COMMAND: &str = "/rpc/v1/command/metered";
 /// POST, `()` → `QuorumReply`: the quorum as the active controller sees it.
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
-/// GET `?from=OFFSET` → an unbounded stream of `FeedLine` lines. Any controller serves it.
+/// GET `?from=OFFSET` → the metadata feed: an endless stream of committed metadata entries, one
+/// `FeedLine` per line. Any controller serves it.
 pub const PATH_FEED: &str = "/rpc/v1/feed";
 
 /// The body of every response: `{"ok": …}` or `{"err": …}`.
@@ -109,14 +114,15 @@ pub struct RegisterRequest {
     pub rack: Option<String>,
     pub directories: Vec<DirectoryId>,
     pub version: String,
-    /// The log states of the broker's replicas.
+    /// How complete the log of each of the broker's replicas is.
     #[serde(flatten)]
     pub logs: LogStates,
-    /// Whether a log directory is offline. If so, replicas outside `directories` are unreadable
-    /// rather than lost.
+    /// Whether one of the broker's log directories is offline. If so, a replica whose directory is
+    /// not listed in this request counts as unreadable for now, rather than as lost.
     #[serde(default)]
     pub some_offline: bool,
-    /// The maximum number of replicas. Older brokers omit it and have no limit.
+    /// The maximum number of replicas that the broker can host. Older brokers omit it and have no
+    /// limit.
     #[serde(default)]
     pub replica_limit: Option<u32>,
     /// The highest supported level of each feature. Older brokers omit it.
@@ -175,7 +181,8 @@ pub struct AlterPartition {
     pub partition: PartitionIndex,
     pub leader_epoch: LeaderEpoch,
     pub partition_epoch: PartitionEpoch,
-    /// Each member with the broker epoch the leader last saw from it, or −1 if unknown.
+    /// The proposed ISR. Each member is paired with the broker epoch that the leader last saw from
+    /// it, or −1 if that is unknown.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
     pub leader_recovery_state: LeaderRecoveryState,
 }
@@ -269,14 +276,17 @@ pub struct ReportEventsRequest {
     pub broker_epoch: BrokerEpoch,
     /// At most [`MAX_REPORTED_EVENTS`].
     pub events: Vec<ReportedEvent>,
-    /// Retention deletions, with the same size limit as `events`. They have no sequence numbers, so
-    /// a lost response records them twice. Older controllers ignore them.
+    /// Reports of records that retention has deleted, at most `MAX_REPORTED_EVENTS` of them. These
+    /// reports have no sequence numbers, so if a response is lost and the broker retries, they are
+    /// recorded twice. Older controllers ignore this field.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deletions: Vec<DeletedRecords>,
-    /// Rebalances of the groups that this broker coordinates. Handled like `deletions`.
+    /// Rebalances of the groups that this broker coordinates. They have no sequence numbers, so a
+    /// retried request records them twice.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rebalances: Vec<GroupRebalance>,
-    /// Transactional producers that this broker fenced. Handled like `deletions`.
+    /// Transactional producers that this broker fenced. They have no sequence numbers, so a retried
+    /// request records them twice.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fenced_producers: Vec<FencedProducer>,
 }
@@ -293,18 +303,19 @@ pub struct ReportedEvent {
     pub what: BrokerEventKind,
 }
 
-/// One line of the feed.
+/// One line of the metadata feed, the stream in which a controller sends the metadata log to a
+/// broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FeedLine {
-    /// The reader is too far behind the log: start over from these records, which are the whole
-    /// image as of `offset`.
+    /// Sent when the entries that the reader asked for are no longer retained. The reader must
+    /// replace its metadata with these records, which describe the whole state as of `offset`.
     Snapshot {
         offset: i64,
         records: Vec<MetadataRecord>,
     },
-    /// One committed entry that was applied. Entries come in order; offsets of skipped or internal
-    /// entries are missing.
+    /// One committed metadata entry. Entries arrive in offset order, with gaps where an entry had
+    /// no effect or was internal to Raft.
     Entry {
         offset: i64,
         records: Vec<MetadataRecord>,

@@ -52,7 +52,7 @@ pub enum SnapshotError {
     NotUnderstood(String),
 }
 
-/// The bytes of a snapshot file.
+/// Encodes a metadata image as the bytes of a snapshot file.
 pub fn encode(image: &MetadataImage) -> Vec<u8> {
     let mut text = Vec::new();
     for record in image.to_records() {
@@ -62,7 +62,8 @@ pub fn encode(image: &MetadataImage) -> Vec<u8> {
     seal(MAGIC, image.offset(), &text)
 }
 
-/// Wraps an encoded event history as of `offset` in an envelope.
+/// Prepends the snapshot envelope (magic, offset, lengths and checksum) to an encoded event
+/// history, which is current as of `offset`.
 pub(crate) fn seal_history(offset: i64, text: &[u8]) -> Vec<u8> {
     seal(HISTORY_MAGIC, offset, text)
 }
@@ -82,7 +83,7 @@ fn seal(magic: [u8; 8], offset: i64, text: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The image in a snapshot file.
+/// Decodes the metadata image from the bytes of a snapshot file.
 pub fn decode(bytes: &[u8]) -> Result<MetadataImage, SnapshotError> {
     let (offset, text) = open(MAGIC, bytes)?;
     let records = records(&text)?;

@@ -170,7 +170,8 @@ impl Active {
 pub struct Session {
     active: Active,
     broker: BrokerId,
-    /// The controller epoch in which the session was opened. Later epochs do not track it.
+    /// The controller epoch in which the stream was opened. If the epoch has changed by the time
+    /// the stream ends, the end is ignored.
     epoch: ControllerEpoch,
     id: SessionId,
 }

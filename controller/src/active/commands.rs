@@ -1,4 +1,5 @@
-//! Handles administrative requests to the active controller: commands, replays and quorum status.
+//! Handles administrative requests to the active controller: commands, replays of salvaged records,
+//! and quorum status.
 
 use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::command::{MeteredReply, QuotaClient};
@@ -14,11 +15,11 @@ use super::Active;
 use super::state::ActiveState;
 
 impl Active {
-    /// Reserves a producer id for replaying a salvaged item into a topic. Returns the replay and
-    /// the name it is stored under.
+    /// Reserves a producer id for a replay, which produces a salvaged item (records saved from
+    /// truncation) into a topic. Returns the replay's state and its name in the metadata.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    /// If the request is refused, or NOT_CONTROLLER.
     pub async fn reserve_replay(
         &self,
         item: &str,
@@ -37,10 +38,10 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Records the progress of a replay.
+    /// Records how many salvaged records a replay has written to its target topic so far.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    /// If the request is refused, or NOT_CONTROLLER.
     pub async fn acknowledge_replay(
         &self,
         item: &str,
@@ -54,10 +55,11 @@ impl Active {
         Ok(())
     }
 
-    /// Stops a replay until it is requested again.
+    /// Marks a replay of salvaged records as stopped. It does not resume until it is requested
+    /// again.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    /// If the request is refused, or NOT_CONTROLLER.
     pub async fn stop_replay(
         &self,
         item: &str,
@@ -69,10 +71,10 @@ impl Active {
         Ok(())
     }
 
-    /// Marks a replay as finished. Later calls return the result of the first.
+    /// Marks a replay of salvaged records as finished. Later calls return the result of the first.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    /// If the request is refused, or NOT_CONTROLLER.
     pub async fn finish_replay(
         &self,
         item: &str,
@@ -99,7 +101,8 @@ impl Active {
             return Err(self.not_controller());
         };
         let end = status.log.1 as i64;
-        // The last caught-up time of a lagging replica is not tracked.
+        // Report "now" for a replica that has the whole log. For a lagging one report no time,
+        // because the controller does not track when it was last caught up.
         let caught_up_at = |end_there: i64| match end_there >= end {
             true => now.wall,
             false => Timestamp::NONE,
@@ -136,10 +139,11 @@ impl Active {
         })
     }
 
-    /// Executes an admin command. Returns the reply and the offset of its records, if any. If a
-    /// command with this `request_id` has changed something already, here or on an earlier active
-    /// controller, its reply is returned and nothing is decided. The events of the change name
-    /// `actor`.
+    /// Executes an admin command. Returns the reply and the offset of its records, if it wrote any.
+    ///
+    /// If a command with the same `request_id` has already made a change, even on an earlier active
+    /// controller, its reply is returned and the command is not run again. `actor` is the client to
+    /// which the resulting events are attributed.
     ///
     /// # Errors
     /// If this controller is not active, is busy, or cannot reach a majority.
@@ -207,7 +211,8 @@ impl Active {
         Ok((decided.response, decided.offset))
     }
 
-    /// The recorded reply to a command, from the pending entries or the recently applied ones.
+    /// Returns the reply to an earlier command with this request id, if its record is still pending
+    /// or was applied recently.
     fn earlier_reply(&self, state: &ActiveState, id: Uuid) -> Option<CommandReply> {
         let reply = |record: &MetadataRecord| match record {
             MetadataRecord::CommandDecided { request_id, reply } if *request_id == id => {

@@ -49,7 +49,8 @@ pub(super) fn log_records(
                 };
                 let isr: Vec<i32> = now.isr.iter().map(|broker| broker.0).collect();
                 let elr: Vec<i32> = now.elr.iter().map(|broker| broker.0).collect();
-                // The broker epoch identifies the leader's incarnation.
+                // Log the leader's broker epoch too, which tells apart successive runs of the same
+                // broker.
                 let leader = now.leader.and_then(|leader| image.broker(leader));
                 let broker_epoch = leader.map(|broker| broker.epoch.0);
                 tracing::info!(

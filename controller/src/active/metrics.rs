@@ -20,7 +20,7 @@ pub struct ActiveMetrics {
     commit_seconds: Histogram,
 }
 
-/// The elections of leaders in one entry.
+/// Counts of the partition leader elections in one metadata log entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Elections {
     leaders: u64,
@@ -69,7 +69,9 @@ impl Default for ActiveMetrics {
 }
 
 impl ActiveMetrics {
-    /// Records an applied entry with its elections. `after` is the time since its first decision.
+    /// Updates the metrics for a metadata entry that has been applied. `elections` counts the
+    /// leader elections in it, and `after` is the time from its first decision until it was
+    /// applied.
     pub(crate) fn applied(&self, elections: Elections, after: Duration) {
         let seconds = after.as_secs_f64();
         self.commit_seconds.observe(seconds);
@@ -144,7 +146,8 @@ mod tests {
                 }),
             ],
         );
-        /// Test case: the new leader, the unclean epoch, and the expected counts.
+        /// Test case: the record's leader change, its `last_unclean_epoch`, and the expected
+        /// numbers of all elections, ELR elections and unclean elections.
         type Row = (Option<Option<i32>>, Option<i32>, [u64; 3]);
         let rows: [Row; 6] = [
             (None, None, [0, 0, 0]),

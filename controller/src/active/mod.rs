@@ -1,9 +1,9 @@
 //! The active controller: makes decisions, proposes their records, and responds once they are
 //! applied.
 //!
-//! Invariant: decisions are serialized, and each sees the records of the previous ones (in
-//! `projected`). Nothing is decided before this controller's own `ControllerEpoch` record is applied.
-//! On loss of leadership, all pending requests fail with NOT_CONTROLLER.
+//! Invariant: decisions run one at a time, and each sees the effects of all earlier ones, even
+//! those not committed yet. Nothing is decided before this controller's own `ControllerEpoch`
+//! record is applied. On loss of leadership, all pending requests fail with NOT_CONTROLLER.
 
 mod brokers;
 mod commands;
@@ -44,7 +44,8 @@ const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff after a failed activation. Without it, peers that refuse connections would cause a busy
 /// loop.
 const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
-/// How often the founding of the quorum is retried while it waits for a voter.
+/// Delay between attempts to activate the first controller of a new cluster. Activation waits if
+/// there are initial SCRAM users to write, until every voter has reported that it supports them.
 const FOUNDING_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Handle to the active controller role. Every controller has one, but only the active controller's
@@ -69,7 +70,7 @@ struct Inner {
     /// The topic and cluster configs from this controller's file, recorded on activation.
     file: BTreeMap<String, String>,
     /// The users from `format --add-scram`. They are written to the metadata log if this controller
-    /// founds the quorum.
+    /// becomes the cluster's first active controller.
     initial_users: Vec<UserCredential>,
     state: Mutex<Option<ActiveState>>,
     /// Notified whenever a session stream ends.
@@ -286,7 +287,8 @@ impl Active {
         let state = self.inner.state.lock().take();
         if let Some(state) = state {
             self.inner.epoch.send_replace(None);
-            // Dropping the state drops all waiters, which fails their requests.
+            // Dropping the active state also drops the channels on which pending requests wait, so
+            // those requests fail.
             state.wake.notify_one();
             tracing::info!(controller_epoch = %state.epoch, "left epoch: {why}");
         }
@@ -325,7 +327,8 @@ impl Active {
         &self.inner.metrics
     }
 
-    /// Which coordinator topics clients have asked this controller for.
+    /// Returns the record of when clients last needed `__consumer_offsets` or `__transaction_state`
+    /// to be created. The health check uses it.
     pub(crate) fn demand(&self) -> &Demand {
         &self.inner.demand
     }

@@ -30,7 +30,7 @@ pub(super) struct Decided<R> {
     pub offset: Option<i64>,
 }
 
-/// Why a decision was not taken or not applied.
+/// Why a request's metadata change was not made, or is not known to have been committed.
 enum DecideError {
     NotActive,
     /// Leadership was lost while waiting. Another controller may have committed the decision.
@@ -99,8 +99,9 @@ impl Active {
         };
         state.waiting -= entry.waiters.len();
         if outcome.offset != entry.offset {
-            // An internal Raft entry took the predicted offset, so the broker epochs predicted for
-            // later entries are wrong.
+            // The entry landed at another offset than predicted, because an internal Raft entry
+            // came first. Recompute the state of the pending entries: broker epochs are log
+            // offsets, so the predicted ones are wrong too.
             state.reproject(&self.inner.quorum.image(), outcome.offset + 1);
         } else if state.in_flight.is_empty() && state.queued.is_empty() {
             state.projected = MetadataImage::clone(&self.inner.quorum.image());
@@ -132,7 +133,7 @@ impl Active {
         .await
     }
 
-    /// As `decide`, for a closure that also needs the entries that are not applied yet.
+    /// Like `decide`, but the closure can also inspect the log entries that are still pending.
     pub(super) async fn decide_with<R>(
         &self,
         decide: impl FnOnce(&mut ActiveState, Now, &mut Random) -> Result<Decision<R>, Refusal>,

@@ -40,7 +40,8 @@ pub(super) struct ActiveState {
     pub clock: Clock,
 }
 
-/// The decisions that share one entry.
+/// A metadata log entry that has not been applied yet. It batches the records of one or more
+/// decisions.
 pub(super) struct PendingEntry {
     /// The predicted offset of the entry.
     pub offset: i64,
@@ -50,8 +51,8 @@ pub(super) struct PendingEntry {
     pub decided: Monotonic,
     pub elections: Elections,
     pub records: Vec<MetadataRecord>,
-    /// Set after a broker registration, which must end its entry because the offset becomes the
-    /// broker epoch.
+    /// Whether this entry accepts no more records. It is set after a broker registration: the
+    /// entry's offset becomes the broker epoch, so the next registration needs an entry of its own.
     pub closed: bool,
     pub waiters: Vec<oneshot::Sender<i64>>,
 }

@@ -28,7 +28,8 @@ pub(super) struct Access {
     pub caller: Caller,
     /// The method and path pattern, for the audit log.
     pub route: String,
-    /// Whether allowed operations are audited too, as changes and reads of records are.
+    /// Whether allowed operations are written to the audit log, and not only denied ones. This is
+    /// set for requests that change something or that read record contents.
     pub audit_allowed: bool,
 }
 
@@ -73,8 +74,8 @@ impl Access {
         self.require_as(operation, resource, &what)
     }
 
-    /// Like [`Self::require`], but the error calls the resource `what`. Use it when the caller did
-    /// not supply the name.
+    /// Like [`Self::require`], but the error message describes the resource with the text `what`
+    /// instead of its name. Use it if the caller did not supply the name and must not learn it.
     pub(super) fn require_as(
         &self,
         operation: Operation,
@@ -129,14 +130,15 @@ impl Access {
         }
     }
 
-    /// Whether [`Self::allows`] may hide resources of this type. The result depends on the ACLs
-    /// alone: if it depended on what a list left out, a search by name would reveal what exists.
+    /// Whether the ACLs may hide some resources of this type from the caller's lists. The result
+    /// depends only on the ACLs, not on whether anything was actually hidden. Otherwise a caller
+    /// could search for a name and learn from this flag that the resource exists.
     pub(super) fn filters(&self, operation: Operation, resource_type: ResourceType) -> bool {
         self.is_enforced() && self.is_restricted(operation, resource_type)
     }
 
-    /// Whether the ACLs may refuse the operation on some resource of this type, even if they are
-    /// only audited.
+    /// Whether the ACLs may deny the operation on some resource of this type. This ignores audit
+    /// mode, in which denials are logged but not enforced.
     pub(super) fn is_restricted(&self, operation: Operation, resource_type: ResourceType) -> bool {
         if self.security.mode.is_none() {
             return false;

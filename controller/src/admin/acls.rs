@@ -86,8 +86,8 @@ pub(super) async fn delete(
         }
         parse_filter(filter)
     })?;
-    // Try the deletion on the current image first, so that a request that exceeds the limit deletes
-    // nothing.
+    // Simulate the deletion first, and go ahead only if every filter succeeds. That way a request
+    // that matches more ACLs than the limit allows deletes nothing.
     let mut results = security::delete_acls(&admin.quorum.image(), &filters).response;
     if !request.dry_run && results.iter().all(|result| result.outcome.is_ok()) {
         let CommandReply::DeleteAcls(decided) = admin.decide(Command::DeleteAcls(filters)).await?
@@ -191,7 +191,7 @@ fn parse_filter(filter: api::AclFilter) -> Result<AclFilter, Refusal> {
     })
 }
 
-/// Returns a page key that sorts as the binding does.
+/// Returns the pagination key of an ACL binding. Keys sort in the same order as bindings.
 fn key(acl: &AclBinding) -> String {
     format!(
         "{}\0{:02}{:02}{}\0{}\0{:02}{:02}",

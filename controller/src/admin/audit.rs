@@ -16,7 +16,8 @@ use super::extract::{NoParameters, Query};
 use super::{Admin, relay};
 use crate::quorum::{ControllerId, controller_name};
 
-/// The path below `/relay` at which a controller serves its own records to the active one.
+/// The path, below `/relay`, at which the active controller fetches another controller's audit
+/// records.
 pub(super) const OWN_PATH: &str = "/audit";
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
@@ -61,7 +62,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
     Json(report)
 }
 
-/// Serves this controller's records to another node.
+/// Serves this controller's audit records to another node.
 pub(super) async fn own(State(admin): State<Admin>) -> Json<Vec<AuditRecord>> {
     Json(admin.security.audit.recent_refusals())
 }

@@ -118,7 +118,8 @@ async fn alter(
     let is_unset = unset_keys.iter().any(|key| message.contains(key.as_str()));
     let set_at_fault = set_keys.iter().any(|key| message.contains(key.as_str()));
     Err(refused.in_field(match is_unset && !set_at_fault {
-        // The order of the keys is not preserved, so the index is known only for a single key.
+        // Point the error at the offending element of the request's `unset` array. The array's
+        // order has been lost by now, so that is possible only if it has one element.
         true if unset_keys.len() == 1 => "/unset/0".to_owned(),
         true => "/unset".to_owned(),
         false => config_pointer("/set", &set_keys, &message),
@@ -150,7 +151,8 @@ fn refuse_typos(
     Ok(())
 }
 
-/// An effective value, and the value that would apply without the requested resource's override.
+/// A config's effective value, and the value that it would fall back to if it were unset on the
+/// topic or cluster being described.
 type WithFallback = (EffectiveValue, Option<String>);
 
 fn of_topic(image: &MetadataImage, name: &str) -> Vec<WithFallback> {
@@ -158,8 +160,8 @@ fn of_topic(image: &MetadataImage, name: &str) -> Vec<WithFallback> {
     let with_fallback = values.map(|value| {
         let fallback = match value.read_only {
             true => value.value.clone(),
-            // No topic has an empty name, so this returns the default for topics without an
-            // override, in the key's own unit.
+            // Look up the key for a topic named "", which cannot exist. That gives the value that a
+            // topic without an override would get.
             false => image.effective_topic_value("", value.key.name),
         };
         (value, fallback)
@@ -188,8 +190,8 @@ fn entries(
     let entries = values.into_iter().map(|(value, fallback)| ConfigEntry {
         name: value.key.name.to_owned(),
         source: source(value.source),
-        // Use the key's own default, because synonyms such as `log.retention.hours` have other
-        // units.
+        // Report the default of this key itself. The default of a synonym such as
+        // `log.retention.hours` may be in another unit.
         default: value.key.default_value().map(str::to_owned),
         fallback,
         value: value.value,
@@ -233,7 +235,8 @@ mod tests {
         let of_the_topic = set(ConfigResource::Topic("t".to_owned()), "3");
         let of_the_cluster = set(ConfigResource::ClusterDefault, "2");
         let of_the_file = set(ConfigResource::ControllerFile, "4");
-        // Test case: the configs that are set, and the expected topic and cluster fallbacks.
+        // Each row has the config records to apply, and the value that `min.insync.replicas` is
+        // expected to fall back to if it is unset on the topic, and if it is unset on the cluster.
         let rows = [
             (vec![], "1", "1"),
             (vec![of_the_topic.clone()], "1", "1"),

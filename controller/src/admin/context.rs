@@ -44,8 +44,9 @@ impl RequestContext {
         CONTEXT.try_with(Clone::clone).unwrap_or_default()
     }
 
-    /// Records that the listener has accepted the caller. Only then is a change request logged, so
-    /// that nobody can fill the log without a login. Refused logins are in the audit log.
+    /// Marks the current request as authenticated. Requests that make changes are logged only if
+    /// they have this mark, so that nobody can flood the log without logging in. Refused logins go
+    /// to the audit log instead.
     pub(super) fn mark_authenticated() {
         let _ = CONTEXT.try_with(|it| it.is_authenticated.store(true, Ordering::Relaxed));
     }
@@ -94,8 +95,8 @@ pub(super) async fn scope(
     response
 }
 
-/// Rejects input that the handler would silently ignore, since the caller may have meant to set
-/// `dry_run`.
+/// Rejects input that the handler would silently ignore, such as query parameters on a POST.
+/// Otherwise a misplaced `dry_run` would result in a real change.
 pub(super) async fn reject_ignored_input(request: Request, next: Next) -> Response {
     match ignored(&request) {
         None => next.run(request).await,

@@ -18,8 +18,8 @@ pub(super) struct Listed<T> {
     pub missing_partitions: Vec<i32>,
 }
 
-/// Returns one page of the list `name`. Brokers apply `filter`, and this controller applies
-/// `wanted` if given.
+/// Returns one page of groups or transactions. `name` identifies the list in page tokens. `filter`
+/// is sent to the brokers, and `wanted`, if given, further filters their results here.
 pub(super) async fn list<T: Coordinated>(
     admin: &Admin,
     requested: &PageQuery,
@@ -47,7 +47,8 @@ pub(super) async fn list<T: Coordinated>(
         unreachable.extend(merged.unreachable);
         missing.extend(merged.missing);
         let is_all = merged.items.len() < batch_size;
-        // Items beyond `batch_size` may have gaps, because each broker stops at that limit.
+        // Use only the first `batch_size` merged items. Each broker returned at most that many, so
+        // further on in the sort order some items may be missing.
         for (name, item) in merged.items.into_iter().take(batch_size) {
             query.after = name;
             if wanted.as_ref().is_none_or(|wanted| wanted(&item)) {

@@ -60,8 +60,8 @@ pub(super) async fn elect(
     let is_unclean = request.kind == ElectionType::Unclean;
     let mut known = BTreeMap::new();
     if is_unclean {
-        // Read the old leaders' last reports first, because the new leaders' reports will replace
-        // them.
+        // Before the election, save the offsets that the old leaders last reported. They are needed
+        // to estimate the data loss, and the new leaders' reports will overwrite them in the cache.
         let image = admin.quorum.image();
         for named in request.partitions.iter().flatten() {
             let topic_id = image.topic(&named.topic).map(|topic| topic.id);
@@ -181,7 +181,8 @@ async fn estimate_losses(
     }
 }
 
-/// Computes the known loss when a log ending at `start` replaces the log last described by `known`.
+/// Estimates how many records an unclean election lost. `start` is the new leader's log end offset
+/// when it took over, `known` is the old leader's last report, and `ms_ago` is that report's age.
 fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>) -> Loss {
     let known_end_offset = known.and_then(|known| known.log_end_offset);
     let known_high_watermark = known.and_then(|known| known.high_watermark);
@@ -271,7 +272,7 @@ mod tests {
                 Some(0),
                 "has all that was known 43 s ago",
             ),
-            // A broker's report may be inconsistent.
+            // Absurd offsets from a broker must not overflow the computation.
             (
                 Some(i64::MIN),
                 Some(report(Some(i64::MAX), Some(0))),

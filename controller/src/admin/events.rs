@@ -172,7 +172,8 @@ fn stream(
         .into_response())
 }
 
-/// Applies the current ACLs and credentials to a stream, which can outlive those it started with.
+/// Returns the callback that filters an event stream. It checks the caller's login and ACLs again
+/// on each call, because they can change while the stream is open.
 fn authorizer(admin: Admin, mut access: Access) -> Authorize {
     Box::new(move |events| {
         access.image = admin.quorum.image();
@@ -181,7 +182,8 @@ fn authorizer(admin: Admin, mut access: Access) -> Authorize {
     })
 }
 
-/// Whether the caller could also learn what an event says by describing its resource.
+/// Whether the caller may see an event. That takes the same permissions as describing the resource
+/// that the event is about.
 fn is_visible(access: &Access, event: &kuorum_metadata::Event) -> bool {
     let configs_of = |resource: Resource<'_>| access.allows(Operation::DescribeConfigs, resource);
     let topic = event.topic.as_deref();
@@ -214,7 +216,7 @@ fn is_visible(access: &Access, event: &kuorum_metadata::Event) -> bool {
         }
 }
 
-/// Whether [`is_visible`] may refuse some event.
+/// Whether the caller's ACLs may cause [`is_visible`] to hide any events.
 fn hides_events(access: &Access) -> bool {
     let (topic, group) = (ResourceType::Topic, ResourceType::Group);
     !access.allows(Operation::DescribeConfigs, Resource::CLUSTER)

@@ -24,13 +24,15 @@ struct Policy {
     /// The hosts that `Origin` may name when it differs from `Host`.
     origins: Vec<String>,
     any_host: bool,
-    /// Whether `Host` may be any IP address. DNS rebinding needs a name.
+    /// Whether `Host` may be any IP address. This is safe from DNS rebinding, which works only with
+    /// host names.
     any_address: bool,
-    /// Whether a page on another loopback port may send requests.
+    /// Whether to accept requests from web pages served on another port of the loopback interface.
     loopback_origins: bool,
 }
 
-/// Middleware of the admin listener.
+/// Middleware of the admin listener: rejects requests whose `Host` or `Origin` header is not
+/// accepted.
 pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Next) -> Response {
     let config = &admin.config;
     let is_open = config.admin.is_open();
@@ -66,8 +68,8 @@ pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Ne
     }
 }
 
-/// Middleware that checks the `Host` and `Origin` of forwarded requests, because on an open cluster
-/// a web page could reach those routes too.
+/// Middleware that checks the `Host` and `Origin` of requests forwarded by other controllers. In a
+/// cluster without authentication, a web page could otherwise call those routes directly.
 pub(super) async fn check_relayed(
     State(admin): State<Admin>,
     request: Request,
@@ -158,7 +160,8 @@ impl Policy {
         self.any_host || parse(authority).is_some_and(accepts)
     }
 
-    /// An origin may differ from `Host`, since a proxy may rewrite `Host`.
+    /// Whether a request's `Origin` is accepted. It must equal `Host` or name an allowed host. The
+    /// second case is needed behind a proxy that rewrites `Host`.
     fn accepts_origin(&self, origin: &str, host: Option<&str>) -> bool {
         let Some(authority) = origin
             .strip_prefix("http://")
@@ -206,7 +209,8 @@ mod tests {
             any_address,
             loopback_origins,
         };
-        // An open listener on loopback, an exposed open listener, and an authenticated one.
+        // The policies of three listeners: one without authentication on loopback, one without
+        // authentication that other machines can reach, and one with authentication.
         let policies = [
             policy(false, false, true),
             policy(true, true, false),

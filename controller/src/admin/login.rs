@@ -40,7 +40,8 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Whether the login still holds. Responses that stay open check this repeatedly.
+    /// Whether the caller's credentials or session are still valid. Streaming responses check this
+    /// repeatedly.
     pub(super) fn is_current(&self, admin: &Admin) -> bool {
         let security = &admin.security;
         let is_live = |session: &Arc<Session>| {
@@ -107,8 +108,9 @@ pub(super) async fn authenticate(
     next.run(Request::from_parts(head, body)).await
 }
 
-/// Middleware of the quorum listener: takes the caller from the forwarding controller's headers.
-/// Controllers from before authentication send none, and their clients are anonymous.
+/// Middleware for admin requests forwarded by another controller: reads the original caller's
+/// identity from the headers. Releases that predate authentication send no such headers, so their
+/// callers count as anonymous.
 pub(super) async fn forwarded(
     Extension(peer): Extension<Peer>,
     mut request: Request,
@@ -153,7 +155,8 @@ pub(super) fn users(
     move |user: &str, mechanism| image.scram_credential(user, mechanism).cloned()
 }
 
-/// Browsers send a host's cookies to all of its ports, so each controller has its own name.
+/// Returns the name of the session cookie. It includes the node id, because browsers share cookies
+/// between the ports of a host, and several controllers may run on one host.
 pub(super) fn cookie_name(admin: &Admin) -> String {
     format!("kuorum_session_{}", admin.config.node_id)
 }

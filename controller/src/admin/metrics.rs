@@ -26,7 +26,7 @@ const MAX_APPLY_LAG: i64 = 1_000;
 /// The label for metrics broken down by `acks.durability`.
 const LABEL_DURABILITY: &str = "acks_durability";
 
-/// One label whose name and value are known.
+/// A metric label set that has a single label, with a static name and value.
 type Label = [(&'static str, &'static str); 1];
 
 /// Registers one gauge per row: `name = value, help;`.
@@ -122,7 +122,8 @@ pub(super) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
         "kafka_server_snapshotemitter_latestsnapshotgeneratedagems" = snapshot.and_then(|it| it.as_of).map(age),
             "The age of the last record in the latest snapshot; absent unless this process wrote the snapshot";
     }
-    // Chaos tests compare the digest across processes. It is too expensive for production scrapes.
+    // Chaos tests compare this digest of the metadata across processes. It is too expensive to
+    // compute on every scrape in production.
     #[cfg(feature = "chaos")]
     register_gauge(
         &mut registry,
@@ -153,7 +154,8 @@ fn register_durability(registry: &mut Registry, image: &MetadataImage) {
     );
     let [flushed, page_cache] = [durability::FLUSHED, durability::PAGE_CACHE].map(|value| {
         let label = [(LABEL_DURABILITY, value)];
-        // Create both series, so that zero counts are exported too.
+        // Create the topic count and the partition count for this label up front, so that they are
+        // exported even if they are zero.
         (
             topics.get_or_create_owned(&label),
             partitions.get_or_create_owned(&label),

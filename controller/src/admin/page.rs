@@ -9,8 +9,8 @@ use kuorum_admin_api::{MAX_PAGE_SIZE, Page, PageQuery, PlaceQuery};
 
 use super::problem::{ApiError, ProblemCode};
 
-/// One page of `items`, which are in the order of their keys. `list` is the list's name, filters
-/// included.
+/// Returns the requested page of `items`, which must be sorted by key. `list` names the list and
+/// its filters, so that a page token is valid only for the same query.
 pub(super) fn page<T>(
     query: &PageQuery,
     list: &str,
@@ -80,7 +80,7 @@ pub(super) fn after(query: &PageQuery, list: &str) -> Result<Option<String>, Api
         .transpose()
 }
 
-/// A number as a key that sorts like the number.
+/// Zero-pads a number to make a pagination key whose string order matches numeric order.
 pub(super) fn number_key(number: i32) -> String {
     format!("{number:010}")
 }

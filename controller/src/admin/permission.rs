@@ -36,9 +36,11 @@ pub(super) enum Permission {
     Group(Operation),
     /// Requires the operation on the transactional id in the path's `{id}`.
     TransactionalId(Operation),
-    /// Requires the operation on the topic of the salvaged item in the path's `{id}`.
+    /// Requires the operation on the topic that a salvaged item (records saved from truncation)
+    /// came from. The path's `{id}` names the item.
     Salvage(Operation),
-    /// Any login. The handler leaves out the items for which the caller lacks this permission.
+    /// Any authenticated caller may use the route, but the handler omits the items for which the
+    /// caller lacks the named permission.
     Filtered(&'static str),
     /// The resource is named in the body, so the handler checks this permission.
     InBody(&'static str),
@@ -110,8 +112,9 @@ pub(super) async fn check(
         Permission::Salvage(operation) => {
             let id = parameter(&mut head, "id").await?;
             let topic = salvage::topic_of(&admin, &access.image, &id).await;
-            // If the item has no known topic, require the right on all topics, so that other
-            // callers cannot learn which ids exist.
+            // If the salvaged item does not exist or its topic is unknown, require the permission
+            // on all topics. Callers without it then get the same denial whether or not the item
+            // exists.
             let topic = Resource::topic(topic.as_deref().unwrap_or(WILDCARD));
             access.require_as(operation, topic, "the topic of this item")?;
         }

@@ -76,7 +76,8 @@ pub(super) async fn patch(
         .matching(&all)
         .find(|quota| *quota.0 == entity);
     let mut values = stored.map(|quota| quota.1.clone()).unwrap_or_default();
-    // Apply the changes to the response, because after a dry run the image does not hold them.
+    // Compute the response by applying the changes to the stored quota, because after a dry run the
+    // metadata does not contain them.
     for (key, value) in changes {
         match value {
             Some(value) => values.insert(key, value),

@@ -52,7 +52,8 @@ pub(super) async fn list(
             })
             .map(move |(index, _)| (topic, *index))
     });
-    // The NUL separator sorts before every character allowed in a topic name.
+    // The pagination key is the topic, a NUL and the partition. NUL sorts before every character of
+    // a topic name, so keys sort by topic first.
     let Page {
         items,
         next_page_token,
@@ -207,8 +208,8 @@ fn wanted(
                     None => refused,
                 }
             })?;
-            // Include partitions already moving to their target, because the throttle may have
-            // changed.
+            // Keep the partitions whose replicas would change. Also keep those already being
+            // reassigned to the planned replicas, because the request may change their throttle.
             let moves = |one: &reassignment::Planned| {
                 one.now != one.replicas || is_moving(image, &one.topic, one.partition)
             };
@@ -288,7 +289,8 @@ fn view(
     survey: Option<&Survey>,
 ) -> Reassignment {
     let found = survey.and_then(|survey| survey.reports.get(&index));
-    // A cached report from a former leader does not reflect current progress.
+    // Use only a fresh report. One that has an age comes from the cache, was made by a former
+    // leader, and does not show current progress.
     let report = found.and_then(|(report, age)| age.is_none().then_some(report));
     let end = report.and_then(|report| report.log_end_offset);
     let progress = partition.adding_replicas.iter().map(|broker| {

@@ -1,5 +1,6 @@
-//! `GET /salvage`, `/salvage/{id}`, its records and its raw batches; `POST /salvage/{id}/replay`;
-//! `DELETE`.
+//! The admin API's `/salvage` routes, which list, read, replay and delete salvaged items. A
+//! salvaged item is a copy of the records that a replica had to truncate after an unclean election.
+//! Replaying it produces those records into a topic.
 //!
 //! Invariant: broker queries have timeouts, and responses list the brokers that did not respond. A
 //! finished replay is not repeated: later requests get its result.
@@ -64,8 +65,9 @@ pub(super) async fn list(
         ));
     }
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
-    // One extra item shows whether there is a next page. Brokers cannot filter, so a filtered list
-    // requests full pages.
+    // How many items to request from each broker at a time. Normally that is the page size plus
+    // one, to learn whether there is a next page. If this controller will filter some out, request
+    // the maximum.
     let at_once = match location.is_some() || is_filtered {
         true => MAX_PAGE_SIZE,
         false => (size + 1).min(MAX_PAGE_SIZE),
@@ -75,7 +77,8 @@ pub(super) async fn list(
         let survey = admin.broker_client.salvage(&image, &after, at_once).await;
         unreachable.extend(survey.unreachable);
         let is_all = survey.items.len() < at_once;
-        // Items beyond `at_once` may have gaps, because each broker stops at that limit.
+        // Use only the first `at_once` merged items. Each broker returned at most that many, so
+        // further on in the sort order some items may be missing.
         for (id, mut namesakes) in survey.items.into_iter().take(at_once) {
             after.clone_from(&id);
             namesakes.retain(|held| {
@@ -91,7 +94,8 @@ pub(super) async fn list(
         }
     }
     let causes = causes(&admin);
-    // Items stored under the same id stay on one page.
+    // Paginate by the id that brokers store an item under. Different items can share that id, and
+    // they must stay on one page.
     let page = page(&asked, &list, found.into_iter(), |(id, _)| id.clone())?;
     let items = page.items.into_iter().flat_map(|(_, namesakes)| namesakes);
     Ok(Json(SalvagePage {
@@ -125,7 +129,8 @@ pub(super) async fn get(
     }))
 }
 
-/// Returns the name of an item's topic. If the topic has been deleted, only brokers know it.
+/// Returns the name of the topic that a salvaged item came from. If the topic has been deleted, the
+/// name is fetched from the brokers that hold the item.
 pub(super) async fn topic_of(admin: &Admin, image: &MetadataImage, id: &str) -> Option<String> {
     match image.topic_by_id(parse(id).ok()?.topic_id) {
         Some(topic) => Some(topic.name.clone()),
@@ -133,7 +138,7 @@ pub(super) async fn topic_of(admin: &Admin, image: &MetadataImage, id: &str) -> 
     }
 }
 
-/// Looks up an item on the brokers. Also returns the brokers that did not respond.
+/// Looks up a salvaged item on the brokers. Also returns the brokers that did not respond.
 async fn find(
     admin: &Admin,
     image: &MetadataImage,
@@ -166,7 +171,8 @@ async fn find(
     }
 }
 
-/// Parses an item id into the id that brokers store it under.
+/// Parses a salvaged item's id from the API into the id that brokers store it under, which has no
+/// leader epoch suffix.
 fn parse(id: &str) -> Result<ItemId, ApiError> {
     // Treat a malformed id as not found.
     stored_as(id).parse().map_err(|_| missing(id, &[]))
@@ -416,7 +422,8 @@ async fn replay_into(
         })?,
         (None, Some(topic)) => topic,
         (None, None) => {
-            // Report a missing item before a missing topic.
+            // If the salvaged item does not exist either, return that error rather than the one
+            // about the deleted topic.
             found?;
             return Err(ApiError::kafka(
                 ErrorCode::UnknownTopicId,
@@ -427,7 +434,8 @@ async fn replay_into(
     };
     let held = match found {
         Ok((held, _)) => held,
-        // A finished replay is still reported after the item is gone.
+        // No broker has the salvaged item. If it was replayed into this topic before it was
+        // deleted, return that result rather than an error.
         Err(missing) => {
             let known = image.salvage_replay(id, target.id);
             let done = known.filter(|known| known.replayed.is_some());
@@ -470,7 +478,8 @@ async fn replay_into(
         Ok(progress) => progress,
         Err(error) => {
             let why = error.to_string();
-            // Stop only a replay that this request started. An earlier one stays queued.
+            // The replay could not start. If this request created it, mark it as stopped. If an
+            // earlier request did, leave it to be resumed later.
             if begins {
                 let reached = reserved.acknowledged;
                 admin.replays.give_up(&name, target.id, reached, &why).await;

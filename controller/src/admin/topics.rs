@@ -210,7 +210,8 @@ pub(super) async fn add_partitions(
             _ => refused,
         })
     };
-    // Validate first, so that the caller is not asked to confirm an impossible change.
+    // Do a dry run first, so that the caller is not asked to confirm a change that would fail
+    // anyway.
     run(true).await?;
     let report = AddPartitionsReport {
         topic: name.clone(),
@@ -237,9 +238,11 @@ pub(super) async fn add_partitions(
     Ok(Json(report))
 }
 
-/// The share of keys whose hash modulo `after` is not their hash modulo `before`.
+/// Returns the fraction of record keys that hash to a different partition when the partition count
+/// grows from `before` to `after`.
 ///
-/// Of every lcm(before, after) hashes in a row, exactly the first `before` keep their partition.
+/// Of each run of lcm(before, after) consecutive hash values, exactly `before` keep their
+/// partition.
 fn keys_moved(before: i32, after: i32) -> f64 {
     if before < 1 || after <= before {
         return 0.0;

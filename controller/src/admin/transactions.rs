@@ -60,7 +60,8 @@ pub(super) async fn list(
                 && ids.matches(&item.id)
                 && state.is_none_or(|state| state == item.state)
         });
-    // The API documentation limits numbers to the `i64` range.
+    // `open_for_ms` is parsed as unsigned, but the API is documented to accept only numbers that
+    // fit in an `i64`.
     if query
         .open_for_ms
         .is_some_and(|ms| i64::try_from(ms).is_err())

@@ -254,7 +254,9 @@ mod tests {
 
     use super::*;
 
-    /// A broker's response: its groups with their generations, partitions, and unreachable leaders.
+    /// One broker's response, or `None` if it did not respond. The parts are its groups with their
+    /// generations, the `__consumer_offsets` partitions that it covers, and the brokers that it
+    /// could not reach.
     type Reported<'a> = Option<(&'a [(&'a str, i32)], &'a [i32], &'a [i32])>;
 
     fn coordinated(reported: Reported<'_>) -> Option<CoordinatorPage<Group>> {
@@ -297,7 +299,8 @@ mod tests {
                 &[2],
                 &[1],
             ),
-            // Broker 1 is still loading a partition and could not reach a leader.
+            // No broker reports on partition 2, which broker 1 is still loading, so it is listed as
+            // missing. Broker 1 could not reach broker 3, so that is listed as unreachable.
             (
                 [Some((&[], &[0], &[3])), Some((&[], &[1], &[]))],
                 &[],

@@ -34,7 +34,8 @@ pub struct Hanging {
     pub missing: BTreeSet<PartitionIndex>,
 }
 
-/// The coordinators' responses, in query order.
+/// What the transaction coordinators know about a list of producers. `of` has one element per
+/// producer, in the order of the query.
 struct Holders {
     of: Vec<Option<ProducerTransaction>>,
     unreachable: BTreeSet<BrokerId>,
@@ -178,7 +179,8 @@ impl BrokerClient {
                 holders.missing.remove(&partition);
             }
             for (known, reported) in holders.of.iter_mut().zip(result.items) {
-                // While coordination moves, two coordinators may report the same producer.
+                // While a transactional id moves between coordinators, both may report its
+                // producer. Prefer a report that says that the transaction includes the partition.
                 if reported
                     .as_ref()
                     .is_some_and(|reported| reported.includes_partition)
@@ -278,7 +280,8 @@ mod tests {
                 holder("it's", "Ongoing", Some(9 * MINUTE), true),
                 Some(r"abort -- 'it'\''s'"),
             ),
-            // The outcome is decided, so the coordinator retries the marker until it is written.
+            // A transaction in `PrepareCommit` is not hanging, however old it is: the coordinator
+            // retries the commit marker until it is written.
             (holder("a", "PrepareCommit", Some(9 * MINUTE), true), None),
         ] {
             let location = "--topic t --partition 0 --start-offset 7";

@@ -62,7 +62,7 @@ mod tests {
                 limit: 500,
                 advice: "raise max.connections".to_owned(),
             };
-            // An older broker does not have the route.
+            // An older broker lacks the route that reports listeners, and answers 404.
             [
                 (BrokerId(1), QueryResult::NotFound),
                 (BrokerId(2), QueryResult::Found(vec![listener])),

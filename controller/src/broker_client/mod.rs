@@ -88,7 +88,7 @@ impl BrokerClient {
         }
     }
 
-    /// Asks the leaders of some partitions of one topic about them.
+    /// Fetches the current state of some partitions of one topic from their leaders.
     pub async fn survey(
         &self,
         image: &MetadataImage,

@@ -1,7 +1,8 @@
-//! Queries brokers for salvaged items.
+//! Queries brokers for salvaged items: copies of the records that a replica had to truncate after
+//! an unclean election.
 //!
-//! Invariant: among copies of the same records, the longest is listed and read. Different records
-//! under the same id form a separate item.
+//! Invariant: if several brokers have copies of the same records, the longest copy is listed and
+//! read. Copies that have the same id but different records are listed as separate items.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,13 +28,14 @@ use super::{BrokerClient, QueryResult};
 /// Timeout for reading a page of an item's content, longer than that of other requests.
 const CONTENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A salvaged item, described by its longest copy.
+/// A salvaged item (records saved from truncation) and the brokers that hold it. If their copies
+/// differ in length, this describes the longest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocatedItem {
     /// The item. Its `brokers` field lists every broker with a copy.
     pub item: SalvageItem,
-    /// The id that brokers store the item under. Equals the item's id unless different records
-    /// share that id.
+    /// The id that brokers store the item under. The id shown in the API is the same, unless
+    /// several different items share this one. Then the API adds a suffix to tell them apart.
     pub stored_as: String,
     /// The brokers that hold a longest copy.
     pub holders: Vec<BrokerId>,
@@ -42,8 +44,9 @@ pub struct LocatedItem {
 /// The salvaged items that the brokers reported.
 #[derive(Clone, Debug, Default)]
 pub struct SalvageSurvey {
-    /// Items by stored id. An id has several if replicas lost different records at the same offsets
-    /// in one unclean election. Their ids then end with the leader epoch of the last record.
+    /// The items, keyed by the id that brokers store them under. Several items share a stored id if
+    /// replicas lost different records at the same offsets in one unclean election. The API then
+    /// tells them apart by appending the leader epoch of each one's last record.
     pub items: BTreeMap<String, Vec<LocatedItem>>,
     /// The brokers that did not respond.
     pub unreachable: BTreeSet<BrokerId>,
@@ -72,7 +75,8 @@ impl SalvageSurvey {
     fn of(copies: Vec<(BrokerId, SalvageItem)>, unreachable: BTreeSet<BrokerId>) -> Self {
         let length = |item: &SalvageItem| (item.end_offset, item.records);
         let mut copies = copies;
-        // Sort the longest first, so that each shorter copy joins the one it is a prefix of.
+        // Sort the longest copies first. A shorter copy can then be merged into the already listed
+        // item that it is a prefix of.
         copies.sort_by_key(|(broker, item)| (Reverse(length(item)), *broker));
         let mut items: BTreeMap<String, Vec<LocatedItem>> = BTreeMap::new();
         for (broker, item) in copies {
@@ -106,7 +110,8 @@ impl SalvageSurvey {
         Self { items, unreachable }
     }
 
-    /// Takes the item stored as `stored_as` whose records match `history`.
+    /// Removes and returns the salvaged item with the id `stored_as` whose offsets and leader
+    /// epochs match `history`.
     pub fn take(&mut self, stored_as: &str, history: &SalvageHistory) -> Option<LocatedItem> {
         let same_id = self.items.remove(stored_as)?;
         let mut same = same_id.into_iter();
@@ -184,7 +189,7 @@ impl BrokerClient {
         (deleted, unreachable)
     }
 
-    /// A page of an item's records, from one of its holders.
+    /// Fetches a page of a salvaged item's records from one of the brokers that hold it.
     pub async fn salvaged_records(
         &self,
         image: &MetadataImage,
@@ -202,7 +207,7 @@ impl BrokerClient {
         serde_json::from_slice(&bytes).ok()
     }
 
-    /// Some of an item's raw batches, from one of its holders.
+    /// Fetches a byte range of a salvaged item's raw batches from one of the brokers that hold it.
     pub async fn salvaged_bytes(
         &self,
         image: &MetadataImage,
@@ -218,7 +223,8 @@ impl BrokerClient {
             .await
     }
 
-    /// Records of an item as a batch of `producer`, from one of its holders; empty at the end.
+    /// Fetches a salvaged item's records, from index `from` on, as one batch with the given
+    /// producer id. The result is empty if no records are left.
     pub async fn salvaged_batch(
         &self,
         image: &MetadataImage,
@@ -255,7 +261,7 @@ impl BrokerClient {
             .await
     }
 
-    /// Fetches item content from the first holder that responds.
+    /// Fetches a salvaged item's content from the first broker that holds it and responds.
     async fn content(
         &self,
         image: &MetadataImage,
@@ -278,7 +284,8 @@ impl BrokerClient {
 mod tests {
     use super::*;
 
-    /// Copies that start at offset 10: each one's broker, end offset and epoch start offsets.
+    /// Test input: brokers' copies of a salvaged item, all starting at offset 10. Each has the
+    /// broker id, the end offset, and pairs of leader epoch and start offset.
     type Copies<'a> = &'a [(i32, i64, &'a [(i32, i64)])];
     /// An item's id, end offset, brokers with any copy, and brokers with a longest copy.
     type Shown<'a> = (&'a str, i64, &'a [i32], &'a [i32]);
@@ -316,12 +323,14 @@ mod tests {
                 ],
                 &[("a", 30, &[1, 2, 3], &[2])],
             ),
-            // A later leader continued from the end of the shorter copy.
+            // The longer copy continues the shorter one in a later leader epoch, so they form one
+            // item.
             (
                 &[(1, 20, &[(3, 10)]), (2, 30, &[(3, 10), (4, 20)])],
                 &[("a", 30, &[1, 2], &[2])],
             ),
-            // Two leaders wrote at the same offsets, one after the other.
+            // The copies cover the same offsets in different leader epochs, so they form two items,
+            // each with its epoch appended to the id.
             (
                 &[(1, 200, &[(3, 10)]), (2, 180, &[(5, 10)])],
                 &[("a.3", 200, &[1], &[1]), ("a.5", 180, &[2], &[2])],

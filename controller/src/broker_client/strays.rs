@@ -1,4 +1,5 @@
-//! Asks the brokers for their stray logs.
+//! Asks the brokers for their stray logs: partition logs that they no longer use but have kept on
+//! disk.
 
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::rpc::internal::{PATH_STRAYS, StrayLog};
@@ -7,7 +8,8 @@ use kuorum_protocol::BrokerId;
 use super::{BrokerClient, QueryResult};
 
 impl BrokerClient {
-    /// The stray logs of the unfenced brokers that answer.
+    /// Returns the logs that unfenced brokers no longer use but have kept on disk. Brokers that do
+    /// not answer are left out.
     pub async fn strays(&self, image: &MetadataImage) -> Vec<(BrokerId, StrayLog)> {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
         let request = |http: &str| self.client.get(http, PATH_STRAYS);

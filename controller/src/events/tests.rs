@@ -87,7 +87,8 @@ async fn next(frames: &mut Frames) -> String {
     String::from_utf8(chunk.to_vec()).unwrap()
 }
 
-/// The ids in a chunk, as offsets of their entries.
+/// Returns, for each event id in a chunk of the stream, the offset of the metadata entry that
+/// caused the event.
 fn offsets(chunk: &str) -> Vec<i64> {
     let ids = chunk.lines().filter_map(|line| line.strip_prefix("id: "));
     ids.map(|id| EventId(id.parse().unwrap()).offset())
@@ -108,7 +109,8 @@ async fn a_reader_sees_every_event_once_and_goes_on_elsewhere() {
     assert_eq!(offsets(&chunk), [3]);
     let last: i64 = chunk.lines().next().unwrap()[4..].parse().unwrap();
 
-    // The stream resumes on another controller, which has applied fewer of the same entries so far.
+    // The client reconnects to a controller that lags behind the first one. It must get only the
+    // events that it has not seen yet.
     there.happen(3);
     let mut frames = there.read(last, None);
     next(&mut frames).await;
@@ -143,7 +145,7 @@ async fn a_silent_stream_says_that_it_is_there_and_where_it_is() {
     let mut frames = story.read(0, Some("a"));
     next(&mut frames).await;
     assert_eq!(offsets(&next(&mut frames).await), [0, 1]);
-    // Entries that the filter excludes do not delay the heartbeat.
+    // Events that the stream's filter drops must not postpone its keep-alive comment.
     let begun = tokio::time::Instant::now();
     let beat = next(&mut frames);
     tokio::pin!(beat);

@@ -32,7 +32,7 @@ pub(super) struct Campaign {
 /// This member's state, as read from openraft.
 struct MemberState {
     state: ServerState,
-    /// One set of voters, or two while the membership changes.
+    /// The voters: one set normally, or the old and the new set during a membership change.
     voters: Vec<Vec<ControllerId>>,
     others: Vec<(ControllerId, Voter)>,
     view: View,

@@ -17,7 +17,7 @@ pub(crate) struct Kind {
     pub name: &'static str,
     /// The first word of the file's header.
     pub magic: &'static str,
-    /// The newest format known here.
+    /// The newest format version of the file that this build can read.
     pub version: u16,
 }
 

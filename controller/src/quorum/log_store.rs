@@ -39,8 +39,8 @@ const READ_BUDGET: usize = 256 * 1024;
 const TAIL_BYTES: usize = 4 * 1024 * 1024;
 /// The log's subdirectory. It has Kafka's name so that Kafka's tools recognize it.
 const LOG_DIRECTORY: &str = "__cluster_metadata-0";
-/// How often the durable end is checkpointed. Corruption in entries newer than the checkpoint looks
-/// like a torn write.
+/// How often to write down the durable end, the index below which the log is known to be fsynced.
+/// Recovery cannot tell corruption beyond the last written value from a torn write.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// Appended to errors when a controller has lost data that it acknowledged.
 const CANNOT_REJOIN: &str = "This controller cannot rejoin the quorum";
@@ -72,7 +72,7 @@ struct Stored {
     payload: openraft::EntryPayload<TypeConfig>,
 }
 
-/// The log and the vote. A clone is the same log.
+/// openraft's storage for the Raft log and vote. Clones share the same underlying log.
 pub struct LogStore<D: Dir> {
     shared: Arc<Shared<D>>,
     covered: Covered,
@@ -100,7 +100,8 @@ struct Shared<D: Dir> {
     supervisor: Supervisor,
 }
 
-/// The channel to the writer. It is almost always empty, because openraft awaits each call.
+/// The channel that carries write jobs to the log's writer thread or task. It is almost always
+/// empty, because openraft waits for each write before it issues the next.
 enum Jobs {
     Thread(mpsc::Sender<Job>),
     Task(UnboundedSender<Job>),
@@ -121,7 +122,8 @@ struct State<D: Dir> {
     vote: Option<Vote>,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// The durable end as last checkpointed.
+    /// The index last written to the `durable-end` file. All entries below it are known to be
+    /// fsynced.
     marked: u64,
     tail: Tail,
 }
@@ -138,17 +140,18 @@ enum Job {
     Truncate(u64, oneshot::Sender<io::Result<()>>),
     /// Removes the entries up to and including this one.
     Purge(LogId, oneshot::Sender<io::Result<()>>),
-    /// Checkpoints the durable end.
+    /// Writes the index up to which the log is fsynced to the `durable-end` file.
     Mark(oneshot::Sender<io::Result<()>>),
 }
 
 impl<D: Dir> LogStore<D> {
-    /// Opens the log in `dir` and starts its writer. Entries beyond the snapshot in `covered` are
-    /// never purged.
+    /// Opens the log in `dir` and starts its writer. `covered` tracks the last entry of the
+    /// snapshot on disk, and later entries are never purged.
     ///
     /// # Errors
-    /// If a file is unreadable, corrupt or of a newer format. Corruption below the durable end is
-    /// never repaired by truncation, because those entries may have been acknowledged.
+    /// If a file is unreadable, corrupt or of a newer format. Corruption in entries that are known
+    /// to have been fsynced is never repaired by truncation, because they may have been
+    /// acknowledged.
     pub(super) fn open(
         dir: D,
         clock: Clock,
@@ -180,13 +183,14 @@ impl<D: Dir> LogStore<D> {
         if log_dir.create()? {
             log_dir.sync_parent()?;
         }
-        // When a snapshot replaces a shorter log, the purge point is written before the log is
-        // reset. After a power failure in between, the log is valid but ends before its start
-        // offset.
+        // Recover from the log start, or from the last known fsynced index if that is lower. It can
+        // be lower after a power failure during a snapshot install: the new log start is written to
+        // disk first, and the old, shorter log is reset only afterwards.
         let sure = start.min(Offset(marked as i64));
         let known = CheckpointedState {
             log_start: sure,
-            // The log is short, so recovery checks all of it.
+            // Have recovery verify the log from its start. That is cheap, because snapshots keep
+            // the log short.
             recovery_point: sure,
             high_watermark: sure,
             ..CheckpointedState::default()
@@ -208,11 +212,13 @@ impl<D: Dir> LogStore<D> {
                 "the metadata log is damaged at {at} ({reason}): the removed part is kept in files \
                  named .damaged. {CANNOT_REJOIN}"
             );
-            // Persist the error, because the truncated log would look valid on the next start.
+            // Write the error to a file, so that later starts fail too. Recovery has already cut
+            // off the corrupt part, so the log would look valid next time.
             DAMAGE.write_json(&dir, &damage)?;
             return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
         }
-        // Entries below the log start are in a snapshot, so they cannot be missing.
+        // Fail if the log ends before the index that was known to be fsynced (`marked`), unless the
+        // missing entries are all below the log start and therefore in a snapshot.
         let end = log.end_offset();
         if (end.0 as u64) < marked && Offset(marked as i64) > start {
             return Err(io::Error::new(
@@ -244,8 +250,9 @@ impl<D: Dir> LogStore<D> {
                 ),
             ));
         }
-        // Only the first entry is stored before the first vote. A longer log without a vote file
-        // means the vote was lost, and this member could vote twice.
+        // A Raft member writes only its initial membership entry before it first votes. A longer
+        // log without a vote file therefore means that the vote was lost, and this member could
+        // vote twice in one term.
         if vote.is_none() && log.end_offset() > Offset(1) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -305,8 +312,8 @@ impl<D: Dir> LogStore<D> {
         }
     }
 
-    /// Checkpoints the durable end immediately, so that a clean shutdown leaves no unconfirmed
-    /// entries.
+    /// Writes the index up to which the log is fsynced to the `durable-end` file now, rather than
+    /// at the next interval. After a clean shutdown the file then covers the whole log.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -329,7 +336,7 @@ impl<D: Dir> LogStore<D> {
         state.vote.is_none() && state.last.is_none()
     }
 
-    /// The last entry, be it stored or in a snapshot.
+    /// Returns the id of the last entry, whether it is still in the log or only in a snapshot.
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
         self.shared.state.lock().last
     }
@@ -366,7 +373,7 @@ struct Writer<D: Dir> {
     shared: Weak<Shared<D>>,
     timer: Clock,
     supervisor: Supervisor,
-    /// When the next checkpoint of the durable end is due.
+    /// When to next write the log's fsynced end index to the `durable-end` file.
     due: Monotonic,
 }
 
@@ -548,7 +555,7 @@ fn flush<D: Dir>(state: &Mutex<State<D>>) -> io::Result<()> {
     Ok(())
 }
 
-/// Checkpoints the durable end if it has changed.
+/// Writes the index up to which the log is fsynced to the `durable-end` file, if it has changed.
 fn mark<D: Dir>(dir: &D, state: &Mutex<State<D>>) -> io::Result<()> {
     let (point, durable) = {
         let state = state.lock();
@@ -573,8 +580,8 @@ fn truncate<D: Dir>(dir: &D, state: &Mutex<State<D>>, from: u64) -> io::Result<(
         if from >= state.log.end_offset().0 as u64 {
             return Ok(());
         }
-        // Lower the checkpoint first, so that the next start does not mistake the truncation for
-        // data loss.
+        // Before truncating, lower the fsynced end index that is stored on disk. Otherwise the next
+        // start would find the log shorter than that index, and report data loss.
         if from < state.marked {
             DURABLE.write_json(dir, &from)?;
             state.marked = from;
@@ -722,8 +729,8 @@ impl Tail {
         }
     }
 
-    /// The entries of `from..until` within the budget, at least one; `None` if `from` is older than
-    /// the tail.
+    /// Returns cached entries from the range `from..until`, up to `budget` bytes but at least one.
+    /// Returns `None` if `from` is older than the oldest cached entry.
     fn read(&self, from: u64, until: u64, budget: usize) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.0.log_id.index;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;

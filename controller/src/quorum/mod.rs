@@ -49,9 +49,9 @@ pub use voters::Probe;
 use campaign::Campaign;
 use types::{LogId, Metrics, Raft};
 
-/// The error with which openraft 0.9's core stops if it sends a snapshot to a member whose
-/// replication task has just exited after seeing a newer vote. It does not indicate a storage
-/// problem.
+/// The message of a fatal error caused by a race in openraft 0.9. Its core stops with this error if
+/// it sends a snapshot through a replication task that has just exited after seeing a newer vote.
+/// The error does not indicate a storage problem.
 const RACE: &str = "replication channel closed";
 
 /// Names of openraft's tasks, used in failure reports.
@@ -211,8 +211,8 @@ struct Inner {
     campaign: Campaign,
     clock: Clock,
     supervisor: Supervisor,
-    /// When a majority last acknowledged this leader, by the local clock, so that it ages while the
-    /// process is paused.
+    /// When a majority last acknowledged this leader. It is kept as a time on the local clock
+    /// rather than as an age, so that time during which the process is paused counts too.
     quorum_acked: Mutex<Option<Monotonic>>,
 }
 
@@ -496,7 +496,8 @@ impl Quorum {
                     Ok(members) => self.initialise(members).await,
                     Err(why) => {
                         rounds += 1;
-                        // The other voters may start a moment later, so do not warn at once.
+                        // Warn only after 20 failed rounds, because the other voters may just be
+                        // starting a little later.
                         if !complained && rounds >= 20 {
                             complained = true;
                             tracing::warn!("the quorum cannot be bootstrapped yet: {why}");
@@ -612,7 +613,8 @@ impl Quorum {
         }
     }
 
-    /// Tracks majority acknowledgements and reports why the Raft core stopped. Returns when it has.
+    /// Keeps track of when a majority last acknowledged this leader. When openraft's core task
+    /// stops, reports the reason and returns.
     async fn monitor(self) {
         let supervisor = &self.inner.supervisor;
         let mut metrics = self.inner.raft.metrics();
@@ -689,8 +691,8 @@ fn raft_config(identity: &Identity, config: &QuorumConfig) -> io::Result<openraf
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         snapshot_max_chunk_size: 1024 * 1024,
         max_in_snapshot_log_to_keep: config.kept_entries,
-        // Purging runs on the Raft core, so do it in batches, but no larger than what one snapshot
-        // frees.
+        // Deleting old log entries blocks openraft's core task, so do it rarely, in batches. A
+        // batch is no larger than the number of entries between two snapshots.
         purge_batch_size: config.snapshot_entries.clamp(1, 256),
         ..openraft::Config::default()
     }

@@ -277,8 +277,9 @@ impl RaftNetwork<TypeConfig> for Peer {
         if entries <= 1 {
             return sent.await;
         }
-        // openraft cancels the call at the hard timeout, so use the soft one to react. A busy peer
-        // may never handle this many entries within a heartbeat interval, so retry with fewer.
+        // A busy peer may never manage this many entries within one heartbeat interval, so on a
+        // timeout ask openraft to retry with half as many. Use openraft's soft timeout for that,
+        // because at the hard timeout it cancels this call.
         let fewer = || PayloadTooLarge::new_entries_hint(entries / 2).into();
         match tokio::time::timeout(option.soft_ttl(), sent).await {
             Ok(Err(RPCError::Timeout(_))) | Err(_) => Err(fewer()),

@@ -12,17 +12,19 @@ use super::types::{ControllerId, LogId};
 /// The state of one member that decides its pre-votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct View {
-    /// Time since this member last heard from, or voted for, the member it supports.
+    /// Time since this member last heard from its leader, or voted for a candidate.
     pub silent: Duration,
-    /// Whether the member that this one supports is an elected leader rather than a candidate.
+    /// Whether this member currently follows an elected leader, as opposed to having voted for a
+    /// candidate that has not won yet.
     pub elected: bool,
     /// The id of the last entry in this member's log.
     pub last_log_id: Option<LogId>,
 }
 
 impl View {
-    /// Whether to grant a pre-vote to a member whose log ends at `last_log_id`. This matches
-    /// openraft's vote rule, except that a vote for a candidate is also honored for a while.
+    /// Whether to grant a pre-vote to a member whose log ends at `last_log_id`. As in openraft's
+    /// real vote, that log must be up to date, and this member must not have heard from a leader
+    /// recently. In addition, this member refuses for a while after voting for a candidate.
     /// Otherwise two members that time out together would depose each other.
     pub(super) fn would_vote(&self, last_log_id: Option<LogId>, config: &QuorumConfig) -> bool {
         let trusted = if self.elected {
@@ -34,8 +36,10 @@ impl View {
     }
 
     /// Returns the time left until this member starts a pre-vote. `timeout` is its randomized
-    /// election timeout. After hearing from a leader, it waits until the others stop trusting that
-    /// leader, plus only the random part of the timeout.
+    /// election timeout.
+    ///
+    /// Members refuse pre-votes for `election_timeout_max` after hearing from a leader. So a member
+    /// that had a leader waits that long, plus the random part of `timeout`.
     pub(super) fn time_until_pre_vote(&self, timeout: Duration, config: &QuorumConfig) -> Duration {
         let wait = if self.elected {
             config.election_timeout_max + timeout.saturating_sub(config.election_timeout_min)

@@ -28,7 +28,7 @@ use super::types::{
     TypeConfig,
 };
 
-/// How many bytes of applied entries are kept for brokers that follow.
+/// How many bytes of recently applied entries are kept in memory, to be streamed to brokers.
 const RECENT_BYTES: usize = 16 * 1024 * 1024;
 
 /// How many bytes of events, as JSON, are kept.
@@ -64,7 +64,7 @@ pub struct SnapshotInfo {
 /// An applied entry: its offset and records.
 pub type AppliedEntry = (i64, Arc<[MetadataRecord]>);
 
-/// The next data to send to a reader of the metadata feed.
+/// The next data to send to a broker that is following the metadata log.
 #[derive(Clone, Debug)]
 pub enum Next {
     /// Entries from the requested offset, and the offset up to which they cover the log
@@ -143,8 +143,8 @@ impl Published {
         let recent = self.recent.lock();
         let end = self.applied_end();
         if from > end {
-            // The reader is ahead, because it previously followed another controller. There is
-            // nothing to send yet.
+            // The reader is ahead of this controller, because it previously followed one that had
+            // applied more. There is nothing to send yet.
             return Next::Entries(Vec::new(), end);
         }
         if from < recent.from {
@@ -222,7 +222,8 @@ pub struct StateMachine<D: Dir> {
     snapshots: Arc<SnapshotStore>,
     supervisor: Supervisor,
     max_events: usize,
-    /// Reports a panic of the state machine task, which openraft may not notice for a long time.
+    /// A guard that reports a failure if the state machine's task panics and drops it. openraft
+    /// itself may not notice such a panic for a long time.
     _alive: Essential,
 }
 
@@ -234,7 +235,8 @@ impl<D: Dir> Debug for StateMachine<D> {
     }
 }
 
-/// The last entry that is in the snapshot on the disk.
+/// Watches the id of the last entry that the snapshot on disk includes. The log may be purged up to
+/// that entry.
 pub(super) type Covered = watch::Receiver<Option<LogId>>;
 
 /// The last snapshot on the disk.

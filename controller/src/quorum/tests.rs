@@ -62,7 +62,8 @@ fn try_open<D: Dir>(dir: &D, supervisor: Supervisor, covered: Covered) -> io::Re
     LogStore::open(dir.clone(), clock, supervisor, Threads::Own, covered)
 }
 
-/// Behaves as if a snapshot covered all purged entries.
+/// Returns a snapshot position that covers every possible entry, so that the log store never delays
+/// a purge to wait for a snapshot.
 fn everything() -> Covered {
     watch::channel(Some(id(u64::MAX, u64::MAX))).1
 }
@@ -619,7 +620,8 @@ async fn the_history_has_neither_gaps_nor_repeats_after_a_restart_or_a_snapshot_
     let mut builder = machine.get_snapshot_builder().await;
     machine.apply([topic(3)]).await.unwrap();
     assert_eq!(told(&machine), ["0@1000", "1@1001", "2@1002", "3@1003"]);
-    // A snapshot reflects the time when it was begun, whatever is applied meanwhile.
+    // The snapshot must hold the state from when its builder was created, without the entries
+    // applied since.
     let snapshot = builder.build_snapshot().await.unwrap();
     drop(machine);
     dir.crash();

@@ -51,7 +51,8 @@ impl Quorum {
     pub async fn controller_features(&self) -> ControllerFeatures {
         let voters = self.status().voters;
         let requests = voters.iter().map(|(id, voter)| async move {
-            // Try twice, so that one late response does not make a new cluster start at level 0.
+            // Ask twice. A voter that does not answer is assumed to support no features, so one
+            // slow response would make a new cluster start at feature level 0.
             for _ in 0..2 {
                 if let Probe::Voter(found) = self.probe(*id, &voter.address, FEATURES_TIMEOUT).await
                 {

@@ -27,7 +27,8 @@ pub(super) async fn check(State(rpc): State<Rpc>, request: Request, next: Next) 
     }
 }
 
-/// Checks the directories that requests between members of the quorum carry.
+/// Checks the sender's and the recipient's directory ids in the headers of a request between
+/// controllers.
 pub(super) async fn check_member(State(rpc): State<Rpc>, request: Request, next: Next) -> Response {
     match check_directories(&rpc.quorum, request.headers()) {
         Ok(()) => next.run(request).await,
@@ -81,7 +82,9 @@ fn check_quorum_id(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
         RpcError::new(ErrorCode::InvalidRequest, message)
     })?;
     let Some(ours) = rpc.quorum.image().quorum_id() else {
-        // This controller has not caught up yet, or its quorum is not founded.
+        // This controller does not know its quorum id yet, because it is still catching up or the
+        // cluster is new. So it cannot compare ids, and refers a broker that has one to the active
+        // controller.
         return match theirs.is_zero() {
             true => Ok(()),
             false => Err(rpc.active.not_controller()),
@@ -94,7 +97,9 @@ fn check_quorum_id(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
     }
     foreign.insert(broker, rpc.clock.now().monotonic);
     if theirs.is_zero() {
-        // Let the request pass: the broker needs the metadata to check whether this is its quorum.
+        // A zero id means that the broker's logs record no quorum, and did not match the metadata
+        // that it saw. Let the request pass, because the broker needs current metadata to check
+        // again.
         return Ok(());
     }
     let message = foreign_quorum(Some(theirs), Some(ours));

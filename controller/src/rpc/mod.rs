@@ -213,7 +213,7 @@ async fn quorum(State(rpc): State<Rpc>) -> Response {
     reply(rpc.active.describe_quorum())
 }
 
-/// The offset at which a feed starts.
+/// The query of a request to stream the metadata log. `from` is the first offset to send.
 #[derive(Debug, Deserialize)]
 struct FeedQuery {
     from: i64,

@@ -187,7 +187,8 @@ async fn acls_hide_topics_and_changes_name_their_actor() {
         "GET /topics/absent",
         "GET /events?topic=payroll",
     ] {
-        // A client cannot choose its principal. This is User:admin in Base64.
+        // Alice forges the header in which controllers forward a caller's identity. The value is
+        // `User:admin` in Base64. It must be ignored.
         let request = api
             .request(route, &Value::Null)
             .header("x-kuorum-principal", "VXNlcjphZG1pbg==");
@@ -394,7 +395,8 @@ async fn the_relay_of_an_open_cluster_refuses_web_pages() {
     let cluster = Cluster::start(1).await;
     cluster.active().await;
     for (name, value, status) in [
-        // This is what an older controller sends: no principal and no origin.
+        // A request with no principal or `Origin` header, as an older controller would forward it,
+        // is accepted.
         ("accept", "*/*", 200),
         ("host", "evil.example", 403),
         ("origin", "http://localhost", 403),

@@ -96,7 +96,8 @@ async fn every_controller_answers_and_the_active_one_decides() {
         .unwrap();
     assert!(health.healthy, "{health:?}");
 
-    // These brokers serve no HTTP, so offsets are unknown and the page lists them as unreachable.
+    // The controller reads partition offsets from the brokers over HTTP. This test's brokers have
+    // no HTTP listener, so the offsets are unknown and the brokers are listed as unreachable.
     let page: PartitionPage = get(&cluster, other, "/api/v1/topics/payments/partitions")
         .await
         .json()

@@ -160,7 +160,8 @@ async fn an_unclean_election_by_hand_is_confirmed_by_name_and_tells_the_loss() {
     let item = &report.items[0];
     assert_eq!((item.elected, item.leader), (true, Some(other)));
     let loss = item.loss.as_ref().unwrap();
-    // These brokers serve no HTTP, so the loss is unknown.
+    // The controller reads the replicas' end offsets over HTTP. This test's brokers have no HTTP
+    // listener, so it cannot tell how many records the election lost.
     assert_eq!((loss.records, loss.elected_end_offset), (None, None));
     assert!(loss.summary.contains("unknown"), "{loss:?}");
     assert_eq!(

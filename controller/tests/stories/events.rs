@@ -148,7 +148,8 @@ async fn report(cluster: &Cluster, broker: i32, epoch: BrokerEpoch, topic: &str,
 async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
     let mut cluster = Cluster::start(3).await;
     let first = cluster.active().await;
-    // One stream has all events, one has a single topic's, and one is never read.
+    // Open three event streams: one for all events, one filtered to a single topic, and one that
+    // the test leaves unread.
     let mut follow = Follow::open(&cluster, first, "?after=0", None).await;
     let mut topic = Follow::open(&cluster, first, "?topic=wanted&since=0", None).await;
     let mut deaf = Follow::open(&cluster, first, "?after=0", None).await;
@@ -218,7 +219,8 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
     let end = cluster.running[&second].quorum().published().applied_end() - 1;
     cluster.caught_up(end).await;
     for id in 1..=3 {
-        // Nothing listens at the brokers' addresses, so they may have been fenced since.
+        // Compare only the start of the list. Nothing listens at the brokers' addresses, so the
+        // controller may since have fenced them, which adds events.
         let listed = all(&cluster, id).await;
         assert!(listed.starts_with(&seen), "controller {id}: {listed:?}");
         let reports = listed.iter().filter(|it| it.kind == "replica_truncated");
@@ -229,7 +231,8 @@ async fn a_stream_goes_on_at_another_controller_with_the_same_ids() {
     for event in &seen {
         assert_eq!(again.event().await.as_ref(), Some(event));
     }
-    // The stream that was never read has blocked nothing.
+    // The stream that was left unread until now has not blocked the others, and still delivers
+    // events.
     assert!(deaf.event().await.is_some());
     for id in 1..=3 {
         cluster.stop_one(id).await;

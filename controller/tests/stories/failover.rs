@@ -122,7 +122,8 @@ async fn a_feed_tells_everything_in_order_and_resumes() {
     });
     assert!(registered, "the broker is told of itself");
 
-    // Another controller continues where this one stopped.
+    // A broker can resume the metadata stream on another controller, from the offset after the last
+    // one that it received.
     let mut resumed = cluster.follow(active, last + 1).await;
     match resumed.next().await.expect("the feed goes on") {
         FeedLine::Idle { offset } => assert!(offset >= last),
@@ -206,7 +207,7 @@ async fn decisions_made_at_once_see_each_other() {
         granted += usize::from(result.unwrap());
     }
     assert_eq!(granted, 4);
-    // Two incarnations of one broker at once never share an epoch.
+    // Two registrations of the same broker id in quick succession must get different broker epochs.
     let one: RegisterReply = cluster.ask(PATH_REGISTER, &registration(5)).await;
     let mut two = registration(5);
     two.directories = registration(5).directories;
@@ -278,8 +279,8 @@ async fn a_controller_that_was_away_for_long_gets_a_snapshot() {
         "{status:?}: the log no longer reaches back"
     );
 
-    // After a restart, old entries are not in memory either, so a feed from an old offset starts
-    // with a snapshot.
+    // The restart also clears the controller's in-memory cache of entries. A broker that asks for
+    // an old offset must then be sent a snapshot first.
     cluster.start_one(away).await;
     cluster.caught_up(status.applied_end - 1).await;
     let mut feed = cluster.follow(away, 0).await;

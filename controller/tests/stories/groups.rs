@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use crate::admin::send;
 use crate::support::{CLUSTER, Cluster};
 
-/// A broker that coordinates some groups. `busy` has a member.
+/// A mock broker that coordinates some groups. Only the group named `busy` has a member.
 struct Coordinator {
     groups: &'static [&'static str],
     partitions: &'static [i32],

@@ -1,4 +1,5 @@
-//! The admin API for salvaged items, against mock brokers.
+//! Tests of the admin API for salvaged items (records saved from truncation after an unclean
+//! election), against mock brokers.
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -154,7 +155,7 @@ async fn what_brokers_hold_is_one_list_and_a_mistake_changes_nothing() {
             "RESOURCE_NOT_FOUND",
             None,
         ),
-        // Neither such an item nor its topic exists.
+        // Neither the salvaged item nor its topic exists. The error must be about the item.
         (
             Method::POST,
             format!("{other}/replay"),
@@ -163,7 +164,8 @@ async fn what_brokers_hold_is_one_list_and_a_mistake_changes_nothing() {
             "RESOURCE_NOT_FOUND",
             None,
         ),
-        // The item's original topic does not exist.
+        // The salvaged item exists but its original topic does not, so a replay without a `target`
+        // fails.
         (
             Method::POST,
             replay.clone(),

@@ -31,7 +31,8 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// The settings that trust this authority, with a certificate for `name` if there is one.
+    /// Returns TLS settings that trust this certificate authority. If `name` is given, they also
+    /// include a certificate issued to that name.
     fn settings(&self, name: Option<&str>) -> Settings {
         let mut settings = vec![("ssl.truststore.certificates", self.0.pem())];
         if let Some(name) = name {
@@ -158,7 +159,9 @@ async fn a_handshake_outlives_the_deadline_of_its_request() {
     let mut cluster = authority.format(1, &[]);
     cluster.start_one(1).await;
     let client = authority.client(Some("node"));
-    // This proxy accepts one connection, and forwards nothing until the first request is cancelled.
+    // Put a proxy in front of the controller that accepts only one connection, and stalls it until
+    // the first request is cancelled. The second request can then succeed only by reusing that
+    // connection.
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = proxy.local_addr().unwrap().to_string();
     let accept = async move {

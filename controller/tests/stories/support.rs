@@ -128,7 +128,8 @@ impl Cluster {
                 if let Some((id, _)) = self.running.iter().find(|(_, one)| decides(one)) {
                     return *id;
                 }
-                // Regaining a majority sends no notification, so poll for it.
+                // Wait for an activation, but for at most 100 ms. A controller that regains its
+                // majority sends no notification, so that case has to be polled.
                 let changes = offices.iter_mut().map(|office| Box::pin(office.changed()));
                 let _ = tokio::time::timeout(
                     Duration::from_millis(100),
@@ -237,7 +238,8 @@ impl Cluster {
         self.ask(PATH_COMMAND, &command).await
     }
 
-    /// Opens a metadata feed.
+    /// Opens the stream of metadata entries from controller `id`, starting at offset `from`, as a
+    /// broker would.
     pub async fn follow(&self, id: u64, from: i64) -> Feed {
         let response = self
             .client

@@ -187,7 +187,8 @@ async fn a_hanging_transaction_is_found_and_ended_and_no_other_is_torn() {
         (format!("{here}/17/abort"), 204, ""),
         (format!("{here}/17/abort"), 404, "RESOURCE_NOT_FOUND"),
         (format!("{here}/50/abort"), 204, ""),
-        // This transaction is not hanging, so its coordinator will end it.
+        // The transaction at offset 42 is still tracked by its coordinator, so aborting it in this
+        // partition alone is refused.
         (format!("{here}/42/abort"), 409, "INVALID_TXN_STATE"),
         ("/transactions/busy/abort".to_owned(), 204, ""),
         (

@@ -16,7 +16,7 @@ pub const PATH_EPOCHS: &str = "/internal/v1/epochs";
 pub const PATH_LISTENERS: &str = "/internal/v1/listeners";
 /// GET → a [`super::security::SecurityReport`]. Controllers serve it too, on `controller.listener`.
 pub const PATH_SECURITY: &str = "/internal/v1/security";
-/// GET → an array of [`StrayLog`].
+/// GET → an array of [`StrayLog`]: logs that the broker no longer uses but has kept on disk.
 pub const PATH_STRAYS: &str = "/internal/v1/strays";
 /// `GET`: the recent failed logins and denied requests, as a list of audit records.
 pub const PATH_AUDIT: &str = "/internal/v1/audit";
@@ -27,7 +27,8 @@ pub const PATH_OFFSETS: &str = "/internal/v1/places";
 pub const PATH_GROUPS: &str = "/internal/v1/groups";
 /// POST [`GroupRequest`] → a `Reply` with the group's details.
 pub const PATH_DESCRIBE_GROUP: &str = "/internal/v1/groups/describe";
-/// POST, the admin API's reset request with the field `group` → a `Reply` with the new offsets.
+/// POST: resets a group's offsets. The body is the admin API's reset request plus a `group` field,
+/// and the response is a `Reply` with the new offsets.
 pub const PATH_RESET_GROUP: &str = "/internal/v1/groups/reset";
 /// POST [`GroupRequest`] → an empty `Reply`.
 pub const PATH_DELETE_GROUP: &str = "/internal/v1/groups/delete";
@@ -38,8 +39,9 @@ pub const PATH_TRANSACTIONS: &str = "/internal/v1/transactions";
 pub const PATH_DESCRIBE_TRANSACTION: &str = "/internal/v1/transactions/describe";
 /// POST [`TransactionRequest`] → an empty `Reply`.
 pub const PATH_ABORT_TRANSACTION: &str = "/internal/v1/transactions/abort";
-/// POST, an array of [`ProducerLookup`] → a [`CoordinatorPage`] with an optional
-/// [`ProducerTransaction`] for each, in order.
+/// POST: looks up the transactions of producers. The body is an array of [`ProducerLookup`]. The
+/// response is a [`CoordinatorPage`] with one optional [`ProducerTransaction`] per lookup, in the
+/// same order.
 pub const PATH_LOOKUP_PRODUCERS: &str = "/internal/v1/transactions/holders";
 
 /// GET [`ProducersQuery`] → a `Reply` with an array of producers.
@@ -49,15 +51,17 @@ pub const PATH_PRODUCER: &str = "/internal/v1/producers/{id}";
 /// POST [`AbortHangingRequest`] → an empty `Reply`.
 pub const PATH_ABORT_HANGING: &str = "/internal/v1/producers/abort";
 
-/// GET [`SalvageQuery`] → a [`SalvageList`].
+/// GET [`SalvageQuery`] → a [`SalvageList`] of salvaged items. A salvaged item is a copy of the
+/// records that a replica had to truncate after an unclean election.
 pub const PATH_SALVAGE: &str = "/internal/v1/salvage";
-/// GET or DELETE one salvaged item.
+/// GET or DELETE one salvaged item (records saved from truncation after an unclean election).
 pub const PATH_SALVAGE_ITEM: &str = "/internal/v1/salvage/{id}";
 /// GET [`RecordsQuery`] → a [`RecordPage`].
 pub const PATH_SALVAGE_RECORDS: &str = "/internal/v1/salvage/{id}/records";
-/// GET [`SegmentQuery`] → the item's raw bytes.
+/// GET [`SegmentQuery`] → the raw record batches of a salvaged item.
 pub const PATH_SALVAGE_SEGMENT: &str = "/internal/v1/salvage/{id}/segment";
-/// GET [`BatchQuery`] → a record batch, or an empty body past the last record.
+/// GET [`BatchQuery`] → some records of a salvaged item as one record batch. The body is empty if
+/// the query starts past the last record.
 pub const PATH_SALVAGE_BATCH: &str = "/internal/v1/salvage/{id}/batch";
 
 /// Fills in the `{id}` of a path. The id must not need URL escaping.
@@ -170,7 +174,8 @@ pub struct ListenerReport {
     pub advice: String,
 }
 
-/// A log with records that a broker no longer uses, and keeps until an operator removes it.
+/// A partition log that still holds records but that its broker no longer uses. The broker keeps it
+/// on disk until an operator removes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrayLog {
     pub path: String,
@@ -185,18 +190,18 @@ pub struct ListQuery {
     #[serde(default, with = "hex")]
     pub after: String,
     pub limit: Option<usize>,
-    /// List only stuck groups.
+    /// List only stuck groups: those that are not expected to make progress by themselves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
     /// List only transactions that have been open for at least this long.
     pub open_for_ms: Option<i64>,
 }
 
-/// One coordinator's part of a list.
+/// One broker's share of a cluster-wide list of groups or transactions: those that it coordinates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CoordinatorPage<T> {
     pub items: Vec<T>,
-    /// The partitions of the internal topic that the response covers.
+    /// The partitions of `__consumer_offsets` or `__transaction_state` that this response covers.
     pub partitions: Vec<PartitionIndex>,
     /// The partition leaders that did not respond to the coordinator.
     #[serde(default)]
@@ -214,8 +219,8 @@ pub struct TransactionRequest {
     pub id: String,
 }
 
-/// A lookup of a producer's transactional id, and of whether its open transaction includes this
-/// partition.
+/// Asks a transaction coordinator which transactional id a producer has, and whether the producer's
+/// open transaction includes the given partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerLookup {
     pub producer_id: ProducerId,
@@ -308,7 +313,8 @@ pub struct SegmentQuery {
     pub max_bytes: Option<usize>,
 }
 
-/// Selects salvaged records to return as one producer batch, whose base sequence is `from`.
+/// Selects records of a salvaged item, to be returned as one batch that is ready to produce. The
+/// index of the first record, `from`, also becomes the batch's base sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchQuery {
     /// The index of the first record to return.

@@ -32,7 +32,8 @@ pub struct CertificateReport {
     pub name: String,
     /// When the certificate or one of its issuers expires.
     pub expires_at: Option<Timestamp>,
-    /// Why the files on disk are not the ones in use.
+    /// Why reloading the certificate files failed. While this is set, the node still uses the
+    /// certificate that it loaded earlier.
     pub reload_error: Option<String>,
 }
 
@@ -61,7 +62,7 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    /// The code in the health report.
+    /// Returns the code that identifies this kind of warning in the health report.
     pub fn code(self) -> &'static str {
         match self {
             Self::OpenListener => "OPEN_LISTENERS",
@@ -72,7 +73,7 @@ impl WarningKind {
         }
     }
 
-    /// The consequence and the remedy.
+    /// Returns a text for the operator: what this kind of warning means, and how to fix its cause.
     pub fn meaning(self) -> &'static str {
         match self {
             Self::OpenListener => {
@@ -161,7 +162,8 @@ impl SecurityReport {
 }
 
 fn is_exposed(listener: &ListenerConfig) -> bool {
-    // With TLS, the routes that brokers serve to other nodes always need a node certificate.
+    // An HTTP listener that accepts only TLS does not count as exposed, because its node-to-node
+    // routes then always require a node's client certificate.
     let is_closed_http = listener.name == HTTP
         && listener.security.protocol.uses_tls()
         && !listener.plaintext_allowed;

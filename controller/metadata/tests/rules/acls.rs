@@ -55,8 +55,8 @@ fn options(allow_everyone_if_no_acl_found: bool) -> AuthorizerOptions {
 
 #[test]
 fn authorization_rows() {
-    // The ACLs, Alice's operation on topic `orders` from 10.0.0.1, and whether it is allowed
-    // without and with allow.everyone.if.no.acl.found.
+    // Each row has the ACLs, the operation that Alice tries on topic `orders` from 10.0.0.1, and
+    // whether it is allowed: first with `allow.everyone.if.no.acl.found` off, then with it on.
     let rows = [
         ("", "read", false, true),
         ("allow alice * read orders", "read", true, true),
@@ -346,7 +346,8 @@ fn any_acl() -> impl Strategy<Value = AclBinding> {
     )
 }
 
-/// Decides for Alice at 10.0.0.1 by scanning a list. `None` if no ACL covers the topic.
+/// A naive reference authorizer: scans all ACLs to decide whether Alice at 10.0.0.1 may perform the
+/// operation. Returns `None` if no ACL covers the topic.
 fn decide_by_scan(acls: &BTreeSet<AclBinding>, operation: Operation, topic: &str) -> Option<bool> {
     let covering: Vec<_> = acls
         .iter()
@@ -384,7 +385,8 @@ proptest! {
             left.remove(acl);
         }
         let options = options(allow_everyone);
-        // Checking `before` too shows that changing a clone leaves the original intact.
+        // Check the image from before the change too. That shows that changing a cloned image
+        // leaves the original intact.
         for (image, list) in [(before, all), (after, left)] {
             let authorizer = Authorizer::new(&options, &image);
             for name in NAMES {

@@ -39,7 +39,8 @@ fn unfenced_once_it_has_seen_its_own_registration() {
     let mut beat = world.heartbeat(1);
     beat.metadata_offset = beat.broker_epoch.0 - 1;
     assert!(world.send(&beat).unwrap().fenced);
-    // The broker need only reach its own registration, not the end of a busy log.
+    // To be unfenced, a broker need only have read the metadata log up to its own registration,
+    // whose offset is its broker epoch. It need not reach the end of the log.
     beat.metadata_offset = beat.broker_epoch.0;
     assert!(!world.send(&beat).unwrap().fenced);
 }
@@ -75,8 +76,9 @@ fn heartbeats_of_strangers_and_of_the_past_are_refused() {
 #[test]
 fn registration_rows() {
     let rows = [
-        // (same incarnation, same directory, milliseconds since the last heartbeat) => error, new
-        // epoch
+        // Columns: whether the registration has the same incarnation id, whether it has the same
+        // log directory, milliseconds since the last heartbeat, the expected error, and whether a
+        // new broker epoch is expected.
         (true, true, 0, ErrorCode::None, false),
         (false, true, 0, ErrorCode::None, true),
         (false, true, SESSION, ErrorCode::None, true),
@@ -119,8 +121,9 @@ fn registration_rows() {
     }
 }
 
-/// Killing a process closes its session stream. If the stream is still open, a registration with
-/// the same directory comes from a copy, or from a host that lost power and restarted before its
+/// A registration is refused while another process with the same log directory id still has its
+/// session stream open, until that session expires. A killed process would have closed the stream,
+/// so the newcomer is a copy of the disk, or a host that lost power and restarted before its
 /// session expired.
 #[test]
 fn the_same_directory_is_taken_while_the_session_stream_is_open() {
@@ -213,7 +216,8 @@ fn streams() {
     let fenced = Ticked::Fenced(BrokerId(1), FenceReason::Disconnected);
     let one = BrokerId(1);
 
-    // The stream is reopened within the grace period.
+    // The session stream breaks but is reopened within the grace period, so the broker must not be
+    // fenced.
     let session = world.open(1);
     world.soft.session_closed(one, session, world.now);
     world.pass(GRACE - 1);
@@ -222,18 +226,21 @@ fn streams() {
     world.pass(GRACE);
     assert_eq!(world.tick(), []);
 
-    // The late close of the first stream does not affect the second.
+    // A late report that the old session stream closed must not fence the broker, which has opened
+    // a new stream since.
     world.soft.session_closed(one, session, world.now);
     world.pass(GRACE);
     assert_eq!(world.tick(), []);
 
-    // The stream is closed cleanly, so only the session timeout applies.
+    // The broker says goodbye before it closes its session stream, so it is not fenced after the
+    // short grace period. Only the session timeout applies.
     world.soft.goodbye(one, world.epoch(1));
     world.soft.session_closed(one, next, world.now);
     world.pass(GRACE);
     assert_eq!(world.tick(), []);
 
-    // The stream breaks and is not reopened.
+    // The session stream breaks and is not reopened, so the broker is fenced after the grace
+    // period.
     let last = world.open(1);
     world.soft.session_closed(one, last, world.now);
     world.pass(GRACE);
@@ -265,7 +272,8 @@ fn a_silent_broker_is_reported_before_it_is_fenced() {
     world.beat(3);
     assert_eq!(silent(&world), [(2, u128::from(SESSION / 2 + GRACE + 1))]);
 
-    // No broker has contacted the new controller yet.
+    // Right after a failover no broker counts as silent, although none has contacted the new
+    // controller yet.
     world.new_controller(2, &BTreeMap::new());
     assert_eq!(silent(&world), []);
     world.pass(GRACE);
@@ -386,8 +394,9 @@ fn all_killed_at_once_the_first_to_return_leads() {
 
 #[test]
 fn all_six_processes_killed_at_once_and_one_machine_lost() {
-    // The image shows all brokers as active, but the new controller has received no heartbeat.
-    // Broker 1 was the leader, and never returns.
+    // After the crash the metadata still shows all brokers as unfenced, and the new controller has
+    // had no heartbeat yet. The leader, broker 1, never returns, and must be replaced when its
+    // session expires.
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
     world.new_controller(2, &BTreeMap::new());
@@ -410,8 +419,9 @@ fn all_six_processes_killed_at_once_and_one_machine_lost() {
     );
 }
 
-/// Checks how the log state of the first broker to return decides the election. The broker is
-/// either the last ISR member, or left the ISR earlier in a topic that allows unclean elections.
+/// All replicas are down, and broker 1 returns first. Whether it is elected depends on how complete
+/// it reports its log to be. Each row is run twice: with broker 1 as the last ISR member, and with
+/// broker 1 outside the ISR of a topic that allows unclean elections.
 #[test]
 fn what_is_left_of_a_log_decides_who_leads() {
     let leads = "leader=1 epoch=2 isr=1";
@@ -555,7 +565,8 @@ fn a_log_that_was_moved_did_not_begin_with_nothing() {
     assert_eq!(world.partition("t", 0).unfilled, []);
 }
 
-/// A directory is unreadable at one start, and is intact at the next.
+/// A broker starts once with a log directory unreadable, and then again with the directory intact.
+/// Its replica must keep its place in the ISR, and lead again after the second start.
 #[test]
 fn a_replica_whose_directory_was_away_leads_again() {
     let mut world = World::with_brokers(3);
@@ -579,8 +590,8 @@ fn a_replica_whose_directory_was_away_leads_again() {
     assert_eq!(world.line("t"), "leader=1 epoch=2 isr=1");
 }
 
-/// The broker was down when the partition was created, and is the first to return after a power
-/// cut.
+/// Broker 3 was down when the partition was created, so its replica has no records. After a power
+/// cut it is the first to return. It must not be elected, even if unclean elections are allowed.
 #[test]
 fn a_replica_that_never_had_anything_waits_for_the_others() {
     let mut world = World::with_brokers(3);
@@ -602,8 +613,9 @@ fn a_replica_that_never_had_anything_waits_for_the_others() {
     assert_eq!(world.line("t"), "leader=1 epoch=2 isr=1");
 }
 
-/// The broker had lost power but was not fenced yet when the partition was created. It is therefore
-/// in the initial ISR, although it has no log.
+/// Broker 3 had lost power but was not fenced yet when the partition was created. It is therefore
+/// in the initial ISR, although it has no log. When it returns, it must not be elected ahead of the
+/// other replicas.
 #[test]
 fn a_replica_that_was_never_made_waits_for_the_others() {
     let mut world = World::with_brokers(3);
@@ -682,7 +694,8 @@ fn an_offline_directory_gives_up_its_leaders() {
     assert_eq!(world.image, settled, "it is said once");
 }
 
-/// The disk was unresponsive for a while, but lost no data.
+/// A log directory that went offline because its disk hung, without losing data, is online again
+/// once the broker reports that it responds.
 #[test]
 fn a_directory_that_answers_again_is_online() {
     let (mut world, topics) = two_directories(&["here", "there"]);
@@ -736,7 +749,8 @@ fn a_replica_assigned_to_a_failed_directory_stops_leading() {
     assert_eq!(world.line("there"), "leader=1 epoch=1 isr=1");
 }
 
-/// An empty log is lost with its directory. The replica stops leading, but has lost no records.
+/// A directory fails while a replica's log in it is still empty. The replica stops leading, but
+/// stays in the ISR because it has lost no records.
 #[test]
 fn a_replica_lost_before_anything_was_in_it_is_intact() {
     let (mut world, topics) = two_directories(&["t"]);
@@ -823,7 +837,8 @@ fn the_only_member_leads_until_it_is_gone() {
 fn nobody_is_let_go_whom_a_leader_still_counts_on() {
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
-    // The new controller gets heartbeats only from the broker that is shutting down.
+    // After a failover, only broker 3 contacts the new controller, and asks to shut down. It must
+    // wait, because the leader has not been heard from and still counts it in the ISR.
     world.new_controller(2, &BTreeMap::new());
     let mut leave = world.heartbeat(3);
     leave.want_shut_down = true;
@@ -847,7 +862,8 @@ fn a_leader_that_is_leaving_does_not_keep_members_that_are_out() {
     let mut world = World::with_brokers(3);
     world.topic("t", "1,2,3");
     world.fence(3);
-    // Broker 2 dies together with the controller.
+    // Broker 2 dies together with the controller. The leader, broker 1, then asks to shut down, and
+    // must not hand the partition to broker 2.
     world.new_controller(2, &BTreeMap::new());
     let mut leave = world.heartbeat(1);
     leave.want_shut_down = true;
@@ -873,7 +889,8 @@ fn a_new_controller_fences_nobody_and_still_notices_a_death() {
         world.beat(broker);
     }
     world.pass(SESSION - 1);
-    // Broker 1 dies together with the controller.
+    // Broker 1 dies together with the controller. The new controller must give it a full session
+    // timeout before fencing it.
     world.new_controller(2, &BTreeMap::new());
     assert_eq!(world.tick(), []);
     world.pass(2000);
@@ -902,7 +919,8 @@ fn a_session_follows_the_heartbeat_interval_unless_it_is_set() {
         (None, None, 0, 9_000),
         (Some(1_000), Some(500), 0, 1_000),
         (Some(30_000), Some(500), 0, 30_000),
-        // The controller's own stall does not count.
+        // The controller itself stalls for 5 s. That time is not counted against the broker's 2 s
+        // session, so the broker is fenced after 7 s.
         (None, Some(500), 5_000, 7_000),
     ] {
         let mut world = World::with_brokers(1);
@@ -959,11 +977,13 @@ fn a_refused_connection_does_not_fence_a_live_broker_or_its_successor() {
     let mut world = World::with_brokers(2);
     world.new_controller(2, &BTreeMap::new());
     let epoch = world.image.broker(BrokerId(1)).unwrap().epoch;
-    // The connection probe was in flight when broker 1 sent a heartbeat.
+    // A refused connection must not fence broker 1 if the broker sent a heartbeat while the
+    // controller's connection attempt was in flight.
     world.pass(GRACE);
     world.beat(1);
     world.soft.refused(BrokerId(1), epoch, world.now);
-    // The connection probe was in flight when broker 2 registered a new incarnation.
+    // Broker 2 registers a new incarnation while the controller's connection attempt to the old one
+    // is in flight. The refusal must not fence the new incarnation.
     let before = world.image.broker(BrokerId(2)).unwrap().epoch;
     let again = world.request(2);
     world.register(&again).unwrap();
@@ -998,7 +1018,8 @@ fn a_broken_stream_and_an_address_that_refuses_are_a_death() {
     refuse(&mut world, 1);
     assert_eq!(world.soft.missing(&world.image), []);
     world.pass(MIN_DISCONNECT_GRACE - 1);
-    // This heartbeat was already in flight.
+    // A heartbeat that was sent before the broker died arrives late. It must not prevent the
+    // fencing.
     world.beat(1);
     assert_eq!(world.tick(), []);
     world.pass(1);
@@ -1009,7 +1030,8 @@ fn a_broken_stream_and_an_address_that_refuses_are_a_death() {
     assert_eq!(world.line("t"), "leader=2 epoch=1 isr=2,3");
     assert!(world.beat(1).fenced, "so was this one");
 
-    // The broker is alive after all, and has not noticed that its stream broke.
+    // The broker was alive after all, and has not noticed that its session stream broke. Once the
+    // full grace period has passed, its next heartbeat unfences it.
     world.pass(GRACE - MIN_DISCONNECT_GRACE);
     assert!(!world.beat(1).fenced);
 
@@ -1147,7 +1169,8 @@ fn an_unclean_election_waits_for_a_member_that_is_starting() {
         "leader=none epoch=1 isr=1",
         "1 is about to return with everything"
     );
-    // Broker 1 dies before it is unfenced.
+    // Broker 1 dies again before it is unfenced. Once its session expires, the unclean election
+    // stops waiting for it and picks broker 2.
     world.pass(SESSION);
     world.beat(2);
     world.tick();
@@ -1166,7 +1189,8 @@ fn a_broker_without_any_directory_leads_nothing_and_gets_nothing() {
     assert_eq!(world.line("u"), "leader=2 epoch=0 isr=2");
 }
 
-/// Two replicas, min.insync.replicas=1: the leader dies alone in the ISR, the follower returns.
+/// Creates these topics on brokers 1 and 2. Then follower 2 dies, leader 1 dies as the only ISR
+/// member, and only the out-of-sync broker 2 returns.
 fn only_the_incomplete_one_is_alive(world: &mut World, topics: &[&str]) {
     for topic in topics {
         world.topic(topic, "1,2");
@@ -1198,7 +1222,8 @@ fn a_clean_topic_stays_offline_and_remembers_its_isr() {
 fn the_unclean_policy_counts_from_the_moment_it_is_changed() {
     let policy = "unclean.leader.election.enable";
     let topic = |name: &str| ConfigResource::Topic(name.to_owned());
-    // (the resource on which the policy is set, the topics that get a leader in the same log entry)
+    // Each row has the resource on which unclean elections are enabled, and the topics that must
+    // get a leader in the same metadata entry as that config change.
     let rows = [
         (topic("telemetry-logs"), "telemetry-logs"),
         (ConfigResource::ClusterDefault, "telemetry-logs,other"),
@@ -1347,7 +1372,7 @@ fn who_is_not_intact_leaves_the_elr_and_is_remembered_while_nobody_leads() {
     lose(&mut world, 3);
     assert_eq!(world.line("t"), "leader=1 epoch=0 isr=1");
     assert_eq!(known(&world), []);
-    // Both brokers lose power, and with it their page caches.
+    // Set up a power failure of brokers 1 and 3, in which both lose their unflushed records.
     world.set(resource.clone(), "min.insync.replicas", Some("1"));
     world.fence(3);
     world.set(resource.clone(), "min.insync.replicas", Some("2"));

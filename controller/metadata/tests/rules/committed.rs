@@ -1,7 +1,7 @@
-//! Checks the guarantee of the ISR and ELR against modelled logs: every electable replica has all
-//! records that were ever below a high watermark. Each modelled broker has a log and reads the
-//! metadata with a delay, so a leader may advance its high watermark from stale metadata.
-//! `min.insync.replicas` can change at any time.
+//! Checks the guarantee of the ISR and the ELR (eligible leader replicas, KIP-966) in a simulation:
+//! every replica that may be elected has all records that were ever below a high watermark. Each
+//! simulated broker has a log and reads the metadata with a delay, so a leader may advance its high
+//! watermark from stale metadata. `min.insync.replicas` can change at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,8 @@ const TOPIC: &str = "t";
 enum Event {
     /// The broker's process is killed, and its disk is kept.
     Kill(i32),
-    /// A new incarnation with its disk as it was, or with a truncated log, which it reports.
+    /// A broker restarts, either with its log intact or with a truncated log. It reports a
+    /// truncation to the controller when it registers.
     Start {
         broker: i32,
         kept: Option<usize>,
@@ -84,7 +85,8 @@ struct Leading {
     partition_epoch: PartitionEpoch,
     isr: BTreeSet<BrokerId>,
     elr: Vec<BrokerId>,
-    /// The replica that is also in the ISR if the pending proposal was accepted.
+    /// The follower that the leader has proposed adding to the ISR. The controller may have
+    /// accepted it already.
     joining: Option<BrokerId>,
     pending: bool,
     start: usize,
@@ -105,7 +107,7 @@ struct Broker {
 struct History {
     world: World,
     brokers: BTreeMap<i32, Broker>,
-    /// Everything that was ever below a high watermark.
+    /// Every record that was ever below a leader's high watermark.
     committed: Vec<Record>,
     written: u32,
 }
@@ -165,7 +167,8 @@ impl History {
             }
             if let Some(leading) = &mut broker.leading {
                 let image = &broker.image;
-                // Discard the progress that an earlier incarnation reported.
+                // Forget a follower's fetch progress if the follower has restarted since, because
+                // it may have lost records.
                 leading.ends.retain(|member, (epoch, _)| {
                     let member = image.broker(*member);
                     member.is_none_or(|member| member.epoch <= *epoch)
@@ -176,7 +179,8 @@ impl History {
         self.commit(id);
     }
 
-    /// The rule by which a leader raises its high watermark.
+    /// Raises the high watermark of broker `id`, if it is the leader, by the rule that a real
+    /// leader uses.
     fn commit(&mut self, id: i32) {
         let broker = &self.brokers[&id];
         let Some(leading) = &broker.leading else {
@@ -303,7 +307,8 @@ impl History {
                 leading.settle(result.partition_epoch, &result.isr, &result.elr);
                 self.commit(id);
             }
-            // The metadata will show whether the proposal was applied.
+            // The leader did not learn the outcome. Its proposal stays pending until the metadata
+            // shows whether it was applied.
             _ => {}
         }
     }
@@ -341,7 +346,9 @@ impl History {
                 }
                 self.world.register(&request).unwrap();
                 self.world.beat(*id);
-                // Metadata from before this incarnation does not give it any role.
+                // The restarted broker first loads the metadata from before its registration
+                // without acting on it, so that it does not resume a leadership that it had before
+                // the restart.
                 let broker = self.brokers.get_mut(id).unwrap();
                 broker.image = MetadataImage::default();
                 broker.read = self.world.log.len() - 1;
@@ -468,8 +475,8 @@ proptest! {
             history.step(event);
             history.check();
         }
-        // No incomplete replica was ever elected. Once all brokers are back the partition has a
-        // leader, unless the last complete replica has lost its disk.
+        // Restart all dead brokers. The partition must then have a leader, unless every complete
+        // replica has lost data, and no unclean election may have happened.
         for id in 1..=BROKERS {
             if !history.brokers[&id].alive {
                 history.step(&Event::Start { broker: id, kept: None });
@@ -512,7 +519,8 @@ fn a_fetch_of_an_earlier_life_lets_nobody_join() {
     }
 }
 
-/// Three brokers die one after the other, and the first two return before the last.
+/// Three brokers die one after the other, and the first two return before the last. A returning
+/// broker may lead only if it is known to have all committed records.
 #[test]
 fn last_replica_standing() {
     for (killed, returns, expected) in [

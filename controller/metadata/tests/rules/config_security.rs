@@ -130,7 +130,8 @@ fn request_memory_holds_two_of_the_largest_requests() {
 
 #[test]
 fn listeners_are_registered_by_name_and_the_inter_broker_one_as_internal() {
-    // (lines, the inter-broker listener, the registered endpoints)
+    // Each row has config lines, the expected inter-broker listener, and the endpoints that the
+    // broker is expected to register.
     let rows = [
         (
             "",
@@ -327,7 +328,9 @@ fn each_step_from_open_to_secured_is_valid() {
     let acls = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
     let audit =
         format!("listener.name.client.plaintext.allowed=true\n{acls}\nauthorizer.mode=audit");
-    // (lines, whether CLIENT and INTERNAL are open, whether nodes dial TLS, the authorizer)
+    // Each row has config lines and what is expected of them: whether the CLIENT and INTERNAL
+    // listeners admit unauthenticated clients, whether connections to other nodes use TLS, and the
+    // authorizer mode.
     let rows = [
         (
             "plaintext.allowed=true\nnode.tls.dial=false",
@@ -383,7 +386,8 @@ fn secrets_come_from_config_providers() {
         let store = key_store(config.listeners[0].security.tls.as_ref());
         assert_eq!(store.password.as_ref().unwrap().expose(), expected);
     }
-    // A process does not resolve the other role's keys.
+    // A controller does not expand `${env:...}` in a key that only brokers use, so the unset
+    // variable is not an error.
     assert!(controller("broker.rack=${env:RACK}").is_ok());
 
     let config = broker(
@@ -410,7 +414,8 @@ fn the_table_and_the_security_crate_agree_on_secrets() {
 
 #[test]
 fn a_mistake_is_reported_once_with_its_cause() {
-    // `map=` abbreviates the protocol map.
+    // Each row has config lines and a part of the expected error. `map=` is short for
+    // `listener.security.protocol.map=`.
     let brokers = [
         ("map=CLIENT", "`CLIENT` is not NAME:PROTOCOL"),
         ("map=CLIENT:TLS", "unknown security protocol"),

@@ -218,8 +218,8 @@ fn a_controller_with_its_defaults() {
 
 #[test]
 fn one_table_serves_both_roles() {
-    // A key of the other role is ignored, whatever its value. A shared key is validated by both
-    // roles.
+    // A broker ignores controller-only keys, even with invalid values, and vice versa. A key that
+    // both use is validated by both.
     assert!(broker("admin.allow.unauthenticated=perhaps").is_ok());
     assert!(controller("replica.lag.time.max.ms=soon").is_ok());
     assert!(broker("min.insync.replicas=0").is_err());
@@ -532,7 +532,8 @@ fn all_problems_of_a_file_are_reported_at_once() {
             "node.id=7\nmetadata.log.dir=\nadmin.listener=0.0.0.0:1\nnum.partitions=0",
             "admin.listener controller.quorum.voters metadata.log.dir num.partitions",
         ),
-        // A rule that involves a rejected key adds no problem of its own.
+        // An invalid key is reported once. Checks that compare it with other keys report nothing
+        // more.
         (CONTROLLER, "node.id=two", "node.id"),
         (CONTROLLER, "admin.listener=9", "admin.listener"),
         (
@@ -660,7 +661,8 @@ fn one_effective_value() {
     assert!(world.set(topic("t"), "retention.ms", Some("-1")).is_ok());
     assert_eq!(world.image.effective_topic_config("t").retention_ms, None);
 
-    // The next controller's file sets no values.
+    // A controller whose config file sets nothing becomes active, which clears the values recorded
+    // from the previous controller's file.
     world.new_controller(3, &BTreeMap::new());
     assert_eq!(
         world.image.configs_of(&ConfigResource::ControllerFile),
@@ -1103,7 +1105,7 @@ fn a_broker_has_the_live_settings_of_kafka() {
         let outcome = world.set(one.clone(), name, key.default_value());
         assert_eq!(outcome.is_ok(), key.is_per_broker(), "{name}: {outcome:?}");
     }
-    // These keys have no default of their own.
+    // These keys have no default value to test with, so set an arbitrary one.
     for name in [
         "log.flush.interval.ms",
         "log.retention.ms",

@@ -417,7 +417,8 @@ fn ids_grow_with_the_log_and_too_many_are_counted() {
         last = id;
     }
 
-    // One decision affects more partitions than an event id can number.
+    // An event id has room for 65,535 events per metadata entry. If an entry yields more, the last
+    // event must be a `Gap` that counts the omitted ones.
     let mut world = World::with_brokers(1);
     world.topic("a", "1");
     let many: Vec<MetadataRecord> = (0..70_000)
@@ -505,14 +506,16 @@ fn a_report_is_recorded_once() {
             records + 5
         ))
     );
-    // The deduplication state survives a snapshot, and a new incarnation restarts its numbering.
+    // The last event number that each broker reported survives a snapshot, so duplicates are still
+    // ignored. A restarted broker numbers its events from 1 again.
     world.image = snapshot::decode(&snapshot::encode(&world.image)).unwrap();
     assert_eq!(report(&mut world, &[3]), 0);
     world.fence(2);
     world.start(2);
     assert_eq!(report(&mut world, &[1]), 1);
 
-    // A failed salvage is an event too.
+    // An event is also recorded when a broker fails to salvage (keep a copy of) the records that it
+    // truncates.
     let before = world.history.end();
     let reason = "no room".to_owned();
     let failed = [(9, BrokerEventKind::SalvageFailed { reason })];
@@ -671,8 +674,8 @@ fn a_producer_that_is_cut_off_is_an_event_with_its_cause() {
     );
 }
 
-/// A build that does not know an informational record still reads the rest of its batch. This
-/// build does the same with the informational records of later builds.
+/// Informational records do not change the metadata image. A build that meets an unknown kind of
+/// informational record must skip it, and still read the rest of the batch.
 #[test]
 fn unknown_informational_records_are_skipped() {
     let mut world = World::with_brokers(1);
@@ -689,7 +692,8 @@ fn unknown_informational_records_are_skipped() {
         records: records.iter().copied().cloned().collect(),
     };
     let mut written = serde_json::to_value(batch(&[&told, &removed])).unwrap();
-    // The fields that an older build reads are unchanged.
+    // Adding an informational record to a batch must not change any JSON field that an older build
+    // reads.
     let old = serde_json::to_value(batch(&[&removed])).unwrap();
     for (name, value) in old.as_object().unwrap() {
         assert_eq!(&written[name], value, "{name}");
@@ -833,7 +837,8 @@ fn a_history_is_bounded_and_says_what_it_dropped() {
     small.push((1..=9).map(numbered));
     assert_eq!(ids_of(&small), [7, 8, 9]);
 
-    // The history survives a snapshot, even if the reader has other bounds.
+    // The event history can be decoded with limits that differ from those it was written with. A
+    // lower limit keeps only the newest events.
     let bytes = history.encode();
     let read = History::decode(&bytes, 4, 1 << 20).unwrap();
     assert_eq!(ids_of(&read), [2, 3, 4, 5]);

@@ -50,8 +50,8 @@ fn a_new_cluster_has_the_highest_levels() {
     }
 }
 
-/// The requested levels, the resulting level of `transaction.version` (initially 1), and part of
-/// the expected error.
+/// A test case: the requested updates (feature, level, and whether it is a downgrade), the expected
+/// level of `transaction.version` afterwards (initially 1), and a part of the expected error.
 type Row = (&'static [(&'static str, i16, bool)], i16, &'static str);
 
 #[test]
@@ -123,7 +123,8 @@ fn kuorum_version_cannot_be_lowered() {
     assert_eq!(world.image.feature("kuorum.version"), 2);
 }
 
-/// Controllers 1, 2, 3: `n` runs this version, `o` an older one, `-` does not answer.
+/// Builds the feature levels that controllers 1, 2 and 3 report, from one character each: `n` runs
+/// this version, `o` runs an older one, and `-` does not answer.
 fn controllers(versions: &str) -> ControllerFeatures {
     let levels = versions.chars().map(|version| match version {
         'n' => Some(features::supported()),

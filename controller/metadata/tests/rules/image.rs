@@ -294,7 +294,8 @@ fn a_newer_snapshot_is_refused_by_name() {
     assert_eq!(snapshot::decode(&bytes), Err(SnapshotError::NewerFormat(2)));
 }
 
-/// The snapshots are forged, with valid checksums and lengths.
+/// Forges snapshots whose checksum is valid but whose declared uncompressed size is false. Decoding
+/// must reject them rather than allocate too much memory.
 #[test]
 fn a_snapshot_does_not_take_more_memory_than_it_declares() {
     let forge = |text_length: u64, body: &[u8]| {

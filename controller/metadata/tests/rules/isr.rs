@@ -1,6 +1,7 @@
-//! AlterPartition. The partition has replicas 1,2,3,4, leader 1, leader epoch 5, partition epoch 7,
-//! ISR 1,2. Brokers 1, 2 and 3 are active, 4 is fenced, 5 is active and no replica. A member's
-//! broker epoch is right unless the row says so.
+//! Table tests of AlterPartition. The partition has replicas 1,2,3,4, leader 1, leader epoch 5,
+//! partition epoch 7 and ISR 1,2. Brokers 1, 2 and 3 are active, and broker 4 is fenced. Broker 5
+//! is active but is not a replica. Proposed members carry their correct broker epoch unless the row
+//! says otherwise.
 
 use kuorum_metadata::control::isr::alter_partition;
 use kuorum_metadata::record::{LeaderRecoveryState, MetadataRecord, PartitionRecord};

@@ -29,7 +29,8 @@ fn a_broker_follows_only_the_quorum_that_created_its_logs() {
         directories: vec![directory],
         topics: topics.to_vec(),
     };
-    // (owner, whether it accepts this image, whether it accepts an empty image)
+    // Each row has what a broker's log directories say about the quorum that owns them, whether the
+    // broker may then follow this cluster's metadata, and whether it may follow empty metadata.
     let rows = [
         (recorded, true, false),
         (Owner::Quorum(QuorumId(Uuid::from_u128(404))), false, false),
@@ -54,7 +55,8 @@ fn only_a_recorded_move_or_deletion_allows_deleting_a_log() {
         for (topic, index, expected) in [
             (live, 0, Unassigned::Moved),
             (deleted, 0, Unassigned::TopicDeleted),
-            // Controllers restored from a backup lack the topics and partitions created since.
+            // A partition or topic that the metadata has never had is `Unknown`, not deleted. This
+            // happens when the controllers are restored from a backup that predates it.
             (live, 1, Unassigned::Unknown),
             (UNKNOWN, 0, Unassigned::Unknown),
         ] {

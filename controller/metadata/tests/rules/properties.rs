@@ -233,7 +233,8 @@ impl History {
         }
     }
 
-    /// Checks the properties that hold once no timer is due.
+    /// Checks the invariants that hold only once the controller has handled all expired timeouts,
+    /// such as that no leader is dead.
     fn quiet(&self) {
         let world = &self.world;
         let eligibility = |id: BrokerId| world.soft.eligibility(&world.image, id);
@@ -275,7 +276,8 @@ impl History {
     }
 }
 
-/// Checks the properties of each entry, and of the transition between two entries.
+/// Checks the invariants of the metadata after one log entry, and of the change from `before` to
+/// `after`.
 fn check(before: &MetadataImage, after: &MetadataImage, unclean: bool) {
     for (topic, index, partition) in after.partitions() {
         let name = &topic.name;

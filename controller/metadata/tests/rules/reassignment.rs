@@ -1,6 +1,7 @@
-//! Reassignment. In the table, brokers 1 to 6 are active unless `dead`; the partition begins with
-//! `on`, its ISR is `isr` (or all), and each step is written as
-//! `replicas/adding/removing leader epoch isr`. Whatever a row omits is empty or false.
+//! Tests of partition reassignment. In the table tests, brokers 1 to 6 are active unless listed
+//! under `dead`. The partition starts with the replicas listed under `on`, all in sync unless `isr`
+//! is given. The expected state after each step is written as `replicas/adding/removing leader
+//! epoch isr`. Whatever a row omits is empty or false.
 
 use std::collections::BTreeMap;
 
@@ -415,7 +416,8 @@ fn a_move_under_way_may_be_asked_for_again_with_another_throttle() {
     world.topic("one", "1,2");
     assert!(reassign(&mut world, "one", Some("1,2,3"), true).is_ok());
     let epoch = world.partition("one", 0).partition_epoch;
-    // The original request allowed the replication factor to change, so a repeat need not.
+    // Repeating a running reassignment only changes its throttle. The repeat succeeds without
+    // `allow_replication_factor_change`, because the original request already allowed the change.
     for rate in [5_000, 7_000] {
         let again = Reassign {
             throttle: Some(rate),
@@ -754,13 +756,14 @@ fn step(world: &mut World, event: &Event) {
     }
 }
 
-/// Checks the transition between two entries. Only ISR members count as complete.
+/// Checks that a partition's change from `old` to `new` is safe. Only ISR members are assumed to
+/// have all committed records.
 fn follows(old: &PartitionImage, new: &PartitionImage, events: &[Event]) {
     let told = format!("{old:?}\n→ {new:?}\nafter {events:?}");
     whole(new, &told);
     assert!(!new.isr.is_empty(), "nobody is complete: {told}");
-    // The proposal that completes a reassignment may add replicas that were never in the ISR
-    // before.
+    // The old and new ISR must normally share a member. The exception is a leader's proposal that
+    // completes a reassignment, after which only newly added replicas may remain.
     let completed = old.is_reassigning() && new.replicas == old.target_replicas();
     let joined = completed && matches!(events.last(), Some(Event::Propose(_)));
     assert!(

@@ -1,4 +1,5 @@
-//! Tests that the replay of a salvaged item is reserved once and completed once.
+//! Tests of replays, which produce a salvaged item (records saved from truncation after an unclean
+//! election) into a topic. Each replay must be reserved once and completed once.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,8 @@ fn two_partitions(world: &mut World, name: &str) -> TopicId {
     id
 }
 
-/// Requests a replay of this many of the item's records, all in leader epoch 3.
+/// Requests that this many records of a salvaged item be replayed into a topic. All of them were
+/// written in leader epoch 3.
 fn ask(
     image: &MetadataImage,
     item: &str,
@@ -46,7 +48,8 @@ fn ask(
     reserve(image, item, target, partition, records, history)
 }
 
-/// Builds the history of records that start at offset 150,000, with each epoch's start among them.
+/// Describes a salvaged item of `records` records that starts at offset 150,000. `epochs` pairs
+/// each leader epoch with the index of its first record.
 fn history(records: u64, epochs: &[(i32, i64)]) -> SalvageHistory {
     let epochs = epochs.iter();
     SalvageHistory {
@@ -67,7 +70,8 @@ fn a_replay_has_one_producer_and_one_end() {
     let again = ask(&world.image, ITEM, wide, 1, 1_000).unwrap();
     assert!(again.is_unchanged());
     assert_eq!(again.response.1, first);
-    // Another item gets another producer id, and so does the next block of ids.
+    // The replay of another salvaged item gets the next producer id, and later producer id blocks
+    // start after that one.
     let other = ask(&world.image, "other", wide, 0, 10).unwrap();
     let (_, other) = world.commit(other);
     assert_eq!(other.producer_id, ProducerId(first.producer_id.0 + 1));
@@ -138,7 +142,8 @@ fn a_replay_that_is_given_up_goes_on_when_it_is_asked_for() {
     let copy = MetadataImage::from_records(world.image.offset(), &world.image.to_records());
     assert_eq!(copy, world.image, "a snapshot tells of it");
 
-    // A request for a shorter copy does not reduce the reserved record count.
+    // Requesting the replay again from a copy with only 400 records does not reduce the 1,000
+    // records already reserved.
     let decision = ask(&world.image, ITEM, wide, 1, 400).unwrap();
     let (_, again) = world.commit(decision);
     assert_eq!(again.records, 1_000);

@@ -1,4 +1,5 @@
-//! Decisions about ACLs and SCRAM users, their feature gate, and the actors of events.
+//! Tests of ACL and SCRAM user changes, of the feature level that they require, and of how events
+//! name the client that requested a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -327,7 +328,8 @@ fn each_decision_of_an_entry_keeps_its_actor() {
         ]
     );
 
-    // Older builds must understand every record under `records`, and skip those under `told`.
+    // `RequestedBy` must not be stored in the batch's `records` field, because older builds fail on
+    // unknown records there. It goes in the `told` field, which they ignore.
     let batch = &world.log.last().unwrap().1;
     let stored = serde_json::to_value(batch).unwrap();
     assert!(!stored["records"].to_string().contains("RequestedBy"));

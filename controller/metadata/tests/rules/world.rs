@@ -72,8 +72,8 @@ pub fn line(partition: &PartitionImage) -> String {
     )
 }
 
-/// A broker with one directory reports a new replica's directory at once. This puts it in the
-/// record that creates the replica.
+/// Fills in the log directory of new replicas on brokers that have only one directory. A real
+/// broker would report it at once, and this shortcut saves the tests that step.
 fn assign_directories(image: &MetadataImage, record: &mut MetadataRecord) {
     let (replicas, directories) = match record {
         MetadataRecord::Partition(partition) => (&partition.replicas, &mut partition.directories),
@@ -328,8 +328,8 @@ impl World {
     }
 }
 
-/// Builds the activation batch of a controller whose peers all run this version. A quorum without
-/// an id gets one derived from `id`.
+/// Builds the batch that controller `id` writes when it becomes active, assuming that all
+/// controllers run this version. If the quorum has no id yet, it gets one derived from `id`.
 pub fn activate(image: &MetadataImage, id: u64, file: &BTreeMap<String, String>) -> RecordBatch {
     let quorum_id = kuorum_protocol::QuorumId(Uuid::from_u128(id.into()));
     activation::activate(image, id, file, &BTreeMap::new(), quorum_id)

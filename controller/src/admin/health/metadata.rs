@@ -126,7 +126,8 @@ fn offline_directories(image: &MetadataImage) -> Vec<String> {
 /// The state of a leaderless partition. Partitions with equal states are reported as one reason.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LeaderlessState {
-    // All lists except `last_known` are sorted by id, because election order is irrelevant here.
+    // The broker lists in this struct, except `last_known`, are sorted by id, so that states that
+    // differ only in replica order compare equal.
     isr: Vec<BrokerId>,
     elr: Vec<BrokerId>,
     last_known: Vec<BrokerId>,
@@ -261,8 +262,9 @@ fn unavailable_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
     }
 }
 
-/// Reports partitions that have a leader but are under min ISR. Topics that allow unclean election
-/// are reported separately, because this undercuts the availability they opted for.
+/// Reports partitions that have a leader but fewer in-sync replicas than `min.insync.replicas`.
+/// Topics that allow unclean election get a separate entry: their owners chose availability, yet
+/// `acks=all` writes to them now fail.
 fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
     let under = |unclean: bool| {
         image.partitions().filter(move |(topic, _, partition)| {

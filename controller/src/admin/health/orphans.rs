@@ -1,4 +1,5 @@
-//! Health checks for logs this quorum does not know: stray logs and brokers of another quorum.
+//! Health checks for logs that the metadata does not account for: logs that a broker has set aside
+//! (stray logs), and brokers whose data belongs to another controller quorum.
 //!
 //! Invariant: while a broker holds records that the cluster does not serve, the health check
 //! reports their location.
@@ -15,7 +16,8 @@ use crate::admin::Admin;
 const STRAY_ADVICE: &str = "look at the records with `kuorum dump-log`, then delete the \
     directories or move them out of log.dirs";
 
-/// Reports foreign brokers and stray logs. Only the active controller queries the brokers.
+/// Reports brokers whose data belongs to another controller quorum, and logs that brokers no longer
+/// use but have kept. Only the active controller asks the brokers for the latter.
 pub(super) async fn check(
     admin: &Admin,
     image: &MetadataImage,
@@ -59,8 +61,9 @@ fn report(
         ),
     ];
     reasons.retain(|reason| reason.count > 0);
-    // Logs without a topic id get only a note. A power cut can leave a new log in that state, and
-    // the replica is then fetched again from the leader.
+    // A set-aside log without a topic id gets only a note, and does not make the cluster unhealthy.
+    // A power cut can leave a new log without its id, and the replica is then fetched again from
+    // the leader.
     let unidentified = reason("UNIDENTIFIED_LOGS", paths(false), "", "");
     let note = (unidentified.count > 0).then(|| HealthNote {
         code: unidentified.code,

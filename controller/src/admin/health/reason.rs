@@ -2,10 +2,11 @@
 
 use kuorum_admin_api::HealthReason;
 
-/// Maximum number of samples per reason.
+/// Maximum number of examples that the health report lists for one problem.
 pub(super) const SAMPLE: usize = 10;
 
-/// Creates a reason that counts all of `found` and lists the first few.
+/// Creates a health report entry for one kind of problem. It counts all the affected items in
+/// `found`, and lists the first few as examples.
 pub(super) fn reason(
     code: &str,
     found: impl IntoIterator<Item = String>,

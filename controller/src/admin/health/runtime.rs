@@ -60,7 +60,8 @@ pub(super) fn wrong_unit_timestamps(
     })
 }
 
-/// Fetches the stuck groups if this controller is active.
+/// If this controller is active, asks the coordinators for the groups that are not expected to make
+/// progress by themselves.
 pub(super) async fn stuck_groups(admin: &Admin, image: &MetadataImage) -> Merged<Group> {
     match admin.active.may_decide() {
         true => {

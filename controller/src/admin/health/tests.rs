@@ -249,7 +249,8 @@ fn too_few_brokers_are_a_note_until_a_client_waits() {
     let minute = |minutes: u64| Monotonic::default() + Duration::from_secs(minutes * 60);
     for (topic, key) in rows {
         let demand = Demand::default();
-        // Counts the health reasons and notes.
+        // Runs the health check at the given minute, and returns how many problems and notes it
+        // reports.
         let found = |image: &MetadataImage, minutes| {
             let (reasons, notes) = demand.health(image, minute(minutes));
             let causes = reasons.iter().map(|reason| &reason.cause);
@@ -293,7 +294,8 @@ fn too_few_brokers_are_a_note_until_a_client_waits() {
 #[test]
 fn an_older_feature_level_is_a_note_with_what_raises_it() {
     let mut image = image("alive=1,2,3 leader=1 isr=1,2,3");
-    // The levels of metadata.version and transaction.version, and whether there is a note.
+    // Each row has the levels of `metadata.version` and `transaction.version`, and whether a note
+    // about outdated feature levels is expected.
     for (metadata, transaction, noted) in [(25, 0, true), (25, 1, true), (25, 2, false)] {
         for (name, level) in [
             (METADATA_VERSION, metadata),

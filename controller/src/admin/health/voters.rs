@@ -95,7 +95,9 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
         let name = voter.name();
         match &voter.probe {
             Probe::Other(other) => replaced.push(format!("{name}: {other} runs at that address")),
-            // Older releases report no features, and are fine while `kuorum.version` is 0.
+            // A voter is outdated if it does not support one of the cluster's feature levels. Skip
+            // this check while `kuorum.version` is 0: older releases report no features at all, but
+            // can run at that level.
             Probe::Voter(found)
                 if image.feature(KUORUM_VERSION) > 0
                     && features::first_unsupported(&image, &found.features).is_some() =>

@@ -41,7 +41,8 @@ pub(super) struct Network {
 struct Inner {
     members: BTreeMap<ControllerId, Quorum>,
     cut_off: BTreeSet<ControllerId>,
-    /// Whether to partition the next member that proposes its activation.
+    /// Whether to cut off from the network the next member that proposes to become the active
+    /// controller.
     interrupts_activation: bool,
     /// Members that respond to pre-votes with 404, as older releases do, even when partitioned.
     old: BTreeSet<ControllerId>,
@@ -53,7 +54,8 @@ impl Network {
         self.inner.lock().cut_off.insert(id);
     }
 
-    /// Partitions the next member that proposes its activation, before the proposal is delivered.
+    /// Arranges to cut off the next member that proposes to become the active controller, before
+    /// its proposal is delivered.
     pub(super) fn cut_off_next_active(&self) {
         self.inner.lock().interrupts_activation = true;
     }
@@ -113,7 +115,7 @@ impl Transport for Wire {
     }
 }
 
-/// Whether an AppendEntries request contains its sender's activation.
+/// Whether an AppendEntries request contains the entry that makes its sender the active controller.
 fn is_activation(sender: ControllerId, body: &[u8]) -> bool {
     let request: AppendEntriesRequest<TypeConfig> = serde_json::from_slice(body).unwrap();
     let records = request
@@ -134,7 +136,7 @@ fn not_found() -> Response<Bytes> {
     response
 }
 
-/// Handles a request as `rpc` does after its checks.
+/// Handles a Raft request like the real RPC handlers, but without their header checks.
 async fn response(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
     let json = match path {
         PATH_APPEND => {
