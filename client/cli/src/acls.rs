@@ -21,7 +21,7 @@ use crate::output::{Output, confirm, counted, json, note, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Acls {
-    /// List rules; for a resource, also the prefix and wildcard rules that apply to it
+    /// List rules. If you name a resource, this includes prefix and wildcard rules that match it
     List(Selection),
     /// Create rules
     #[command(after_help = "\
@@ -36,7 +36,7 @@ Examples:
         #[arg(long)]
         dry_run: bool,
     },
-    /// Delete the ALLOW rules that match, or with --deny the DENY rules
+    /// Delete matching ALLOW rules. With --deny, delete matching DENY rules instead
     Delete {
         #[command(flatten)]
         selection: Selection,

@@ -29,13 +29,13 @@ const RATE: u32 = 1_000;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Bench {
-    /// Write records: throughput, and the time until each is acknowledged
+    /// Measure producer throughput and acknowledgement latency
     Produce(Load),
-    /// Read a topic from its beginning to its current end: throughput
+    /// Measure consumer throughput by reading a topic from its beginning to its current end
     Consume(Topic),
-    /// Write and read at once: the time from producer to consumer
+    /// Measure end-to-end latency from producer to consumer
     Latency(Load),
-    /// Write while you stop a broker, then read back: pauses, missing records and duplicates
+    /// Produce while you stop a broker, then report pauses, missing records and duplicates
     Failover(Load),
 }
 
@@ -43,7 +43,8 @@ pub(crate) enum Bench {
 pub(crate) struct Topic {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The topic. Writing creates it if the cluster allows that, and the records stay in it
+    /// The topic to use. Producing creates it if the cluster allows that. The test records are not
+    /// deleted afterwards
     #[arg(short, long)]
     topic: String,
     /// A setting of the producer or consumer, such as acks=1 or linger.ms=0; may be repeated

@@ -43,7 +43,7 @@ pub(crate) struct Configs {
     /// The type of entity
     #[arg(long, value_enum)]
     entity_type: EntityType,
-    /// The topic's or group's name, or the broker's id
+    /// The topic name, group name or broker id
     #[arg(long, conflicts_with = "entity_default")]
     entity_name: Option<String>,
     /// Select the cluster-wide defaults for brokers and topics
@@ -52,7 +52,7 @@ pub(crate) struct Configs {
     /// Show settings
     #[arg(long, conflicts_with = "alter", required_unless_present = "alter")]
     describe: bool,
-    /// With --describe: all settings, not only those that were set
+    /// With --describe: show all settings, including defaults
     #[arg(long, requires = "describe")]
     all: bool,
     /// Change settings

@@ -41,7 +41,7 @@ const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 pub(crate) struct Consume {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The topic; with -G there may be several
+    /// The topic to read. With --group, you can name several
     #[arg(value_name = "TOPIC", required_unless_present = "topic")]
     topics: Vec<String>,
     /// The topic, as an alternative to the positional argument
@@ -75,8 +75,8 @@ pub(crate) struct Consume {
     /// Stop after this many records
     #[arg(short, long, alias = "max-messages")]
     count: Option<u64>,
-    /// How a record is written: %t topic, %p partition, %o offset, %k key, %s value, %T timestamp,
-    /// %h headers, %K and %S lengths; \n, \t, \xNN
+    /// The output format of each record: %t topic, %p partition, %o offset, %k key, %s value, %T
+    /// timestamp, %h headers, %K key length, %S value length. Escapes: \n, \t, \xNN
     #[arg(short, long, default_value = "%s\\n")]
     format: String,
     /// Skip the records of open and aborted transactions

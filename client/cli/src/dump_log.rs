@@ -31,8 +31,8 @@ pub(crate) struct DumpLog {
     /// Also show the records
     #[arg(long)]
     records: bool,
-    /// Read records as entries of the controllers' metadata log; by default that depends on the
-    /// directory's name
+    /// Decode records as entries of the controllers' metadata log. By default, this is detected
+    /// from the directory name
     #[arg(long)]
     metadata: bool,
 }

@@ -22,8 +22,8 @@ pub(crate) struct ElectLeaders {
     /// partition
     #[arg(long = "type", value_enum)]
     kind: Kind,
-    /// The topic, together with --partition; preferred leaders are elected for all topics by
-    /// default
+    /// The topic of the partitions in --partition. Required for an unclean election. Without it, a
+    /// preferred election covers all topics
     #[arg(long, requires = "partition")]
     topic: Option<String>,
     /// The partitions of the topic, separated by commas

@@ -22,8 +22,8 @@ pub(crate) enum Features {
     List,
     /// Raise levels once every controller and broker is upgraded; there is no rollback afterwards
     Upgrade {
-        /// A feature and its new level, may be repeated; by default all features go to their
-        /// highest levels
+        /// A feature and its new level; may be repeated. By default, every feature is raised to its
+        /// highest level
         #[arg(long, value_name = "NAME=LEVEL", value_parser = parse_level)]
         feature: Vec<(String, i16)>,
         /// Only check whether the levels can be raised

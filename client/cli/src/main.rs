@@ -82,8 +82,8 @@ struct Global {
     target: Target,
     #[arg(skip)]
     config: Arc<CommandConfig>,
-    /// Timeout in seconds, 30 by default; without it, consume (unless -e is given) and events
-    /// --follow run until stopped
+    /// Timeout in seconds, 30 by default. `events --follow` and `consume` without -e have no
+    /// default timeout and run until stopped
     #[arg(long, global = true, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
     timeout: Option<u64>,
     /// The output format
@@ -169,7 +169,7 @@ impl Bootstrap {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Write lines as records
+    /// Produce one record per line of input
     Produce(produce::Produce),
     /// Read records
     Consume(consume::Consume),

@@ -51,11 +51,11 @@ pub(crate) struct Produce {
     /// The topic
     #[arg(short, long)]
     topic: String,
-    /// The partition; by default the key decides
+    /// The partition to write to. By default, it is chosen from the record's key
     #[arg(short, long)]
     partition: Option<i32>,
-    /// What separates the key from the value in a line, \t for a tab and \xNN for any byte; without
-    /// it lines have no key
+    /// The separator between key and value in each line. Use \t for a tab or \xNN for any byte.
+    /// Without this option, records have no key
     #[arg(short, short_alias = 'K', long, value_parser = separator)]
     key_separator: Option<Bytes>,
     /// The file to read lines from; stdin by default

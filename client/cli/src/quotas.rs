@@ -55,19 +55,19 @@ pub(crate) struct Entity {
     /// A user
     #[arg(long, value_name = "NAME", value_parser = users::parse_name)]
     user: Option<String>,
-    /// Each user who has no quota of their own
+    /// The default for users without a quota of their own
     #[arg(long, alias = "user-defaults", conflicts_with = "user")]
     default_user: bool,
     /// A client.id
     #[arg(long, value_name = "ID", alias = "client")]
     client_id: Option<String>,
-    /// Each client.id that has no quota of its own
+    /// The default for client ids without a quota of their own
     #[arg(long, alias = "client-defaults", conflicts_with = "client_id")]
     default_client_id: bool,
     /// An IP address
     #[arg(long, value_name = "ADDRESS")]
     ip: Option<std::net::IpAddr>,
-    /// Each IP address that has no quota of its own
+    /// The default for IP addresses without a quota of their own
     #[arg(long, alias = "ip-defaults", conflicts_with = "ip")]
     default_ip: bool,
 }

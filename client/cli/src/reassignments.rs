@@ -20,7 +20,7 @@ use crate::output::{Output, counted, json, list, note, or_dash, print_line, tabl
 /// Move replicas to other brokers
 #[derive(Debug, Subcommand)]
 pub(crate) enum Reassignments {
-    /// Show where the replicas of topics would go; with -o json, as run --file reads it
+    /// Propose a reassignment. With -o json, the output is a plan that `run --file` accepts
     Plan(Targets),
     /// Move replicas
     Run(Run),
@@ -46,13 +46,13 @@ pub(crate) struct Targets {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true).multiple(true).args(["topics", "file", "partition"])))]
 pub(crate) struct Run {
-    /// The topics to plan for, separated by commas, together with --brokers
+    /// Comma-separated topics to plan a reassignment for. Requires --brokers
     #[arg(long, value_delimiter = ',', requires = "brokers", conflicts_with_all = ["file", "partition"])]
     topics: Vec<String>,
     /// The brokers to place all replicas on
     #[arg(long, value_delimiter = ',', requires = "topics")]
     brokers: Vec<i32>,
-    /// A plan: what plan -o json wrote, or the JSON of kafka-reassign-partitions
+    /// A JSON plan file, from `plan -o json` or in the format of kafka-reassign-partitions
     #[arg(long)]
     file: Option<PathBuf>,
     /// One partition and its replicas, the preferred leader first: payments:0=4,5,6; may be
@@ -62,7 +62,7 @@ pub(crate) struct Run {
     /// Replication throttle in bytes per second, per broker and direction
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
     throttle: Option<i64>,
-    /// Partitions may get more or fewer replicas than they have
+    /// Allow the reassignment to change a partition's replication factor
     #[arg(long)]
     allow_replication_factor_change: bool,
     /// Only show what would be moved
@@ -73,7 +73,7 @@ pub(crate) struct Run {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("which").required(true).args(["topic", "all"])))]
 pub(crate) struct Cancel {
-    /// The topic, together with --partition
+    /// The topic of the partitions in --partition
     #[arg(long, requires = "partition")]
     topic: Option<String>,
     /// The partitions of the topic, separated by commas

@@ -46,7 +46,7 @@ pub(crate) struct Create {
     /// How many replicas; the cluster's default.replication.factor by default
     #[arg(long)]
     replication_factor: Option<i16>,
-    /// A setting of the topic; a list is written cleanup.policy=compact,delete
+    /// A topic setting. Separate list values with commas, as in cleanup.policy=compact,delete
     #[arg(long, value_name = "NAME=VALUE")]
     config: Vec<String>,
     /// Validate without creating the topic

@@ -35,20 +35,21 @@ pub(crate) enum Transactions {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Also transactional ids whose last transaction has ended
+    /// Include transactional ids whose last transaction has ended
     #[arg(long, conflicts_with = "open_for")]
     all: bool,
     /// Only transactions open for at least this long: 90s, 10m, 2h
     #[arg(long, value_name = "TIME", value_parser = time::length)]
     open_for: Option<u64>,
-    /// Those in this state, open or not: Ongoing, PrepareCommit, CompleteAbort, …
+    /// Only transactions in this state, even if they have ended: Ongoing, PrepareCommit,
+    /// CompleteAbort, …
     #[arg(long)]
     state: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    /// The transactional.id of its producer
+    /// The producer's transactional.id
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     id: String,
 }
@@ -56,7 +57,7 @@ pub(crate) struct Describe {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("which").required(true).args(["id", "topic"]))]
 pub(crate) struct Abort {
-    /// The transactional.id of its producer, which is fenced
+    /// The transactional.id of the transaction to abort. Its producer will be fenced
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// The topic of a hanging transaction, as shown by `find-hanging`

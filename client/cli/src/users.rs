@@ -60,7 +60,7 @@ pub(crate) struct Credentials {
     /// Write NAME.properties (Java and kuorum) and NAME.librdkafka.properties to this directory
     #[arg(long, value_name = "DIR")]
     write_config: Option<PathBuf>,
-    /// Set the password for this mechanism only; for both by default
+    /// Set the password for this SCRAM mechanism only. By default, it is set for both
     #[arg(long, ignore_case = true, value_parser = ["SCRAM-SHA-256", "SCRAM-SHA-512"])]
     mechanism: Option<String>,
     /// The iteration count, 4096 by default

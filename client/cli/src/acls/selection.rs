@@ -15,7 +15,7 @@ const NO_OPERATION: &str = "give --producer, --consumer or --operation";
 /// Options that name rules. Those with a value may be repeated.
 #[derive(Debug, Args)]
 pub(crate) struct Selection {
-    /// A user, or '*' for all; for a certificate, its subject
+    /// A user name, or '*' for all users. For a client certificate, use its subject
     #[arg(
         long, value_name = "NAME", visible_alias = "principal", alias = "allow-principal",
         value_parser = users::parse_name
@@ -33,7 +33,7 @@ pub(crate) struct Selection {
     /// The cluster
     #[arg(long)]
     cluster: bool,
-    /// The names of topics, groups and transactional ids are prefixes
+    /// Treat the given topic names, group names and transactional ids as prefixes
     #[arg(long)]
     prefix: bool,
     /// Write, Describe and Create on the topics; Write and Describe on the transactional ids

@@ -33,13 +33,13 @@ pub(crate) struct Reset {
     /// All partitions for which the group has committed offsets
     #[arg(long)]
     all_topics: bool,
-    /// To the earliest offset
+    /// Reset to the earliest offset
     #[arg(long)]
     to_earliest: bool,
-    /// To the latest offset
+    /// Reset to the latest offset
     #[arg(long)]
     to_latest: bool,
-    /// To this offset, a number from 0 on
+    /// Reset to this offset, which must be 0 or greater
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = offset)]
     to_offset: Option<i64>,
     /// To the first record from this time on: seconds or milliseconds since 1970,

@@ -32,7 +32,7 @@ const PUBLIC: u32 = 0o644;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Security {
-    /// Write a certificate authority, each node's certificate and settings, and an administrator
+    /// Generate a certificate authority, node certificates and settings, and admin credentials
     ///
     /// Run it again with the same --dir to add nodes, or with --renew to renew their certificates.
     #[command(after_help = "Examples:
@@ -52,18 +52,19 @@ pub(crate) enum Security {
 
 #[derive(Debug, Args)]
 pub(crate) struct Init {
-    /// The host name or IP address of each machine, separated by commas. Write NAME=HOST+HOST for a
-    /// machine that has several
+    /// Comma-separated host names or IP addresses, one per machine. For a machine with several
+    /// addresses, write NAME=HOST+HOST
     #[arg(long, required = true, value_delimiter = ',', num_args = 1.., value_name = "HOST", value_parser = Node::parse)]
     nodes: Vec<Node>,
     /// The directory to write to
     #[arg(long, default_value = "kuorum-security")]
     dir: PathBuf,
-    /// The directory on each machine that you will copy its files to. By default the settings refer
-    /// to the files where they are written
+    /// The directory where you will install each node's files. The generated settings use this
+    /// path. Defaults to the node's own directory, nodes/NAME under --dir
     #[arg(long, value_name = "DIR")]
     install_dir: Option<PathBuf>,
-    /// Issue new certificates for these nodes, which must exist. The previous ones are kept
+    /// Issue new certificates for the nodes in --nodes, which must already be in --dir. The old
+    /// certificates are kept as backups
     #[arg(long)]
     renew: bool,
     /// How many days the nodes' certificates are valid
