@@ -89,7 +89,8 @@ impl Partitioner for DefaultPartitioner {
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct PinnedPartitioner {
-    /// The partition count to hash over: the topic's count when key order began to matter.
+    /// The number of partitions that keys are hashed over. Keep it at the topic's original count,
+    /// so that adding partitions moves no key.
     pub buckets: i32,
 }
 

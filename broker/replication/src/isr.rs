@@ -257,11 +257,11 @@ impl IsrState {
     /// Returns whether a proposal to shrink the ISR went unanswered. That suggests that the leader
     /// is cut off from both the controller and the followers that it wants to remove.
     pub(crate) fn is_isolated(&self) -> bool {
-        let not_fetched_yet = self
+        let is_unanswered = self
             .request
             .as_ref()
             .is_some_and(|one| one.has_unknown_outcome);
-        not_fetched_yet && matches!(self.isr, Isr::Shrinking { .. })
+        is_unanswered && matches!(self.isr, Isr::Shrinking { .. })
     }
 
     /// Starts the ISR change that `pending` describes, and returns the proposal to send to the

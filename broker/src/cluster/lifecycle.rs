@@ -465,8 +465,8 @@ async fn hold_session(
     }
 }
 
-/// Picks the controller to open the session stream to. `turn` counts the attempts. Even attempts go
-/// to the active controller, if it is known, and all others go round-robin.
+/// Picks the controller to open the session stream to. If the attempt number `turn` is even and the
+/// active controller is known, picks that one. Otherwise picks the controllers round-robin.
 fn peer_to_hold(
     controllers: &ControllerClient,
     active: Option<u64>,

@@ -230,7 +230,7 @@ impl Supervisor {
         });
     }
 
-    /// Waits for the first report.
+    /// Waits until the first essential task has ended, and returns how it ended.
     pub async fn reported(&self) -> Ended {
         let mut receiver = self.inner.report.subscribe();
         // The sender lives as long as `self`, so the wait cannot fail.

@@ -188,7 +188,7 @@ impl Describe {
         let Some((coordinator, group)) = brokers.describe(&self.group).await? else {
             return Err(no_group(&self.group));
         };
-        let (members, stdout_closed) = members::of(&group);
+        let (members, unreadable) = members::of(&group);
         let committed = brokers.committed(&self.group).await?;
         let read = members.iter().flat_map(|member| &member.partitions);
         let all: BTreeSet<TopicPartition> = committed.keys().chain(read).cloned().collect();
@@ -243,10 +243,10 @@ impl Describe {
         if let Some(meaning) = meaning(&description.state) {
             note(&format!("note: {meaning}"));
         }
-        if !stdout_closed.is_empty() {
+        if !unreadable.is_empty() {
             note(&format!(
                 "note: the assignment of {} is not in the consumer protocol's format",
-                visible(&stdout_closed.join(", "))
+                visible(&unreadable.join(", "))
             ));
         }
         match missing {

@@ -34,7 +34,7 @@ fn by_name<S: Serializer>(partitions: &[TopicPartition], to: S) -> Result<S::Ok,
 
 /// The members, and the ids of those whose assignment cannot be read.
 pub(super) fn of(group: &DescribedGroup) -> (Vec<Member>, Vec<String>) {
-    let mut stdout_closed = Vec::new();
+    let mut unreadable = Vec::new();
     let mut members: Vec<Member> = Vec::with_capacity(group.members.len());
     for member in &group.members {
         let partitions = match group.protocol_type == CONSUMER {
@@ -43,7 +43,7 @@ pub(super) fn of(group: &DescribedGroup) -> (Vec<Member>, Vec<String>) {
             false => Err(WireError::UnexpectedNull),
         };
         if partitions.is_err() {
-            stdout_closed.push(member.member_id.clone());
+            unreadable.push(member.member_id.clone());
         }
         members.push(Member {
             member_id: member.member_id.clone(),
@@ -54,7 +54,7 @@ pub(super) fn of(group: &DescribedGroup) -> (Vec<Member>, Vec<String>) {
         });
     }
     members.sort_by(|a, b| (&a.client_id, &a.member_id).cmp(&(&b.client_id, &b.member_id)));
-    (members, stdout_closed)
+    (members, unreadable)
 }
 
 /// Returns the member's host without the leading slash that Kafka adds, as in `/10.0.0.1`.
@@ -128,14 +128,14 @@ mod tests {
             member_assignment: Bytes::from_static(b"\0\0\0\0\0\0"),
             ..DescribedGroupMember::default()
         };
-        for (protocol_type, stdout_closed) in [("consumer", 0), ("connect", 1)] {
+        for (protocol_type, expected) in [("consumer", 0), ("connect", 1)] {
             let group = DescribedGroup {
                 protocol_type: protocol_type.to_owned(),
                 members: vec![member.clone()],
                 ..DescribedGroup::default()
             };
             let (members, found) = of(&group);
-            assert_eq!(found.len(), stdout_closed, "{protocol_type}");
+            assert_eq!(found.len(), expected, "{protocol_type}");
             assert_eq!(members[0].host, "10.0.0.1");
             assert!(members[0].partitions.is_empty());
         }
