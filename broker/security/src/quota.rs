@@ -103,8 +103,7 @@ impl Rate {
         total * 1000.0 / span_ms as f64
     }
 
-    /// Returns the most bytes that one fetch may return under `quota`, which is ten seconds' worth.
-    /// This bounds how far a single fetch can overshoot the quota.
+    /// Returns how much an idle client may use at once under `quota`, which is ten seconds of it.
     pub fn max_burst(quota: f64) -> f64 {
         quota * ((WINDOWS - 1) * WINDOW_MS / 1000) as f64
     }

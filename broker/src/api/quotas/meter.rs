@@ -92,7 +92,9 @@ impl Meter {
 
     /// Returns the size limit that the quota puts on a fetch.
     pub fn max_fetch_bytes(&self) -> Option<usize> {
-        Some(Rate::max_burst(self.fetched_bytes?.per_second) as usize)
+        // The fetch that crosses the quota still passes, and usage is forgotten after eleven
+        // seconds. With fetches of a whole burst, the average would be up to a third too high.
+        Some((Rate::max_burst(self.fetched_bytes?.per_second) / 5.0) as usize)
     }
 
     /// Counts the records that a fetch has read. If the client is throttled, it counts nothing and

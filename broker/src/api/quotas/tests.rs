@@ -238,14 +238,17 @@ async fn fetches_of_any_size_average_to_the_quota() {
     )
     .await;
     let (cx, request) = (broker.client(), Request::Fetch(FetchRequest::default()));
-    for size in [100_000, 1_000_000, 5_000_000, 9_900_000] {
+    for size in [
+        100_000, 1_000_000, 1_900_000, 4_900_000, 8_000_000, 9_900_000,
+    ] {
         let (began, mut bytes) = (Instant::now(), 0);
         // Run for 600 fetches rather than for a fixed time, so that the initial unthrottled burst
         // skews the average equally for every fetch size.
         while bytes < 600 * size {
             let meter = cx.start_meter(&Pause::default(), (&request, 12), 0, Instant::now());
             let meter = meter.unwrap();
-            bytes += if meter.admit_fetch(size) { size } else { 0 };
+            let read = size.min(meter.max_fetch_bytes().unwrap());
+            bytes += if meter.admit_fetch(read) { read } else { 0 };
             advance(Duration::from_millis(3 + meter.throttle_time_ms() as u64)).await;
         }
         let rate = bytes as f64 / began.elapsed().as_secs_f64();
