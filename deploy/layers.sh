@@ -23,8 +23,8 @@ kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metada
 kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
 kuorum-checks: kuorum-protocol kuorum-coordinator kuorum-mutations
 kuorum-sim: kuorum-checks kuorum-partition kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator
-kuorum-chaos-tests: kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-storage kuorum-coordinator kuorum-mutations
-kuorum-bench: kuorum-chaos-tests kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-coordinator
+kuorum-chaos-tests: kuorum-security kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-storage kuorum-coordinator kuorum-mutations
+kuorum-bench: kuorum-metadata kuorum-chaos-tests kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-coordinator
 kuorum-shell-tests: *
 "
 # Nothing below may reach these crates at all, however indirectly.
