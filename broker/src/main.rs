@@ -75,7 +75,9 @@ fn main() -> ExitCode {
             // `{:#}` prints the whole chain of causes on one line.
             #[allow(clippy::print_stderr)] // Logging may not be set up yet.
             {
-                eprintln!("kuorum-broker: {error:#}");
+                // One write, so that a panic message from another thread cannot split the line.
+                let line = format!("kuorum-broker: {error:#}\n");
+                eprint!("{line}");
             }
             ExitCode::FAILURE
         }

@@ -81,7 +81,9 @@ fn main() -> ExitCode {
             // `:#` prints the whole error chain on one line.
             #[allow(clippy::print_stderr)] // Logging may not be set up yet.
             {
-                eprintln!("kuorum-controller: {error:#}");
+                // One write, so that a panic message from another thread cannot split the line.
+                let line = format!("kuorum-controller: {error:#}\n");
+                eprint!("{line}");
             }
             ExitCode::FAILURE
         }
