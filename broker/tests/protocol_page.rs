@@ -36,7 +36,7 @@ Some requests have an answer of their own here:
 - **AddOffsetsToTxn**: a client that is silent for a second between this request and EndTxn has its connection closed. It
   may be waiting for a coordinator that is dead ([why](adr/0019-a-silent-client-is-woken.md)).
 - **UpdateFeatures**: `transaction.version` can be 0 to 2, and new clusters begin with 2. Of `metadata.version` this version
-  knows one level. `kuorum.version` is 0 to 2 and cannot be lowered. There is no other feature.
+  knows one level. `kuorum.version` is 0 to 3 and cannot be lowered. There is no other feature.
 - **UnregisterBroker** forgets a broker that is stopped and holds no replica. Any other is refused.
 - **DescribeAcls, CreateAcls, DeleteAcls**: SECURITY_DISABLED unless `authorizer.class.name` is set.
 - **SaslHandshake, SaslAuthenticate**: SCRAM, PLAIN and OAUTHBEARER, but not GSSAPI. **Delegation tokens** are refused as by

@@ -10,7 +10,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::command::{FeatureUpdate, Outcome, UpdateFeatures};
 use super::{Decision, Refusal};
 use crate::image::{
-    KUORUM_VERSION, METADATA_VERSION, MetadataImage, SECURITY_LEVEL, TRANSACTION_VERSION,
+    KUORUM_VERSION, METADATA_VERSION, MetadataImage, OPERATIONS_LEVEL, TRANSACTION_VERSION,
 };
 use crate::record::MetadataRecord;
 
@@ -43,7 +43,7 @@ pub const FEATURES: [Feature; 3] = [
     Feature {
         name: KUORUM_VERSION,
         min_level: 0,
-        max_level: SECURITY_LEVEL,
+        max_level: OPERATIONS_LEVEL,
     },
 ];
 

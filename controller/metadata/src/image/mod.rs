@@ -40,6 +40,9 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const KUORUM_VERSION: &str = "kuorum.version";
 /// The level of [`KUORUM_VERSION`] from which ACLs, SCRAM credentials and quotas may be stored.
 pub const SECURITY_LEVEL: i16 = 2;
+/// The level of [`KUORUM_VERSION`] from which the quorum's members may change, a decision may span
+/// several log entries, and the balancer and recovery may write their records.
+pub const OPERATIONS_LEVEL: i16 = 3;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
 #[derive(Clone, Debug, PartialEq, Eq)]
