@@ -3,7 +3,6 @@
 //! This module owns all tasks. Shutdown always runs in one order: deactivate, stop the servers,
 //! stop the quorum.
 
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
@@ -26,7 +25,7 @@ use crate::events;
 use crate::identity::{self, IdentityError, MetadataDir};
 use crate::initial_users;
 use crate::probe;
-use crate::quorum::{Quorum, QuorumConfig, Threads};
+use crate::quorum::{Founding, Quorum, QuorumConfig, Threads};
 use crate::replay::Replays;
 use crate::rpc::{self, NodeCheck, Rpc};
 use crate::ticker;
@@ -133,11 +132,6 @@ impl Controller {
         let rebalance = config
             .auto_leader_rebalance_enable
             .then_some(config.leader_imbalance_check_interval);
-        let voters: BTreeMap<u64, String> = config
-            .voters
-            .iter()
-            .map(|voter| (voter.id, voter.address.to_string()))
-            .collect();
         let broker_http = Client::new(CONNECT_TIMEOUT, certificates.to_broker_http.clone());
         let broker_client = BrokerClient::new(broker_http, clock.clone());
         let broker_dialer: Arc<dyn Dialing> = match certificates.to_brokers.clone() {
@@ -212,8 +206,9 @@ impl Controller {
         // and the Raft member reports that itself.
         supervisor.spawn_finite("active controller's loop", active.clone().run());
         let member = quorum.clone();
+        let founding = founding(&config, &directory, rpc_address);
         supervisor.spawn_finite("quorum bootstrap", async move {
-            member.bootstrap(voters).await;
+            member.found(founding).await;
         });
         supervisor.spawn_until_shutdown(
             "ticker",
@@ -332,6 +327,27 @@ fn address_of(
         address: config.controller_listener.clone(),
         cause,
     })
+}
+
+fn founding(config: &ControllerConfig, directory: &MetadataDir, bound: SocketAddr) -> Founding {
+    let listener = &config.controller_listener;
+    let own_address = ListenAddress {
+        host: match listener.is_unspecified() {
+            true => "localhost".to_owned(),
+            false => listener.host.clone(),
+        },
+        port: bound.port(),
+    };
+    let voters = config.voters.iter();
+    Founding {
+        voters: voters.map(|it| (it.id, it.address.to_string())).collect(),
+        servers: config
+            .bootstrap_servers
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
+        standalone: directory.is_standalone.then(|| own_address.to_string()),
+    }
 }
 
 fn quorum_config(config: &ControllerConfig) -> QuorumConfig {

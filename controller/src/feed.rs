@@ -64,14 +64,14 @@ pub fn lines(
                         continue;
                     }
                     if moved && !more {
-                        yield Ok(line(&FeedLine::Idle { offset: next - 1 }));
+                        yield Ok(idle(&quorum, next - 1));
                     }
                 }
             }
             if !sent_caught_up && next >= quorum.published().applied_end() {
                 // A starting broker waits for an `Idle` line to learn that it has caught up.
                 sent_caught_up = true;
-                yield Ok(line(&FeedLine::Idle { offset: next - 1 }));
+                yield Ok(idle(&quorum, next - 1));
             }
             let now = clock.now().monotonic;
             if is_in_contact(&quorum) {
@@ -87,7 +87,7 @@ pub fn lines(
                     }
                 }
                 () = clock.sleep(IDLE) => {
-                    yield Ok(line(&FeedLine::Idle { offset: next - 1 }));
+                    yield Ok(idle(&quorum, next - 1));
                 }
                 () = going_down.cancelled() => return,
             }
@@ -103,6 +103,11 @@ pub(crate) fn is_in_contact(quorum: &Quorum) -> bool {
     } else {
         quorum.leader().is_some()
     }
+}
+
+fn idle(quorum: &Quorum, offset: i64) -> Bytes {
+    let voters = quorum.voter_set();
+    line(&FeedLine::Idle { offset, voters })
 }
 
 fn line(line: &FeedLine) -> Bytes {

@@ -11,6 +11,7 @@ use kuorum_protocol::DirectoryId;
 use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties, RealDir, id_to_text, write_atomically};
 use uuid::Uuid;
 
+use crate::quorum::file::STANDALONE;
 use crate::quorum::{self, ControllerId, Identity};
 
 /// The lock that a running process holds.
@@ -22,7 +23,7 @@ pub enum IdentityError {
     #[error(
         "{path} is not formatted. For a new cluster, run `kuorum-controller format --config FILE \
          --cluster-id ID` once. If this controller has run before, mount its original directory \
-         instead: a controller that is formatted again cannot rejoin its quorum"
+         instead. If that is lost, format this one and run `kuorum quorum replace`"
     )]
     Unformatted { path: String },
     #[error(
@@ -60,6 +61,8 @@ pub struct MetadataDir {
     pub dir: RealDir,
     /// The cluster, controller and directory ids.
     pub identity: Identity,
+    /// Whether the directory was formatted to found a quorum of one.
+    pub is_standalone: bool,
     /// The directory lock, which is released when the process ends for any reason.
     _lock: <RealDir as Dir>::Lock,
 }
@@ -117,6 +120,31 @@ pub fn format(
     }
 }
 
+/// Like [`format()`], and makes the controller found a quorum of one at its first start.
+///
+/// # Errors
+/// As [`format()`].
+pub fn format_standalone(
+    path: &Path,
+    cluster_id: &str,
+    node: ControllerId,
+) -> Result<Identity, IdentityError> {
+    format(path, cluster_id, node)?;
+    let MetadataDir {
+        dir,
+        identity,
+        _lock,
+        ..
+    } = open(path, node)?;
+    STANDALONE
+        .write(&dir, b"")
+        .map_err(|source| IdentityError::Io {
+            path: dir.path(),
+            source,
+        })?;
+    Ok(identity)
+}
+
 /// Opens and locks a controller's formatted directory.
 ///
 /// # Errors
@@ -133,9 +161,11 @@ pub fn open(path: &Path, node: ControllerId) -> Result<MetadataDir, IdentityErro
     let identity = read(&dir)?.ok_or_else(|| IdentityError::Unformatted { path: dir.path() })?;
     let identity = expect(&dir, identity, None, node)?;
     let lock = lock(&dir)?;
+    let is_standalone = STANDALONE.read(&dir).map_err(failed)?.is_some();
     Ok(MetadataDir {
         dir,
         identity,
+        is_standalone,
         _lock: lock,
     })
 }

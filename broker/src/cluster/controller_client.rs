@@ -3,7 +3,7 @@
 //! Each call finds the active controller and retries until its deadline. The caller interprets the
 //! response.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,8 +13,9 @@ use kuorum_metadata::command::{Command, CommandReply, MeteredCommand, MeteredRep
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
-    AlterPartitionRequest, AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, QuorumReply,
-    RegisterReply, RegisterRequest, Reply, ReportEventsRequest, RpcError, SessionRequest,
+    AlterPartitionRequest, AssignDirectoriesRequest, ControllerName, HeartbeatReply,
+    HeartbeatRequest, QuorumReply, RegisterReply, RegisterRequest, Reply, ReportEventsRequest,
+    RpcError, SessionRequest, VoterSet,
 };
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, QuorumId};
@@ -27,6 +28,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
+pub use kuorum_metadata::rpc::ControllerPeer;
+
+use super::known_controllers::{Candidate, KnownControllers};
+
 /// Timeout for connecting to another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout for one attempt, after which the next controller is tried.
@@ -34,17 +39,12 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 /// Initial retry backoff while no active controller is known. Doubles up to `PAUSE_MOST`.
 const PAUSE_LEAST: Duration = Duration::from_millis(10);
 const PAUSE_MOST: Duration = Duration::from_millis(250);
+/// The limit on a bootstrap server's description of itself.
+const IDENTITY_BYTES: usize = 64 * 1024;
 
 /// Creates a broker's HTTP client for other nodes, with its own connections.
 pub fn http_client(tls: Option<tls::Connector>) -> Client {
     Client::new(CONNECT_TIMEOUT, tls)
-}
-
-/// One controller: its id and the `host:port` of its `controller.listener`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ControllerPeer {
-    pub id: u64,
-    pub address: String,
 }
 
 /// Why a controller request failed.
@@ -88,15 +88,16 @@ struct Shared {
     /// Requests carry it in the [`rpc::HEADER_QUORUM_ID`] header.
     quorum_id: Mutex<Option<QuorumId>>,
     from: String,
-    controllers: Vec<ControllerPeer>,
+    known: Mutex<KnownControllers>,
     active: watch::Sender<Option<u64>>,
-    /// The index in `controllers` at which the next search for the active controller begins.
+    /// The turn in `known` at which the next search for the active controller begins.
     search_from: AtomicUsize,
-    /// Controllers whose last response reported a cluster id mismatch, with their error messages.
-    strangers: watch::Sender<BTreeMap<u64, String>>,
+    /// Controllers whose last response reported a cluster id mismatch, by address, with their ids
+    /// and error messages.
+    strangers: watch::Sender<BTreeMap<String, (u64, String)>>,
 }
 
-/// A majority of the configured controllers belong to a different cluster than this broker's log
+/// A majority of the known controllers belong to a different cluster than this broker's log
 /// directories, so the broker can never register.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -119,17 +120,13 @@ impl ControllerClient {
         http: Client,
         cluster_id: String,
         me: BrokerId,
-        controllers: Vec<ControllerPeer>,
+        controllers: Vec<Candidate>,
     ) -> Self {
-        assert!(
-            !controllers.is_empty(),
-            "at least one controller must be configured"
-        );
         let shared = Shared {
             cluster_id,
             quorum_id: Mutex::new(None),
             from: format!("broker-{me}"),
-            controllers,
+            known: Mutex::new(KnownControllers::new(controllers)),
             active: watch::Sender::new(None),
             search_from: AtomicUsize::new(0),
             strangers: watch::Sender::default(),
@@ -175,9 +172,52 @@ impl ControllerClient {
         }
     }
 
-    /// Returns all controllers, in configuration order.
-    pub fn controllers(&self) -> &[ControllerPeer] {
-        &self.shared.controllers
+    /// Adopts a set of voters, unless it is outdated or of another quorum than this broker's logs.
+    pub fn learn(&self, voters: &VoterSet) {
+        let own = *self.shared.quorum_id.lock();
+        if own.is_none() || own == voters.quorum_id {
+            self.shared.known.lock().learn(voters);
+        }
+    }
+
+    /// Returns the newest set of voters that this broker has learnt.
+    pub fn voters(&self) -> Option<VoterSet> {
+        self.shared.known.lock().recorded().cloned()
+    }
+
+    /// Picks the controller for attempt number `turn` to open a stream: the active one on even
+    /// turns if it is known, and otherwise each candidate in rotation.
+    pub async fn pick(&self, turn: usize) -> Result<ControllerPeer, ControllerError> {
+        let active = *self.shared.active.borrow();
+        let turn = match active.and_then(|id| self.position(id)) {
+            Some(position) if turn.is_multiple_of(2) => position,
+            Some(_) => turn / 2,
+            None => turn,
+        };
+        self.identify(turn, ATTEMPT)
+            .await
+            .map_err(ControllerError::Unreachable)
+    }
+
+    /// Returns the candidate of this turn. A bootstrap server is asked for its id.
+    async fn identify(&self, turn: usize, wait: Duration) -> Result<ControllerPeer, String> {
+        let Candidate { id, address } = self.shared.known.lock().at(turn);
+        if let Some(id) = id {
+            return Ok(ControllerPeer { id, address });
+        }
+        let exchange = async {
+            let sent = self.http.get(&address, rpc::PATH_IDENTITY).send().await;
+            let body = sent.map_err(|cause| cause.to_string())?.into_body();
+            let body = read_body(body, IDENTITY_BYTES).await;
+            let body = body.map_err(|cause| cause.to_string())?;
+            serde_json::from_slice::<ControllerName>(&body)
+                .map_err(|_| "it is no controller.listener, or refuses this broker".to_owned())
+        };
+        let name = timeout(wait, exchange).await;
+        match name.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+            Ok(ControllerName { controller_id: id }) => Ok(ControllerPeer { id, address }),
+            Err(cause) => Err(format!("the bootstrap server {address}: {cause}")),
+        }
     }
 
     /// Forwards a client's command to the active controller. `request_id` must be unique, because
@@ -292,8 +332,7 @@ impl ControllerClient {
             .open(controller, Method::POST, rpc::PATH_SESSION, request)
             .await?;
         if is_stream(&response) {
-            self.greet(controller.id, None);
-            self.believe(controller.id);
+            self.reached(controller);
             return Ok(response.into_body());
         }
         match answer::<()>(response).await? {
@@ -301,7 +340,7 @@ impl ControllerClient {
                 "the session was not a stream".to_owned(),
             )),
             Reply::Err(refusal) => {
-                self.greet(controller.id, Some(&refusal));
+                self.greet(controller, Some(&refusal));
                 self.heed(controller.id, &refusal);
                 Err(refusal.into())
             }
@@ -319,7 +358,7 @@ impl ControllerClient {
             .open(controller, Method::GET, &path, Vec::new())
             .await?;
         if is_stream(&response) {
-            self.greet(controller.id, None);
+            self.greet(controller, None);
             return Ok(response.into_body());
         }
         match answer::<()>(response).await? {
@@ -327,7 +366,7 @@ impl ControllerClient {
                 "the feed was not a stream".to_owned(),
             )),
             Reply::Err(refusal) => {
-                self.greet(controller.id, Some(&refusal));
+                self.greet(controller, Some(&refusal));
                 Err(refusal.into())
             }
         }
@@ -346,60 +385,67 @@ impl ControllerClient {
         let deadline = Instant::now() + patience;
         let mut pause = PAUSE_LEAST;
         let mut turn = self.first_choice();
+        let wait = || ATTEMPT.min(deadline.saturating_duration_since(Instant::now()));
         loop {
-            let controller = &self.shared.controllers[turn];
-            let wait = ATTEMPT.min(deadline.saturating_duration_since(Instant::now()));
-            let trouble = match self
-                .attempt::<A>(controller, path, body.clone(), wait)
-                .await
-            {
-                Ok(Reply::Ok(reply)) => {
-                    self.greet(controller.id, None);
-                    self.believe(controller.id);
-                    return Ok(reply);
-                }
-                Ok(Reply::Err(refusal)) if is_stranger(&refusal) || is_other_quorum(&refusal) => {
-                    self.greet(controller.id, Some(&refusal));
-                    self.doubt(controller.id);
-                    refusal.message
-                }
-                Ok(Reply::Err(refusal)) if refusal.code == i16::from(ErrorCode::NotController) => {
-                    self.heed(controller.id, &refusal);
-                    if let Some(hinted) = refusal
-                        .active_controller
-                        .filter(|hinted| *hinted != controller.id)
-                        .and_then(|hinted| self.position(hinted))
-                        && pause < PAUSE_MOST
-                    {
-                        // Follow a leader hint immediately. `pause` still grows, so that two
-                        // controllers that point at each other cannot make this loop spin.
-                        turn = hinted;
-                        pause = (pause * 2).min(PAUSE_MOST);
-                        continue;
-                    }
-                    refusal.message
-                }
-                Ok(Reply::Err(refusal)) => {
-                    self.greet(controller.id, None);
-                    self.believe(controller.id);
-                    return Err(refusal.into());
+            let trouble = match self.identify(turn, wait()).await {
+                Ok(controller) => {
+                    let reply = self.attempt::<A>(&controller, path, body.clone(), wait());
+                    let trouble = match reply.await {
+                        Ok(Reply::Err(refusal))
+                            if is_stranger(&refusal) || is_other_quorum(&refusal) =>
+                        {
+                            self.greet(&controller, Some(&refusal));
+                            self.doubt(controller.id);
+                            refusal.message
+                        }
+                        Ok(Reply::Err(refusal))
+                            if refusal.code == i16::from(ErrorCode::NotController) =>
+                        {
+                            self.heed(controller.id, &refusal);
+                            if let Some(hinted) = refusal
+                                .active_controller
+                                .filter(|hinted| *hinted != controller.id)
+                                .and_then(|hinted| self.position(hinted))
+                                && pause < PAUSE_MOST
+                            {
+                                // Follow a leader hint immediately. `pause` still grows, so that
+                                // two controllers that point at each other cannot make this loop
+                                // spin.
+                                turn = hinted;
+                                pause = (pause * 2).min(PAUSE_MOST);
+                                continue;
+                            }
+                            refusal.message
+                        }
+                        Ok(reply) => {
+                            self.reached(&controller);
+                            return match reply {
+                                Reply::Ok(reply) => Ok(reply),
+                                Reply::Err(refusal) => Err(refusal.into()),
+                            };
+                        }
+                        Err(error) => {
+                            self.doubt(controller.id);
+                            self.shared.search_from.store(turn + 1, Ordering::Relaxed);
+                            error
+                        }
+                    };
+                    format!(
+                        "controller-{} at {}: {trouble}",
+                        controller.id, controller.address
+                    )
                 }
                 Err(error) => {
-                    self.doubt(controller.id);
-                    let next = (turn + 1) % self.shared.controllers.len();
-                    self.shared.search_from.store(next, Ordering::Relaxed);
+                    self.shared.search_from.store(turn + 1, Ordering::Relaxed);
                     error
                 }
             };
             if Instant::now() + pause >= deadline {
-                return Err(ControllerError::Unreachable(format!(
-                    "controller-{} at {}: {trouble}",
-                    controller.id, controller.address
-                )));
+                return Err(ControllerError::Unreachable(trouble));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MOST);
-            turn = (turn + 1) % self.shared.controllers.len();
+            turn += 1;
         }
     }
 
@@ -461,7 +507,7 @@ impl ControllerClient {
         request.body(body).send().await
     }
 
-    /// Returns the index of the controller to try first: the one believed active, or else the one
+    /// Returns the turn of the controller to try first: the one believed active, or else the one
     /// after the last that failed to respond. Otherwise a frozen controller would consume the
     /// timeout of every call that started with it.
     fn first_choice(&self) -> usize {
@@ -471,36 +517,43 @@ impl ControllerClient {
     }
 
     fn position(&self, id: u64) -> Option<usize> {
-        self.shared
-            .controllers
-            .iter()
-            .position(|peer| peer.id == id)
+        self.shared.known.lock().position(id)
     }
 
     /// Records whether the responding controller belongs to this broker's cluster.
-    fn greet(&self, id: u64, refusal: Option<&RpcError>) {
+    fn greet(&self, peer: &ControllerPeer, refusal: Option<&RpcError>) {
         let strange = refusal.filter(|refusal| is_stranger(refusal));
+        let strange = strange.map(|refusal| (peer.id, refusal.message.clone()));
         self.shared
             .strangers
             .send_if_modified(|strangers| match strange {
-                Some(refusal) => strangers.insert(id, refusal.message.clone()).is_none(),
-                None => strangers.remove(&id).is_some(),
+                Some(strange) => strangers.insert(peer.address.clone(), strange).is_none(),
+                None => strangers.remove(&peer.address).is_some(),
             });
     }
 
-    fn most_are(&self, strangers: &BTreeMap<u64, String>) -> Option<ForeignCluster> {
-        let all = &self.shared.controllers;
-        let answer = strangers.values().next()?;
-        (strangers.len() > all.len() / 2).then(|| ForeignCluster {
+    fn most_are(&self, strangers: &BTreeMap<String, (u64, String)>) -> Option<ForeignCluster> {
+        let known = self.shared.known.lock();
+        let all = known.candidates().iter();
+        let addresses: BTreeSet<_> = all.clone().map(|it| &it.address).collect();
+        let (_, answer) = strangers.values().next()?;
+        let names = all.filter_map(|it| {
+            let (id, _) = strangers.get(&it.address)?;
+            Some(format!("controller-{id} at {}", it.address))
+        });
+        let names: Vec<_> = names.collect::<BTreeSet<_>>().into_iter().collect();
+        (names.len() > addresses.len() / 2).then(|| ForeignCluster {
             cluster_id: self.shared.cluster_id.clone(),
-            controllers: all
-                .iter()
-                .filter(|peer| strangers.contains_key(&peer.id))
-                .map(|peer| format!("controller-{} at {}", peer.id, peer.address))
-                .collect::<Vec<_>>()
-                .join(", "),
+            controllers: names.join(", "),
             answer: answer.clone(),
         })
+    }
+
+    /// Records that `peer` answered as the active controller.
+    fn reached(&self, peer: &ControllerPeer) {
+        self.greet(peer, None);
+        self.shared.known.lock().reached = Some(peer.clone());
+        self.believe(peer.id);
     }
 
     fn believe(&self, id: u64) {
@@ -510,6 +563,11 @@ impl ControllerClient {
     }
 
     fn doubt(&self, id: u64) {
+        self.shared
+            .known
+            .lock()
+            .reached
+            .take_if(|peer| peer.id == id);
         self.shared.active.send_if_modified(|active| {
             let held = *active == Some(id);
             if held {
@@ -519,11 +577,14 @@ impl ControllerClient {
         });
     }
 
-    /// Follows the hint in a NOT_CONTROLLER error. Without a hint, stops treating the sender as
-    /// active.
+    /// Adopts the voters and the hint in a NOT_CONTROLLER error. Without a hint, stops treating the
+    /// sender as active.
     fn heed(&self, from: u64, refusal: &RpcError) {
         if refusal.code != i16::from(ErrorCode::NotController) {
             return;
+        }
+        if let Some(voters) = &refusal.voters {
+            self.learn(voters);
         }
         match refusal.active_controller.filter(|hinted| *hinted != from) {
             Some(hinted) => self.believe(hinted),

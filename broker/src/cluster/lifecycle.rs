@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-use super::controller_client::{ControllerClient, ControllerPeer};
+use super::controller_client::{ControllerClient, ControllerError};
 use super::metadata_cache::MetadataCache;
 
 /// The session stream carries a newline every second. After this much silence it is considered
@@ -424,13 +424,17 @@ async fn hold_session(
     let mut pause = Duration::from_millis(5);
     loop {
         let mut active = controllers.active();
-        let peer = peer_to_hold(&controllers, *active.borrow_and_update(), turn);
+        let opening = async {
+            let peer = controllers.pick(turn).await?;
+            let stream = controllers.session(&peer, &request).await?;
+            Ok::<_, ControllerError>((peer, stream))
+        };
         let opened = tokio::select! {
             () = stop.cancelled() => return,
-            opened = controllers.session(&peer, &request) => opened,
+            opened = opening => opened,
         };
         match opened {
-            Ok(mut stream) => {
+            Ok((peer, mut stream)) => {
                 pause = Duration::from_millis(5);
                 debug!(controller = peer.id, "session open");
                 loop {
@@ -453,7 +457,7 @@ async fn hold_session(
                 turn += 1;
             }
             Err(cause) => {
-                debug!(controller = peer.id, %cause, "no session");
+                debug!(%cause, "no session");
                 turn += 1;
                 tokio::select! {
                     () = stop.cancelled() => return,
@@ -462,20 +466,5 @@ async fn hold_session(
                 pause = (pause * 2).min(Duration::from_millis(50));
             }
         }
-    }
-}
-
-/// Picks the controller to open the session stream to. If the attempt number `turn` is even and the
-/// active controller is known, picks that one. Otherwise picks the controllers round-robin.
-fn peer_to_hold(
-    controllers: &ControllerClient,
-    active: Option<u64>,
-    turn: usize,
-) -> ControllerPeer {
-    let all = controllers.controllers();
-    let known = active.and_then(|id| all.iter().find(|peer| peer.id == id));
-    match known {
-        Some(peer) if turn.is_multiple_of(2) => peer.clone(),
-        _ => all[turn % all.len()].clone(),
     }
 }

@@ -6,6 +6,7 @@
 pub mod control_runtime;
 pub mod controller_client;
 pub mod event_reporter;
+pub mod known_controllers;
 pub mod lifecycle;
 pub mod metadata_cache;
 pub mod peers;
@@ -27,8 +28,8 @@ pub use metadata_cache::MetadataCache;
 
 use crate::config::BrokerConfig;
 use crate::metrics::Metrics;
-use controller_client::ControllerPeer;
 use event_reporter::EventReports;
+use known_controllers::Candidate;
 use peers::Peers;
 use producer_ids::ProducerIds;
 
@@ -56,12 +57,14 @@ impl ClusterServices {
         let me = config.node_id;
         let membership = Arc::new(Membership::new(me, incarnation));
         let metadata = Arc::new(MetadataCache::new());
-        let voters = config.voters.iter().map(|voter| ControllerPeer {
-            id: voter.id,
-            address: voter.address.to_string(),
+        let voters = config.voters.iter().map(|it| (Some(it.id), &it.address));
+        let servers = config.bootstrap_servers.iter().map(|it| (None, it));
+        let configured = voters.chain(servers).map(|(id, address)| Candidate {
+            id,
+            address: address.to_string(),
         });
         let controllers =
-            ControllerClient::new(http, config.cluster_id.clone(), me, voters.collect());
+            ControllerClient::new(http, config.cluster_id.clone(), me, configured.collect());
         Self {
             peers: Arc::new(Peers::new(me, network, Arc::clone(&metadata))),
             producer_ids: Arc::new(ProducerIds::new(

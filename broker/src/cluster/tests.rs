@@ -25,6 +25,7 @@ use uuid::Uuid;
 
 use super::controller_client::{ControllerClient, ControllerPeer};
 use super::http_client;
+use super::known_controllers::Candidate;
 use super::lifecycle::{Lifecycle, Membership, RegistrationInfo};
 use super::metadata_cache::MetadataCache;
 
@@ -64,6 +65,12 @@ async fn controller(
         .route(rpc::PATH_HEARTBEAT, post(heartbeat))
         .route(rpc::PATH_SESSION, post(session))
         .route(rpc::PATH_GOODBYE, post(goodbye))
+        .route(
+            rpc::PATH_IDENTITY,
+            axum::routing::get(
+                move || async move { Json(rpc::ControllerName { controller_id: id }) },
+            ),
+        )
         .with_state(made);
     let socket = tcp::listen("127.0.0.1:0").await.expect("a free port");
     let address = socket.local_addr().expect("a bound socket").to_string();
@@ -128,6 +135,7 @@ fn beat(fenced: bool, may_shut_down: bool) -> Reply<HeartbeatReply> {
 }
 
 fn client(controllers: Vec<ControllerPeer>) -> ControllerClient {
+    let controllers = controllers.into_iter().map(Into::into).collect();
     ControllerClient::new(http_client(None), "c1".to_owned(), BrokerId(1), controllers)
 }
 
@@ -160,6 +168,34 @@ async fn the_active_controller_is_found_by_hints_and_past_the_dead() {
     let reply = client.register(&request(), TIMEOUT).await.expect("a reply");
     assert_eq!(reply.broker_epoch, BrokerEpoch(9));
     assert_eq!(*client.active().borrow(), Some(3));
+}
+
+#[tokio::test]
+async fn a_bootstrap_server_leads_to_an_active_controller_that_is_not_configured() {
+    let (fourth, _fourth) = controller(4, vec![epoch(9)], vec![beat(false, false)]).await;
+    let voters = rpc::VoterSet {
+        quorum_id: None,
+        offset: 7,
+        voters: vec![fourth],
+    };
+    let hint = Reply::Err(RpcError {
+        voters: Some(Box::new(voters.clone())),
+        ..RpcError::not_controller(Some(4))
+    });
+    let (first, _first) = controller(1, vec![hint], vec![beat(false, false)]).await;
+    let server = Candidate {
+        id: None,
+        address: first.address,
+    };
+    let client = ControllerClient::new(
+        http_client(None),
+        "c1".to_owned(),
+        BrokerId(1),
+        vec![server],
+    );
+    let reply = client.register(&request(), TIMEOUT).await.expect("a reply");
+    assert_eq!(reply.broker_epoch, BrokerEpoch(9));
+    assert_eq!(client.voters(), Some(voters));
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use kuorum_metadata::delta::MetadataDelta;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::ownership::{Owner, foreign_quorum};
-use kuorum_metadata::rpc::FeedLine;
+use kuorum_metadata::rpc::{FeedLine, VoterSet};
 use kuorum_protocol::QuorumId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -61,6 +61,10 @@ struct Progress {
     accepted: bool,
     /// Whether the log directories record that quorum's id.
     recorded: bool,
+    /// The voters that the feed has named since they were last passed to the controller client.
+    voters: Option<VoterSet>,
+    /// The voters that the log directories record.
+    saved_voters: Option<VoterSet>,
 }
 
 /// Why the broker stopped reading a controller's metadata stream (its "feed").
@@ -86,10 +90,17 @@ impl MetadataFollower {
         let mut said_foreign: Option<Instant> = None;
         let quorum_id = self.replicas.log_dirs().quorum_id();
         self.controllers.set_quorum_id(quorum_id);
+        self.load_voters().await;
         loop {
             let before = progress.offset;
-            let controller = self.choose(&mut turn);
-            let left = self.follow(&controller, &mut progress, &stop).await;
+            let (controller, left) = match self.controllers.pick(turn).await {
+                Ok(peer) => (
+                    Some(peer.clone()),
+                    self.follow(&peer, &mut progress, &stop).await,
+                ),
+                Err(error) => (None, FeedEnd::Failed(error.to_string())),
+            };
+            let (controller, address) = controller.map(|peer| (peer.id, peer.address)).unzip();
             if !progress.accepted {
                 // The metadata received so far is not known to come from this broker's own
                 // controller quorum. Discard it, because the next controller may belong to a
@@ -99,7 +110,7 @@ impl MetadataFollower {
             match left {
                 FeedEnd::Stopping => return,
                 FeedEnd::Switching => {
-                    // Round `turn` up to an even number, because `choose` picks the active
+                    // Round `turn` up to an even number, because `pick` picks the active
                     // controller on even turns.
                     turn += turn % 2;
                     continue;
@@ -110,12 +121,14 @@ impl MetadataFollower {
                     let due = said_foreign.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL);
                     if backoff >= MAX_BACKOFF && due {
                         said_foreign = Some(Instant::now());
-                        error!(controller = controller.id, address = %controller.address,
-                               "refusing to follow this controller: {cause}");
+                        error!(
+                            controller,
+                            address, "refusing to follow this controller: {cause}"
+                        );
                     }
                 }
                 FeedEnd::Failed(failure) => {
-                    debug!(controller = controller.id, %failure, "the metadata feed ended");
+                    debug!(controller, %failure, "the metadata feed ended");
                     if progress.offset > before {
                         backoff = MIN_BACKOFF;
                         said = None;
@@ -123,7 +136,7 @@ impl MetadataFollower {
                     let due = said.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL);
                     if backoff >= MAX_BACKOFF && due {
                         said = Some(Instant::now());
-                        warn!(controller = controller.id, address = %controller.address, offset = progress.offset,
+                        warn!(controller, address, offset = progress.offset,
                               cause = %failure, "cannot follow the metadata log; trying the next controller");
                     }
                 }
@@ -137,15 +150,34 @@ impl MetadataFollower {
         }
     }
 
-    /// Picks the controller to follow. Prefers the active one, which learns of commits first, but
-    /// any other will do if the active one is unknown or unreachable.
-    fn choose(&self, turn: &mut usize) -> ControllerPeer {
-        let all = self.controllers.controllers();
-        let active = *self.controllers.active().borrow();
-        let position = active.and_then(|id| all.iter().position(|peer| peer.id == id));
-        match position {
-            Some(position) if turn.is_multiple_of(2) => all[position].clone(),
-            _ => all[*turn % all.len()].clone(),
+    /// Passes the voters that an earlier run saved to the controller client.
+    async fn load_voters(&self) {
+        let replicas = Arc::clone(&self.replicas);
+        let read = tokio::task::spawn_blocking(move || replicas.log_dirs().saved_voters());
+        for bytes in read.await.unwrap_or_default() {
+            match serde_json::from_slice(&bytes) {
+                Ok(voters) => self.controllers.learn(&voters),
+                Err(cause) => warn!(%cause, "a damaged list of the quorum's voters is ignored"),
+            }
+        }
+    }
+
+    /// Adopts the voters that the feed has named, and saves them if they changed. So the broker
+    /// finds the quorum after a restart even if every configured controller has been replaced.
+    async fn save_voters(&self, progress: &mut Progress) {
+        let Some(named) = progress.voters.take().filter(|_| progress.accepted) else {
+            return;
+        };
+        self.controllers.learn(&named);
+        let newest = self.controllers.voters();
+        if newest != progress.saved_voters
+            && let Ok(bytes) = serde_json::to_vec(&newest)
+        {
+            let replicas = Arc::clone(&self.replicas);
+            let save = move || replicas.log_dirs().save_voters(&bytes);
+            if tokio::task::spawn_blocking(save).await.is_ok() {
+                progress.saved_voters = newest;
+            }
         }
     }
 
@@ -203,6 +235,7 @@ impl MetadataFollower {
                         return FeedEnd::ForeignQuorum(cause);
                     }
                     self.publish(progress).await;
+                    self.save_voters(progress).await;
                 }
             }
         }
@@ -307,6 +340,8 @@ impl Progress {
             pending: None,
             accepted: false,
             recorded: false,
+            voters: None,
+            saved_voters: None,
         }
     }
 
@@ -354,7 +389,8 @@ impl Progress {
                 }
                 self.offset = offset;
             }
-            FeedLine::Idle { offset } => {
+            FeedLine::Idle { offset, voters } => {
+                self.voters = voters;
                 self.offset = self.offset.max(offset);
                 self.caught_up = true;
             }
@@ -397,7 +433,14 @@ mod tests {
 
     #[test]
     fn lines_may_arrive_in_any_pieces() {
-        let bytes = bytes(&[entry(0, 1), entry(3, 2), FeedLine::Idle { offset: 5 }]);
+        let bytes = bytes(&[
+            entry(0, 1),
+            entry(3, 2),
+            FeedLine::Idle {
+                offset: 5,
+                voters: None,
+            },
+        ]);
         for piece in [1, 7, bytes.len()] {
             let mut progress = Progress::new();
             let mut buffer = BytesMut::new();

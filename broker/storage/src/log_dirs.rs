@@ -41,6 +41,8 @@ const BOOT_ID: &str = ".boot-id";
 const BOOT_ID_HEAD: &str = "kuorum boot-id 1";
 /// The id of the quorum that the directory's logs belong to. Older releases ignore the file.
 const QUORUM_ID: &str = "quorum-id";
+/// The controllers that the broker last knew. Older releases ignore the file.
+const QUORUM_VOTERS: &str = "quorum-voters";
 /// The suffix of a partition directory that is being deleted.
 const DELETED: &str = "-delete";
 /// The suffix of a partition directory that is kept until an operator removes it.
@@ -255,6 +257,22 @@ impl<D: Dir> LogDirs<D> {
         for directory in self.responsive().filter(|it| it.quorum_id.is_none()) {
             if let Err(cause) = write_atomically(&directory.dir, QUORUM_ID, text.as_bytes()) {
                 directory.fail("record the quorum id", cause);
+            }
+        }
+    }
+
+    /// Returns what [`Self::save_voters`] last wrote to each directory that can be read.
+    pub fn saved_voters(&self) -> Vec<Vec<u8>> {
+        let read = |it: &Directory<D>| it.dir.read_file(QUORUM_VOTERS).ok().flatten();
+        self.responsive().filter_map(read).collect()
+    }
+
+    /// Saves the list of the quorum's voters in every directory. The list is only a hint, so a
+    /// failure takes no directory offline.
+    pub fn save_voters(&self, bytes: &[u8]) {
+        for Directory { dir, .. } in self.responsive() {
+            if let Err(cause) = write_atomically(dir, QUORUM_VOTERS, bytes) {
+                tracing::warn!(dir = dir.path(), %cause, "cannot save the quorum's voters");
             }
         }
     }

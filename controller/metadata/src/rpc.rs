@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{
     BrokerEpoch, BrokerId, DirectoryId, IncarnationId, LeaderEpoch, PartitionEpoch, PartitionIndex,
-    ProducerId, Timestamp, TopicId,
+    ProducerId, QuorumId, Timestamp, TopicId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -81,6 +81,32 @@ pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
 /// `FeedLine` per line. Any controller serves it.
 pub const PATH_FEED: &str = "/rpc/v1/feed";
 
+/// GET, without any of the headers → a controller's identity, of which brokers read the
+/// [`ControllerName`].
+pub const PATH_IDENTITY: &str = "/raft/v1/identity";
+
+/// The part of a controller's identity that a broker needs to address requests to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ControllerName {
+    pub controller_id: u64,
+}
+
+/// One controller: its id and the `host:port` of its `controller.listener`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ControllerPeer {
+    pub id: u64,
+    pub address: String,
+}
+
+/// A committed set of voters, from which brokers learn where the controllers are.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VoterSet {
+    pub quorum_id: Option<QuorumId>,
+    /// The offset of the entry that recorded the set. Within one quorum, the higher offset is newer.
+    pub offset: i64,
+    pub voters: Vec<ControllerPeer>,
+}
+
 /// The body of every response: `{"ok": …}` or `{"err": …}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -103,6 +129,9 @@ pub struct RpcError {
     /// may still be committed.
     #[serde(default)]
     pub may_be_done: bool,
+    /// With NOT_CONTROLLER: the voters, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub voters: Option<Box<VoterSet>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -322,7 +351,11 @@ pub enum FeedLine {
     },
     /// There are no new entries, and the log is committed up to `offset`. Sent at least every
     /// second.
-    Idle { offset: i64 },
+    Idle {
+        offset: i64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        voters: Option<VoterSet>,
+    },
 }
 
 impl RpcError {
@@ -333,6 +366,7 @@ impl RpcError {
             message: message.into(),
             active_controller: None,
             may_be_done: false,
+            voters: None,
         }
     }
 
@@ -343,6 +377,7 @@ impl RpcError {
             message: "this controller is not the active one".to_owned(),
             active_controller,
             may_be_done: false,
+            voters: None,
         }
     }
 }

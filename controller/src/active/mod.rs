@@ -125,10 +125,13 @@ impl Active {
         self.epoch().is_some() && self.inner.quorum.has_recent_majority()
     }
 
-    /// Returns a NOT_CONTROLLER error that names the current leader, if known.
+    /// Returns a NOT_CONTROLLER error that names the current leader and the voters, if known.
     pub fn not_controller(&self) -> RpcError {
         let me = self.inner.quorum.identity().controller_id;
-        RpcError::not_controller(self.inner.quorum.leader().filter(|leader| *leader != me))
+        RpcError {
+            voters: self.inner.quorum.voter_set().map(Box::new),
+            ..RpcError::not_controller(self.inner.quorum.leader().filter(|leader| *leader != me))
+        }
     }
 
     /// Activates and deactivates this controller as quorum leadership changes. Returns when the

@@ -60,6 +60,16 @@ impl Campaign {
         }
     }
 
+    /// Starts an election at once if this member is the only voter, since nobody else can lead.
+    pub(super) async fn elect_if_alone(&self) {
+        if let Some(member) = self.read_state().await
+            && member.others.is_empty()
+            && self.may_campaign(&member)
+        {
+            self.campaign(&member).await;
+        }
+    }
+
     /// Draws a random election timeout, so that a split vote is unlikely to repeat.
     fn random_timeout(&self) -> Duration {
         let (min, max) = (

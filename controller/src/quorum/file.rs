@@ -51,6 +51,12 @@ pub(crate) const INITIAL_USERS: Kind = Kind {
     magic: "KUORUM-INITIAL-USERS",
     version: 1,
 };
+/// An empty marker from `format --standalone`: this controller founds a quorum of one.
+pub(crate) const STANDALONE: Kind = Kind {
+    name: "standalone",
+    magic: "KUORUM-STANDALONE",
+    version: 1,
+};
 /// The file with the latest snapshot.
 pub(crate) const SNAPSHOT: Kind = Kind {
     name: "snapshot",

@@ -6,6 +6,7 @@
 
 mod campaign;
 pub(crate) mod file;
+mod founding;
 mod log_store;
 mod network;
 mod pre_vote;
@@ -27,7 +28,7 @@ use kuorum_storage::Dir;
 use kuorum_transport::http::client::Client;
 use kuorum_transport::{Clock, Supervisor};
 use openraft::ServerState;
-use openraft::error::{ClientWriteError, InitializeError, InstallSnapshotError, RaftError};
+use openraft::error::{ClientWriteError, InstallSnapshotError, RaftError};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, ClientWriteResult, InstallSnapshotRequest,
     InstallSnapshotResponse, VoteRequest, VoteResponse,
@@ -36,11 +37,12 @@ use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{oneshot, watch};
 
+pub use founding::Founding;
+pub use kuorum_metadata::rpc::PATH_IDENTITY;
 pub use log_store::{LogStore, has_state};
 pub use network::{
     ControllerInfo, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Network, PATH_APPEND,
-    PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest, PreVoteResponse,
-    controller_name,
+    PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest, PreVoteResponse, controller_name,
 };
 pub use state_machine::{AppliedEntry, Next, Published, SnapshotInfo, StateMachine};
 pub use types::{ControllerId, Outcome, TypeConfig, Voter};
@@ -308,6 +310,7 @@ impl Quorum {
             config: config.clone(),
             clock: clock.clone(),
         };
+        campaign.elect_if_alone().await;
         {
             // Run on Raft's runtime, because connections stay on the runtime that opened them.
             let threads = runtime.as_ref().map(Runtime::handle).cloned();
@@ -479,85 +482,6 @@ impl Quorum {
                 .filter_map(|id| Some((id, membership.get_node(&id)?.clone())))
                 .collect(),
             matched,
-        }
-    }
-
-    /// Waits until the quorum is initialized. The voter with the lowest id bootstraps it, once all
-    /// voters have reported their ids and none has ever voted.
-    ///
-    /// `voters` are the configured addresses, this member's among them.
-    pub async fn bootstrap(&self, voters: BTreeMap<ControllerId, String>) {
-        let lowest = voters.keys().next() == Some(&self.inner.identity.controller_id);
-        let mut complained = false;
-        let mut rounds = 0_u32;
-        while !self.is_initialised() {
-            if lowest {
-                match self.voter_infos(&voters).await {
-                    Ok(members) => self.initialise(members).await,
-                    Err(why) => {
-                        rounds += 1;
-                        // Warn only after 20 failed rounds, because the other voters may just be
-                        // starting a little later.
-                        if !complained && rounds >= 20 {
-                            complained = true;
-                            tracing::warn!("the quorum cannot be bootstrapped yet: {why}");
-                        }
-                    }
-                }
-            }
-            self.inner.clock.sleep(Duration::from_millis(100)).await;
-        }
-    }
-
-    /// Fetches and validates every voter's identity.
-    async fn voter_infos(
-        &self,
-        voters: &BTreeMap<ControllerId, String>,
-    ) -> Result<BTreeMap<ControllerId, Voter>, String> {
-        let mut members = BTreeMap::new();
-        for (id, address) in voters {
-            let info = if *id == self.inner.identity.controller_id {
-                self.info()
-            } else {
-                self.inner
-                    .network
-                    .fetch_info(address)
-                    .await
-                    .map_err(|error| format!("controller {id} at {address}: {error}"))?
-            };
-            let who = format!("the controller at {address}");
-            if info.cluster_id != self.inner.identity.cluster_id {
-                return Err(format!(
-                    "{who} belongs to cluster {}, not to {}",
-                    info.cluster_id, self.inner.identity.cluster_id
-                ));
-            }
-            if info.controller_id != *id {
-                return Err(format!(
-                    "{who} is controller {}, not {id}",
-                    info.controller_id
-                ));
-            }
-            if !info.pristine {
-                return Err(format!("{who} already belongs to a quorum"));
-            }
-            members.insert(
-                *id,
-                Voter {
-                    address: address.clone(),
-                    directory_id: info.directory_id,
-                },
-            );
-        }
-        Ok(members)
-    }
-
-    async fn initialise(&self, members: BTreeMap<ControllerId, Voter>) {
-        match self.inner.raft.initialize(members).await {
-            Ok(()) => tracing::info!("bootstrapped the quorum"),
-            // A vote or entries arrived in the meantime, so the quorum already exists.
-            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
-            Err(error) => tracing::error!("cannot bootstrap the quorum: {error}"),
         }
     }
 

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, VERSION};
+use kuorum_metadata::rpc::{
+    HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, PATH_IDENTITY, VERSION,
+};
 use kuorum_protocol::DirectoryId;
 use kuorum_transport::http::client::{self, Client, RequestBuilder, read_body};
 use openraft::error::{
@@ -39,8 +41,6 @@ pub const PATH_VOTE: &str = "/raft/v1/vote";
 pub const PATH_PRE_VOTE: &str = "/raft/v1/pre-vote";
 /// POST, one piece of a snapshot.
 pub const PATH_SNAPSHOT: &str = "/raft/v1/snapshot";
-/// GET, returns the controller's [`ControllerInfo`].
-pub const PATH_IDENTITY: &str = "/raft/v1/identity";
 
 /// Timeout for an identity request.
 const IDENTITY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kuorum_metadata::control::features::ControllerFeatures;
+use kuorum_metadata::rpc::{ControllerPeer, VoterSet};
 
 use super::{ControllerId, ControllerInfo, Quorum};
 
@@ -25,6 +26,22 @@ pub enum Probe {
 }
 
 impl Quorum {
+    /// Returns the voters for brokers to adopt, or `None` while their entry may still be discarded.
+    pub fn voter_set(&self) -> Option<VoterSet> {
+        let stored = self.inner.raft.metrics().borrow().membership_config.clone();
+        let offset = stored.log_id().as_ref()?.index as i64;
+        let membership = stored.membership();
+        let voters = membership.voter_ids().filter_map(|id| {
+            let address = membership.get_node(&id)?.address.clone();
+            Some(ControllerPeer { id, address })
+        });
+        (offset < self.inner.published.applied_end()).then(|| VoterSet {
+            quorum_id: self.image().quorum_id(),
+            offset,
+            voters: voters.collect(),
+        })
+    }
+
     /// Checks whether voter `id` runs at `address`.
     pub async fn probe(&self, id: ControllerId, address: &str, timeout: Duration) -> Probe {
         let me = self.identity();

@@ -21,7 +21,7 @@ use crate::quorum::{
 /// Checks the headers every request carries.
 pub(super) async fn check(State(rpc): State<Rpc>, request: Request, next: Next) -> Response {
     let headers = request.headers();
-    match check_request(&rpc.quorum, headers).and_then(|()| check_quorum_id(&rpc, headers)) {
+    match check_request(&rpc, headers).and_then(|()| check_quorum_id(&rpc, headers)) {
         Ok(()) => next.run(request).await,
         Err(error) => refuse(StatusCode::FORBIDDEN, error),
     }
@@ -39,8 +39,8 @@ pub(super) async fn check_member(State(rpc): State<Rpc>, request: Request, next:
     }
 }
 
-fn check_request(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcError> {
-    let me = quorum.identity();
+fn check_request(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
+    let me = rpc.quorum.identity();
     let cluster = text(headers, HEADER_CLUSTER_ID)?;
     if cluster != me.cluster_id {
         return Err(RpcError::new(
@@ -62,10 +62,14 @@ fn check_request(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcError> {
     let to = text(headers, HEADER_TO)?;
     let name = controller_name(me.controller_id);
     if to != name {
-        return Err(RpcError::new(
-            ErrorCode::InvalidRequest,
-            format!("this is {name}, not {to}: an address in controller.quorum.voters is wrong"),
-        ));
+        // The address may have passed to this controller since the sender learnt it, so tell the
+        // sender where the voters are now.
+        return Err(RpcError {
+            message: format!(
+                "this is {name}, not {to}: an address in controller.quorum.voters is wrong or outdated"
+            ),
+            ..rpc.active.not_controller()
+        });
     }
     text(headers, HEADER_FROM).map(drop)
 }

@@ -108,7 +108,7 @@ async fn a_feed_tells_everything_in_order_and_resumes() {
                 last = offset;
                 seen.extend(records);
             }
-            FeedLine::Idle { offset } => assert!(offset >= last),
+            FeedLine::Idle { offset, .. } => assert!(offset >= last),
             FeedLine::Snapshot { .. } => panic!("nothing has been purged"),
         }
     }
@@ -126,7 +126,7 @@ async fn a_feed_tells_everything_in_order_and_resumes() {
     // one that it received.
     let mut resumed = cluster.follow(active, last + 1).await;
     match resumed.next().await.expect("the feed goes on") {
-        FeedLine::Idle { offset } => assert!(offset >= last),
+        FeedLine::Idle { offset, .. } => assert!(offset >= last),
         FeedLine::Entry { offset, .. } => assert!(offset > last),
         FeedLine::Snapshot { .. } => panic!("nothing has been purged"),
     }

@@ -23,7 +23,7 @@ async fn what_is_not_meant_for_this_controller_is_refused() {
         (HEADER_CLUSTER_ID, Some(CLUSTER), 200, 102),
         (HEADER_CLUSTER_ID, Some("another"), 403, 104),
         (HEADER_CLUSTER_ID, None, 403, 42),
-        (HEADER_TO, Some("controller-2"), 403, 42),
+        (HEADER_TO, Some("controller-2"), 403, 41),
         (HEADER_TO, None, 403, 42),
         (HEADER_FROM, None, 403, 42),
         (HEADER_VERSION, Some("2"), 403, 35),

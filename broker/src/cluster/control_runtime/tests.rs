@@ -24,7 +24,10 @@ fn controller(offsets: mpsc::Sender<i64>) -> Router {
     let feed = async || {
         Body::from_stream(stream::unfold(0, async |offset| {
             tokio::time::sleep(Duration::from_millis(1)).await;
-            let line = serde_json::to_string(&FeedLine::Idle { offset });
+            let line = serde_json::to_string(&FeedLine::Idle {
+                offset,
+                voters: None,
+            });
             Some((line.map(|line| line + "\n"), offset + 1))
         }))
     };

@@ -275,7 +275,7 @@ impl Outsider {
                 self.cluster.history.lock().applied(who, offset, records);
                 reached.max(offset)
             }
-            FeedLine::Idle { offset } => reached.max(offset),
+            FeedLine::Idle { offset, .. } => reached.max(offset),
         };
         self.offset.store(reached, Ordering::Relaxed);
         self.cluster.followed(self.id, reached, image);

@@ -66,6 +66,16 @@ impl FromValue for ListenAddress {
     }
 }
 
+impl FromValue for Vec<ListenAddress> {
+    fn from_value(name: &str, text: &str) -> Result<Self, String> {
+        let parse = |item: &str| {
+            let address = ListenAddress::parse(item).filter(|it| !it.host.contains(['@', '/']));
+            address.ok_or_else(|| format!("{name}: `{item}` is not host:port"))
+        };
+        items(text).map(parse).collect()
+    }
+}
+
 impl FromValue for Vec<Voter> {
     fn from_value(name: &str, text: &str) -> Result<Self, String> {
         let mut voters = Self::new();
@@ -81,10 +91,7 @@ impl FromValue for Vec<Voter> {
             }
             voters.push(voter);
         }
-        match voters.is_empty() {
-            true => Err(format!("{name} is empty")),
-            false => Ok(voters),
-        }
+        Ok(voters)
     }
 }
 

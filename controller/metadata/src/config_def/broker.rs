@@ -11,7 +11,7 @@ use super::address::{ConnectionOverrides, ListenAddress, Voter};
 use super::key::Kind::{Boolean, Choice, Double, List, ListOf, Text};
 use super::key::{INT_MAX, int, long};
 use super::listeners::{self, ListenerConfig, Role};
-use super::node::LogFormat;
+use super::node::{LogFormat, require_controllers};
 use super::security::SecurityConfig;
 use super::table::settings;
 use super::values::Values;
@@ -164,6 +164,7 @@ settings! {
     computed(values: &mut Values) {
         node_id: BrokerId = BrokerId(values.get("node.id"));
         voters: Vec<Voter> = values.get("controller.quorum.voters");
+        bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
         /// The longest broker session timeout that this broker should expect. The timeout that is
@@ -204,6 +205,7 @@ settings! {
 impl BrokerConfig {
     /// Checks the rules that involve several keys.
     pub(super) fn check(&self, values: &mut Values) {
+        require_controllers(values);
         let inter_broker = self.listeners.iter().filter(|it| it.inter_broker);
         self.security
             .check(values, inter_broker.chain([&self.http]), &self.http);

@@ -8,7 +8,7 @@ use super::address::{ListenAddress, Voter};
 use super::key::Kind::{Boolean, List, Text};
 use super::key::{int, long};
 use super::listeners::{self, ListenerConfig, Role};
-use super::node::LogFormat;
+use super::node::{LogFormat, require_controllers};
 use super::security::SecurityConfig;
 use super::table::settings;
 use super::values::Values;
@@ -63,6 +63,7 @@ settings! {
     computed(values: &mut Values) {
         node_id: u64 = values.get("node.id");
         voters: Vec<Voter> = values.get("controller.quorum.voters");
+        bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
         session_timeout: Option<Duration> = values.get("broker.session.timeout.ms");
         /// The listener at `controller_listener`.
@@ -81,13 +82,21 @@ settings! {
 impl ControllerConfig {
     /// Checks the rules that involve several keys.
     pub(super) fn check(&self, values: &mut Values) {
+        require_controllers(values);
         self.security
             .check(values, [&self.controller].into_iter(), &self.admin);
         let id = self.node_id;
         values.require(
-            self.voters.iter().any(|voter| voter.id == id),
-            &["controller.quorum.voters", "node.id"],
-            format!("node.id {id} is not in controller.quorum.voters"),
+            self.voters.iter().any(|voter| voter.id == id) || !self.bootstrap_servers.is_empty(),
+            &[
+                "controller.quorum.voters",
+                "controller.quorum.bootstrap.servers",
+                "node.id",
+            ],
+            format!(
+                "node.id {id} is not in controller.quorum.voters; to join a running quorum, set \
+                 controller.quorum.bootstrap.servers"
+            ),
         );
         let min = "quorum.election.timeout.min.ms";
         values.require_below("quorum.heartbeat.interval.ms", min);

@@ -3,6 +3,7 @@
 use super::key::Kind::List;
 use super::key::{ConfigKey, int};
 use super::table::{choice, keys};
+use super::values::Values;
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,11 +17,29 @@ choice!(LogFormat { "text" => Text, "json" => Json });
 
 pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "node.id", int(0), Required, "The id of this broker or controller.";
-    "controller.quorum.voters", List, Required,
-        "The controllers, each as `id@host:port` with the address of its `controller.listener`.";
+    "controller.quorum.voters", List, Null,
+        "The controllers that found the quorum, each as `id@host:port` with the address of its \
+         `controller.listener`. Later it only helps to find them. This or `controller.quorum.bootstrap.servers` is \
+         required.";
+    "controller.quorum.bootstrap.servers", List, Null,
+        "The `host:port` of some controllers' `controller.listener`, from which a node learns the current voters.";
     "broker.session.timeout.ms", int(1), Null,
         "How long a broker may send no heartbeat before it is fenced. The active controller's value applies. If \
          unset: three of the broker's heartbeat intervals, at least 2000, and 9000 right after a controller failover.";
     "broker.heartbeat.interval.ms", int(1), "500", "How often a broker sends a heartbeat to the active controller.";
     "log.format", LogFormat::KIND, "text", "The format of the process's log output. Kuorum only.";
 };
+
+/// Checks that the file gives some way to find the controllers.
+pub(super) fn require_controllers(values: &mut Values) {
+    let keys = [
+        "controller.quorum.voters",
+        "controller.quorum.bootstrap.servers",
+    ];
+    values.require(
+        keys.iter().any(|key| !values.text(key).is_empty()),
+        &keys,
+        "missing key controller.quorum.voters: list the controllers as id@host:port, or set \
+         controller.quorum.bootstrap.servers to host:port of some of them",
+    );
+}

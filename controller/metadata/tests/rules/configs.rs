@@ -469,7 +469,12 @@ fn what_is_wrong_with_a_file_is_one_sentence() {
         ),
         (
             controller("node.id=7").err(),
-            "node.id 7 is not in controller.quorum.voters",
+            "node.id 7 is not in controller.quorum.voters; to join a running quorum, set \
+             controller.quorum.bootstrap.servers",
+        ),
+        (
+            broker("controller.quorum.bootstrap.servers=h:1,2@h:2").err(),
+            "controller.quorum.bootstrap.servers: `2@h:2` is not host:port",
         ),
         (
             controller("quorum.heartbeat.interval.ms=250").err(),

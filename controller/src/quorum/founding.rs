@@ -1,0 +1,141 @@
+//! Founds a new quorum, from the configured voters or from one standalone controller.
+//!
+//! Invariant: a controller founds nothing while another that it can reach already belongs to a
+//! quorum of its cluster. So a controller that lost its disk waits to be added.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::error::{InitializeError, RaftError};
+
+use super::{ControllerId, Quorum, Voter};
+
+/// What a controller that belongs to no quorum knows about founding one.
+#[derive(Clone, Debug, Default)]
+pub struct Founding {
+    /// `controller.quorum.voters`.
+    pub voters: BTreeMap<ControllerId, String>,
+    /// `controller.quorum.bootstrap.servers`.
+    pub servers: Vec<String>,
+    /// This controller's own address, if its directory was formatted as standalone.
+    pub standalone: Option<String>,
+}
+
+impl Quorum {
+    /// Founds the quorum if that is this controller's job. Configured voters take precedence over a
+    /// standalone directory, because each of them would otherwise found a quorum of its own.
+    pub async fn found(&self, founding: Founding) {
+        if self.is_initialised() {
+            return;
+        }
+        let me = self.identity();
+        let requests = founding.servers.iter().map(|address| async move {
+            Some((address, self.inner.network.fetch_info(address).await.ok()?))
+        });
+        let mut own_address = None;
+        for (address, info) in join_all(requests).await.into_iter().flatten() {
+            if info.directory_id == me.directory_id {
+                // Other nodes use this address, whereas the listener's may be a wildcard.
+                own_address.get_or_insert_with(|| address.clone());
+            } else if info.cluster_id == me.cluster_id && !info.pristine {
+                tracing::info!(
+                    "the controller at {address} has a quorum: waiting to be added to it"
+                );
+                return;
+            }
+        }
+        let voters = match founding.standalone {
+            Some(address) if founding.voters.is_empty() => {
+                BTreeMap::from([(me.controller_id, own_address.unwrap_or(address))])
+            }
+            _ => founding.voters,
+        };
+        match voters.contains_key(&me.controller_id) {
+            true => self.bootstrap(voters).await,
+            false => tracing::info!(
+                "waiting to be added with `kuorum quorum add`; the first controller of a new \
+                 cluster must be formatted with --standalone instead"
+            ),
+        }
+    }
+
+    /// Waits until the quorum is initialized. The voter with the lowest id bootstraps it, once all
+    /// voters have reported their ids and none has ever voted.
+    ///
+    /// `voters` are the configured addresses, this member's among them.
+    pub async fn bootstrap(&self, voters: BTreeMap<ControllerId, String>) {
+        let lowest = voters.keys().next() == Some(&self.inner.identity.controller_id);
+        let mut complained = false;
+        let mut rounds = 0_u32;
+        while !self.is_initialised() {
+            if lowest {
+                match self.voter_infos(&voters).await {
+                    Ok(members) => self.initialise(members).await,
+                    Err(why) => {
+                        rounds += 1;
+                        // Warn only after 20 failed rounds, because the other voters may just be
+                        // starting a little later.
+                        if !complained && rounds >= 20 {
+                            complained = true;
+                            tracing::warn!("the quorum cannot be bootstrapped yet: {why}");
+                        }
+                    }
+                }
+            }
+            self.inner.clock.sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Fetches and validates every voter's identity.
+    async fn voter_infos(
+        &self,
+        voters: &BTreeMap<ControllerId, String>,
+    ) -> Result<BTreeMap<ControllerId, Voter>, String> {
+        let mut members = BTreeMap::new();
+        for (id, address) in voters {
+            let info = if *id == self.inner.identity.controller_id {
+                self.info()
+            } else {
+                self.inner
+                    .network
+                    .fetch_info(address)
+                    .await
+                    .map_err(|error| format!("controller {id} at {address}: {error}"))?
+            };
+            let who = format!("the controller at {address}");
+            if info.cluster_id != self.inner.identity.cluster_id {
+                return Err(format!(
+                    "{who} belongs to cluster {}, not to {}",
+                    info.cluster_id, self.inner.identity.cluster_id
+                ));
+            }
+            if info.controller_id != *id {
+                return Err(format!(
+                    "{who} is controller {}, not {id}",
+                    info.controller_id
+                ));
+            }
+            if !info.pristine {
+                return Err(format!("{who} already belongs to a quorum"));
+            }
+            members.insert(
+                *id,
+                Voter {
+                    address: address.clone(),
+                    directory_id: info.directory_id,
+                },
+            );
+        }
+        Ok(members)
+    }
+
+    async fn initialise(&self, members: BTreeMap<ControllerId, Voter>) {
+        match self.inner.raft.initialize(members).await {
+            Ok(()) => tracing::info!("bootstrapped the quorum"),
+            // A vote or entries arrived in the meantime, so the quorum already exists.
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
+            Err(error) => tracing::error!("cannot bootstrap the quorum: {error}"),
+        }
+    }
+}
