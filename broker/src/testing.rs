@@ -307,7 +307,7 @@ pub(crate) fn topic_id(name: &str) -> TopicId {
     TopicId(Uuid::from_u128(sum))
 }
 
-fn registration(id: i32) -> MetadataRecord {
+pub(crate) fn registration(id: i32) -> MetadataRecord {
     let listener = |name: &str, port: u16| Listener {
         name: name.to_owned(),
         host: "127.0.0.1".to_owned(),
@@ -331,7 +331,7 @@ fn registration(id: i32) -> MetadataRecord {
     })
 }
 
-fn records_of(topic: &Topic<'_>) -> Vec<MetadataRecord> {
+pub(crate) fn records_of(topic: &Topic<'_>) -> Vec<MetadataRecord> {
     let topic_id = topic_id(topic.name);
     let replicas: Vec<BrokerId> = topic.replicas.iter().copied().map(BrokerId).collect();
     let mut records = vec![MetadataRecord::Topic {

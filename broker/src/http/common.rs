@@ -10,6 +10,7 @@ use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
 use serde::Serialize;
 
 use super::group_watch::GroupWatch;
+use super::in_sync::InSync;
 use crate::api::services::BrokerServices;
 
 /// The components that the routes use.
@@ -17,6 +18,7 @@ use crate::api::services::BrokerServices;
 pub(crate) struct HttpServices {
     pub broker: Arc<BrokerServices>,
     pub group_watch: Arc<GroupWatch>,
+    pub in_sync: InSync,
 }
 
 impl Deref for HttpServices {

@@ -7,6 +7,7 @@
 mod common;
 mod group_watch;
 mod guard;
+mod in_sync;
 pub(crate) mod metrics;
 mod salvage;
 mod transaction_watch;
@@ -25,7 +26,7 @@ use kuorum_metadata::rpc::internal::{
 use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_storage::DirtyBytes;
 use kuorum_transport::http::client::Client;
-use kuorum_transport::http::{self, ReadyQuery, ServeOptions};
+use kuorum_transport::http::{self, OptionalCheck, ReadyQuery, ServeOptions};
 use kuorum_transport::metrics::MetricsFormat;
 use kuorum_transport::tls::Acceptor;
 use kuorum_transport::{Accepting, Supervisor};
@@ -35,6 +36,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::services::BrokerServices;
 use common::{HttpServices, WeakServices, shutting_down};
 use group_watch::GroupWatch;
+use in_sync::InSync;
 use transaction_watch::producers::silent_transactions;
 
 /// Maximum number of open connections; further ones wait. Controllers, Prometheus and operators
@@ -65,6 +67,7 @@ pub(crate) fn start<L: Accepting>(
     let services = Arc::new(HttpServices {
         broker: Arc::clone(services),
         group_watch,
+        in_sync: InSync::default(),
     });
     let listener = &services.config.http;
     for warning in security_report(&services).warnings(services.clock.wall()) {
@@ -118,16 +121,20 @@ async fn ready(State(services): WeakServices, Query(query): Query<ReadyQuery>) -
         return shutting_down();
     };
     let phase = services.membership.phase();
-    query.respond(&[
+    let has_metadata = phase
+        .epoch
+        .is_some_and(|epoch| services.metadata.offset() >= epoch.0);
+    let mut checks = vec![
         ("registered", phase.epoch.is_some()),
         ("unfenced", phase.unfenced),
-        (
-            "metadata",
-            phase
-                .epoch
-                .is_some_and(|epoch| services.metadata.offset() >= epoch.0),
-        ),
-    ])
+        ("metadata", has_metadata),
+    ];
+    if query.include == Some(OptionalCheck::InSync) {
+        let (image, me) = (services.metadata.image(), services.membership.id);
+        let is_in_sync = |epoch| services.in_sync.check(&image, me, epoch);
+        checks.push(("in-sync", phase.epoch.is_some_and(is_in_sync)));
+    }
+    query.respond(&checks)
 }
 
 async fn broker_metrics(State(services): WeakServices, headers: HeaderMap) -> Response {

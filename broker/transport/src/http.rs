@@ -228,11 +228,21 @@ where
 }
 
 /// The query parameters of a readiness probe. `?verbose` lists each check, and `?exclude=` takes a
-/// comma-separated list of checks to ignore.
+/// comma-separated list of checks to ignore. `?include=` adds an optional check.
 #[derive(Debug, Default, Deserialize)]
 pub struct ReadyQuery {
     verbose: Option<String>,
     exclude: Option<String>,
+    pub include: Option<OptionalCheck>,
+}
+
+/// A readiness check that runs only on request. An unknown name is an error, so that a probe with a
+/// typo does not pass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OptionalCheck {
+    /// The broker's replicas have caught up. Controllers have none, and ignore this check.
+    InSync,
 }
 
 impl ReadyQuery {
