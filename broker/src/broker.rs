@@ -12,6 +12,7 @@
 
 mod error;
 mod registration;
+mod runtime;
 
 use std::io;
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 pub use error::{Failure, StartError};
+pub use runtime::build_runtime;
 
 use crate::api::services::BrokerServices;
 use crate::cluster::control_runtime::ControlRuntime;
@@ -253,6 +255,16 @@ impl Broker {
     /// Returns the broker's shared components, for inspection.
     pub fn services(&self) -> &Arc<BrokerServices> {
         &self.services
+    }
+
+    /// Waits until this broker is unfenced, and lists itself in the metadata that it gives clients.
+    pub async fn ready(&self) {
+        let (membership, metadata) = (&self.services.membership, &self.services.metadata);
+        // Neither wait can fail, because the senders live as long as the services.
+        let _ = membership.subscribe().wait_for(|phase| phase.unfenced).await.is_ok();
+        crate::cluster::joined(membership, metadata).await;
+        let mut offset = metadata.subscribe();
+        while !metadata.image().is_active(membership.id) && offset.changed().await.is_ok() {}
     }
 
     /// Waits for a fatal failure and returns its cause.

@@ -92,7 +92,7 @@ pub fn load(path: &Path) -> anyhow::Result<config_def::BrokerConfig> {
 }
 
 /// Reads a file or an environment variable that the configuration refers to.
-fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
+pub fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
     match external {
         External::File(path) => std::fs::read(path),
         External::Env(name) => std::env::var(name)

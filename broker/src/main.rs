@@ -6,7 +6,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
@@ -15,20 +14,11 @@ use kuorum_broker::config;
 use kuorum_broker::loggers::Loggers;
 use kuorum_broker::replicas::disk_threads;
 use kuorum_metadata::config_def::LogFormat;
+use kuorum_transport::program::{self, StopSignals};
 use kuorum_transport::{Clock, descriptors, logging};
-use tokio::signal::unix::{SignalKind, signal};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// The limit on blocking threads, which are spawned on demand. Each log directory uses some
-/// (`disk_threads`), and so does each `block_in_place` call. If they ran out, the runtime would
-/// stall.
-const BLOCKING_THREADS: usize = 512;
-
-/// Workers in addition to one per CPU. This many can block on a hung disk before any worker has to
-/// hand off its tasks.
-const SPARE_WORKERS: usize = 2;
 
 /// A Kuorum broker.
 #[derive(Debug, Parser)]
@@ -68,20 +58,7 @@ fn main() -> ExitCode {
         Command::Format { config, cluster_id } => format(&config, &cluster_id),
         Command::Run { config } => run(&config),
     };
-    logging::flush();
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // `{:#}` prints the whole chain of causes on one line.
-            #[allow(clippy::print_stderr)] // Logging may not be set up yet.
-            {
-                // One write, so that a panic message from another thread cannot split the line.
-                let line = format!("kuorum-broker: {error:#}\n");
-                eprint!("{line}");
-            }
-            ExitCode::FAILURE
-        }
-    }
+    program::exit("kuorum-broker", result)
 }
 
 fn format(path: &Path, cluster_id: &str) -> Result<()> {
@@ -110,15 +87,7 @@ fn run(path: &Path) -> Result<()> {
     let (levels, set_filter) = logging::start("info", is_json).context("cannot start logging")?;
     let loggers = Loggers::new(&levels, set_filter);
     descriptors::raise();
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(processors + SPARE_WORKERS)
-        .max_blocking_threads(BLOCKING_THREADS)
-        // An idle thread keeps megabytes of freed memory until it ends.
-        .thread_keep_alive(Duration::from_secs(10))
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
+    let runtime = broker::build_runtime().context("cannot start the runtime")?;
     disk_threads::keep_driver_polled(runtime.handle().clone())
         .context("cannot start a thread that watches the runtime")?;
     let result = runtime.block_on(serve(values, loggers));
@@ -128,8 +97,7 @@ fn run(path: &Path) -> Result<()> {
 }
 
 async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Loggers) -> Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+    let mut signals = StopSignals::listen().context("cannot listen for signals")?;
     let node_id = values.node_id.0;
     let environment = Environment {
         loggers,
@@ -144,8 +112,7 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
     );
     let mut failure = None;
     tokio::select! {
-        _ = terminate.recv() => {}
-        _ = interrupt.recv() => {}
+        () = signals.recv() => {}
         why = broker.failed() => match why {
             // Exit immediately. Other brokers take over, and a restart rebuilds the state.
             Failure::Task(_) => bail!(why),
@@ -156,8 +123,7 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
     tokio::select! {
         () = broker.stop() => {}
         // A second signal exits immediately. The logs are then checked at the next start.
-        _ = terminate.recv() => tracing::warn!(node_id, "second signal received; exiting immediately"),
-        _ = interrupt.recv() => tracing::warn!(node_id, "second signal received; exiting immediately"),
+        () = signals.recv() => tracing::warn!(node_id, "second signal received; exiting immediately"),
     }
     tracing::info!(node_id, "shutdown complete");
     failure.map_or(Ok(()), |failure| bail!(failure))

@@ -16,6 +16,7 @@ mod coordinator_topics;
 pub mod events;
 pub mod feed;
 pub mod foreign_brokers;
+pub mod format;
 pub mod identity;
 pub mod initial_users;
 mod probe;

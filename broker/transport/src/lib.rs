@@ -20,6 +20,8 @@ pub mod logging;
 #[cfg(feature = "http")]
 pub mod metrics;
 pub mod process;
+#[cfg(feature = "logging")]
+pub mod program;
 mod response;
 pub mod sasl;
 pub mod server;

@@ -99,6 +99,11 @@ impl RawConfig {
         self.values.insert(key.into(), Secret::new(value.into()));
     }
 
+    /// Removes a key, and returns its value.
+    pub fn remove(&mut self, key: &str) -> Option<Secret> {
+        self.values.remove(key)
+    }
+
     /// Returns the raw value of a key.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(|value| value.expose().as_str())

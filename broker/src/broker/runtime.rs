@@ -1,0 +1,27 @@
+//! The runtime that serves a broker's requests.
+
+use std::io;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Runtime};
+
+/// The limit on blocking threads, which are spawned on demand. Each log directory uses some
+/// (`disk_threads`), and so does each `block_in_place` call. If they ran out, the runtime would
+/// stall.
+const BLOCKING_THREADS: usize = 512;
+
+/// Workers in addition to one per CPU. This many can block on a hung disk before any worker has to
+/// hand off its tasks.
+const SPARE_WORKERS: usize = 2;
+
+/// Builds the runtime to start a broker on.
+pub fn build_runtime() -> io::Result<Runtime> {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    Builder::new_multi_thread()
+        .worker_threads(processors + SPARE_WORKERS)
+        .max_blocking_threads(BLOCKING_THREADS)
+        // An idle thread keeps megabytes of freed memory until it ends.
+        .thread_keep_alive(Duration::from_secs(10))
+        .enable_all()
+        .build()
+}

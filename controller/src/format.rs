@@ -1,0 +1,108 @@
+//! The `format` command, which `kuorum-controller` and `kuorum-server` share.
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use kuorum_metadata::config_def::ControllerConfig;
+use kuorum_metadata::record::UserCredential;
+use kuorum_security::Secret;
+
+use crate::{identity, initial_users};
+
+/// The options of `format`.
+#[derive(Debug, Default, Args)]
+pub struct FormatOptions {
+    /// The cluster's id, the same for every controller and broker.
+    #[arg(long, short = 't', value_name = "ID", required_unless_present = "generate")]
+    pub cluster_id: Option<String>,
+    /// Generate and print a cluster id. Use it to format the other controllers and brokers.
+    #[arg(long, conflicts_with = "cluster_id")]
+    pub generate: bool,
+    /// Found a quorum whose only voter is this controller. Others can be added later.
+    #[arg(long, short = 's')]
+    pub standalone: bool,
+    /// Found no quorum, but wait to be added to one. This is the default with
+    /// controller.quorum.bootstrap.servers.
+    #[arg(long, short = 'N', conflicts_with = "standalone")]
+    pub no_initial_controllers: bool,
+    /// A user that the new cluster starts with: 'SCRAM-SHA-512=[name=NAME,password=PASSWORD]'.
+    /// Repeatable. Give every controller the same users, because any of them may found the quorum.
+    #[arg(long, short = 'S', value_name = "CREDENTIAL", value_parser = |text: &str| Ok::<_, Infallible>(Secret::<String>::from(text)))]
+    pub add_scram: Vec<Secret>,
+    /// A file with one --add-scram value per line, which keeps them out of the process list.
+    #[arg(long, value_name = "FILE")]
+    pub add_scram_file: Option<PathBuf>,
+}
+
+impl FormatOptions {
+    /// Returns the given cluster id, or else a new one.
+    pub fn cluster_id_or_new(&self) -> String {
+        let given = self.cluster_id.clone();
+        given.unwrap_or_else(identity::generate_cluster_id)
+    }
+
+    /// Formats the metadata directory and stores the initial users. Returns the lines to print.
+    pub fn format(&self, config: &ControllerConfig, cluster_id: &str) -> Result<Vec<String>> {
+        let users = self.read_users()?;
+        let (path, node) = (&config.metadata_log_dir, config.node_id);
+        ensure!(
+            !self.standalone || config.voters.iter().all(|voter| voter.id == node),
+            "--standalone founds a quorum of one, but controller.quorum.voters lists other controllers; drop \
+             --standalone, or use controller.quorum.bootstrap.servers"
+        );
+        match self.standalone {
+            true => identity::format_standalone(path, cluster_id, node)?,
+            false => identity::format(path, cluster_id, node)?,
+        };
+        let mut lines = vec![format!(
+            "formatted {} for controller {node} of cluster {cluster_id}",
+            path.display()
+        )];
+        if !users.is_empty() {
+            lines.push(store_users(config, &users)?);
+        }
+        Ok(lines)
+    }
+
+    /// Returns the users from `--add-scram` and `--add-scram-file`.
+    fn read_users(&self) -> Result<Vec<UserCredential>> {
+        let file: Secret = match &self.add_scram_file {
+            Some(path) => std::fs::read_to_string(path)
+                .with_context(|| format!("cannot read {}", path.display()))?
+                .into(),
+            None => "".into(),
+        };
+        let lines = file
+            .expose()
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim);
+        let lines: Vec<_> = lines
+            .filter(|line| !line.is_empty() && !line.starts_with('#'))
+            .collect();
+        if let Some(path) = &self.add_scram_file
+            && lines.is_empty()
+        {
+            bail!("{} contains no user", path.display());
+        }
+        let arguments = self.add_scram.iter().map(|it| it.expose().as_str());
+        initial_users::parse(arguments.chain(lines)).map_err(anyhow::Error::msg)
+    }
+}
+
+/// Stores the initial SCRAM users, and returns a status message to print.
+fn store_users(config: &ControllerConfig, users: &[UserCredential]) -> Result<String> {
+    let directory = identity::open(&config.metadata_log_dir, config.node_id)?;
+    let is_stored = initial_users::store(&directory, users).context("cannot store the users")?;
+    Ok(match is_stored {
+        true => format!(
+            "stored {} SCRAM credential(s); format every controller with the same ones",
+            users.len()
+        ),
+        false => "--add-scram has no effect, because this controller has run before; create users \
+                  in the running cluster instead (docs/security.md)"
+            .to_owned(),
+    })
+}
