@@ -30,12 +30,12 @@ help: ## this list
 
 .PHONY: build product up down clean status logs env demo
 # Always the same packages together: other sets would share features differently, and compile the dependencies anew.
-RELEASE_BUILD := cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli -p kuorum-chaos-tests -p kuorum-sim -p kuorum-bench
+RELEASE_BUILD := cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-server -p kuorum-cli -p kuorum-chaos-tests -p kuorum-sim -p kuorum-bench
 build: ## all programs, optimised, with the test and benchmark tools
 	$(RELEASE_BUILD) --bins
 
-product: ## only kuorum-controller, kuorum-broker and kuorum, optimised
-	$(RELEASE_BUILD) --bin kuorum-controller --bin kuorum-broker --bin kuorum
+product: ## only kuorum-controller, kuorum-broker, kuorum-server and kuorum, optimised
+	$(RELEASE_BUILD) --bin kuorum-controller --bin kuorum-broker --bin kuorum-server --bin kuorum
 
 up: product ## build, then start three controllers and three brokers (a new cluster, or the one in CLUSTER_DIR)
 	@$(CLUSTER) up
@@ -119,7 +119,7 @@ chaos-build:
 # The same programs without optimisation, from the dependencies that `test` has compiled. Naming an
 # example gives those dependencies the features that they have in tests.
 smoke-build:
-	cargo build --locked --workspace $(STORES) $(CHAOS_BINS) $(CHAOS_FEATURES) --example group_commit
+	cargo build --locked --workspace $(STORES) $(CHAOS_BINS) --bin kuorum-server $(CHAOS_FEATURES) --example group_commit
 
 chaos: chaos-build ## every scenario with real processes, each with a report in .chaos-report: SCENARIO=name, SEED=1, SCALE=1 (10 is a tenth of the power cut), SECURE=1
 	-@chaos-tests/conformance/install.sh older-librdkafka java
@@ -132,7 +132,7 @@ chaos-mutations: ## every scenario with each rule it guards removed from the pro
 chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes; SECURE=1 runs them with TLS, logins and ACLs
 	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
 
-conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster
+conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster; DEV=1: against kuorum dev
 	chaos-tests/conformance/run.sh
 
 .PHONY: parity parity-replay
@@ -163,6 +163,10 @@ bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error:
 
 bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.max.request.bytes, is an error: ARGS=--help
 	chaos-tests/bench/peer/limits.py $(ARGS)
+
+.PHONY: bench-dev
+bench-dev: build ## how soon kuorum dev is usable and what it takes when idle, beside one Kafka node; a missed limit is an error: ARGS=--help
+	$(BIN_DIR)/bench dev --peer chaos-tests/bench/peer/kafka.sh $(ARGS)
 
 bench-client: build ## the last part of bench alone: our client beside librdkafka, ordered workers, dedup
 	chaos-tests/bench/client.sh

@@ -261,7 +261,11 @@ impl Broker {
     pub async fn ready(&self) {
         let (membership, metadata) = (&self.services.membership, &self.services.metadata);
         // Neither wait can fail, because the senders live as long as the services.
-        let _ = membership.subscribe().wait_for(|phase| phase.unfenced).await.is_ok();
+        let _ = membership
+            .subscribe()
+            .wait_for(|phase| phase.unfenced)
+            .await
+            .is_ok();
         crate::cluster::joined(membership, metadata).await;
         let mut offset = metadata.subscribe();
         while !metadata.image().is_active(membership.id) && offset.changed().await.is_ok() {}

@@ -15,7 +15,12 @@ use crate::{identity, initial_users};
 #[derive(Debug, Default, Args)]
 pub struct FormatOptions {
     /// The cluster's id, the same for every controller and broker.
-    #[arg(long, short = 't', value_name = "ID", required_unless_present = "generate")]
+    #[arg(
+        long,
+        short = 't',
+        value_name = "ID",
+        required_unless_present = "generate"
+    )]
     pub cluster_id: Option<String>,
     /// Generate and print a cluster id. Use it to format the other controllers and brokers.
     #[arg(long, conflicts_with = "cluster_id")]

@@ -13,6 +13,7 @@ mod command_config;
 mod completion;
 mod configs;
 mod consume;
+mod dev;
 mod doctor;
 mod dump_log;
 mod elect_leaders;
@@ -169,6 +170,8 @@ impl Bootstrap {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Run a cluster of one node on this machine, until Ctrl-C
+    Dev(dev::Dev),
     /// Produce one record per line of input
     Produce(produce::Produce),
     /// Read records
@@ -328,11 +331,16 @@ async fn run(cli: Cli) -> Result<(), Failure> {
     // cannot break the others.
     if !matches!(
         cli.command,
-        Command::DumpLog(_) | Command::Security(_) | Command::Profiles | Command::Completion(_)
+        Command::Dev(_)
+            | Command::DumpLog(_)
+            | Command::Security(_)
+            | Command::Profiles
+            | Command::Completion(_)
     ) {
         global.load()?;
     }
     match cli.command {
+        Command::Dev(command) => Err(command.exec()),
         Command::Produce(command) => Box::pin(command.run(&global)).await,
         Command::Consume(command) => Box::pin(command.run(&global)).await,
         Command::Topics(command) => Box::pin(command.run(&global)).await,
@@ -442,6 +450,7 @@ mod tests {
     #[test]
     fn the_examples_of_the_documentation_parse() {
         let rows = [
+            "dev --port 0 --data d --set num.partitions=3",
             "topics create payments --partitions 3",
             "topics create t --replication-factor 3 --config min.insync.replicas=2",
             "topics add-partitions payments --count 6 --dry-run",

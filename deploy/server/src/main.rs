@@ -1,0 +1,244 @@
+//! The program `kuorum-server`: a broker, a controller or both in one process.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use clap::{Args, Parser, Subcommand};
+use kuorum_broker::loggers::Loggers;
+use kuorum_broker::replicas::disk_threads;
+use kuorum_controller::format::FormatOptions;
+use kuorum_metadata::config_def::LogFormat;
+use kuorum_server::dev::DevNode;
+use kuorum_server::node::{Node, NodeFailure};
+use kuorum_server::settings::{Host, Settings, Sources};
+use kuorum_server::{directories, health};
+use kuorum_transport::program::{self, StopSignals};
+use kuorum_transport::{descriptors, logging};
+use tokio::runtime::{Builder, Runtime};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// A Kuorum node: a broker, a controller or both, as process.roles says.
+///
+/// Settings come from the file, then from KAFKA_* and KUORUM_* variables, then from --set. With
+/// CLUSTER_ID, directories that are all empty are formatted at the start.
+#[derive(Debug, Parser)]
+#[command(
+    name = "kuorum-server",
+    version,
+    args_conflicts_with_subcommands = true
+)]
+struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    config: Config,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run the node. This is the default.
+    Run(Config),
+    /// Format the node's empty directories.
+    Format {
+        #[command(flatten)]
+        config: Config,
+        #[command(flatten)]
+        options: FormatOptions,
+    },
+    /// Check the settings, and print those that are not built-in defaults.
+    Settings(Config),
+    /// Exit with 0 if the node with these settings is ready.
+    Health {
+        #[command(flatten)]
+        config: Config,
+        /// Ask only whether the node runs (/livez instead of /readyz).
+        #[arg(long)]
+        live: bool,
+        /// The query string of the request.
+        #[arg(long, value_name = "NAME=VALUE")]
+        query: Option<String>,
+    },
+    /// Run a cluster of one node on loopback, as `kuorum dev` does.
+    Dev {
+        /// The port for clients. The node also uses this port plus 10, 20, 30 and 40. With 0, it
+        /// picks free ports.
+        #[arg(long, default_value_t = 9092)]
+        port: u16,
+        /// Keep the data in this directory. By default it is deleted when the node stops.
+        #[arg(long, value_name = "DIR")]
+        data: Option<PathBuf>,
+        /// A setting of the node. Repeatable.
+        #[arg(long, value_name = "KEY=VALUE")]
+        set: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+#[group(skip)]
+struct Config {
+    /// The configuration, a .properties file.
+    #[arg(value_name = "FILE", conflicts_with = "config")]
+    file: Option<PathBuf>,
+    /// The same as FILE.
+    #[arg(long, short, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// A setting that overrides the file and the variables. Repeatable.
+    #[arg(long, alias = "override", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+}
+
+impl Config {
+    fn load(self) -> Result<Settings> {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let sources = Sources {
+            file: self.file.or(self.config),
+            variables: std::env::vars_os()
+                .map(|(name, value)| (text(name), text(value)))
+                .collect(),
+            overrides: self.set,
+        };
+        Settings::load(&sources, &Host::system())
+    }
+}
+
+fn main() -> ExitCode {
+    let cli = Cli::parse();
+    program::exit(
+        "kuorum-server",
+        execute(cli.command.unwrap_or(Command::Run(cli.config))),
+    )
+}
+
+fn execute(command: Command) -> Result<()> {
+    match command {
+        Command::Run(config) => run(config.load()?, None),
+        Command::Format { config, options } => {
+            print(directories::format(&config.load()?, &options)?)
+        }
+        Command::Settings(config) => {
+            let settings = config.load()?;
+            let warnings = settings
+                .warnings
+                .iter()
+                .map(|warning| format!("# {warning}"));
+            let given = settings
+                .given()
+                .into_iter()
+                .map(|(key, value)| format!("{key}={value}"));
+            print(warnings.chain(given))
+        }
+        Command::Health {
+            config,
+            live,
+            query,
+        } => {
+            let path = if live { "/livez" } else { "/readyz" };
+            let path = query.map_or(path.to_owned(), |query| format!("{path}?{query}"));
+            main_runtime()?.block_on(health::check(&config.load()?, &path))
+        }
+        Command::Dev { port, data, set } => {
+            let (dev, settings) = DevNode::plan(port, data.as_deref(), &set)?;
+            run(settings, Some(&dev))
+        }
+    }
+}
+
+/// Runs a node until a signal arrives or a role fails.
+fn run(settings: Settings, dev: Option<&DevNode>) -> Result<()> {
+    let loggers = start_logging(&settings, dev.is_some())?;
+    descriptors::raise();
+    let runtime = main_runtime()?;
+    let signals = runtime.block_on(async { StopSignals::listen() });
+    let mut signals = signals.context("cannot listen for signals")?;
+    let node = Node::start(settings, loggers)?;
+    if let Some(runtime) = node.broker_runtime() {
+        disk_threads::keep_driver_polled(runtime.clone())
+            .context("cannot start a thread that watches the runtime")?;
+    }
+    let failure = runtime.block_on(async {
+        let announce = async {
+            node.ready().await;
+            announce(&node, dev);
+            std::future::pending().await
+        };
+        tokio::select! {
+            () = signals.recv() => None,
+            failure = node.failed() => Some(failure),
+            never = announce => never,
+        }
+    });
+    tracing::info!("shutting down");
+    let result = node.stop(failure.as_ref(), async {
+        signals.recv().await;
+        tracing::warn!("second signal received; exiting immediately");
+    });
+    match failure {
+        // A development node would come back with other ports and an empty directory.
+        Some(NodeFailure::Controller(ended)) if ended.can_restart && dev.is_none() => {
+            tracing::warn!("restarting the process; the metadata directory is intact");
+            let cause = program::restart();
+            bail!(
+                "{}; the process could not be restarted ({cause}): start this node again",
+                ended.what
+            )
+        }
+        _ => result.inspect(|()| tracing::info!("shutdown complete")),
+    }
+}
+
+fn start_logging(settings: &Settings, is_dev: bool) -> Result<Loggers> {
+    let of_controller = settings.controller.as_ref().map(|config| config.log_format);
+    let format = settings
+        .broker
+        .as_ref()
+        .map(|config| config.log_format)
+        .or(of_controller);
+    // openraft logs every failed request to a peer. The controller reports its fatal errors.
+    let filter = if is_dev {
+        "warn,openraft=off"
+    } else {
+        "info,openraft=off"
+    };
+    let started = logging::start(filter, format == Some(LogFormat::Json));
+    let (levels, set_filter) = started.context("cannot start logging")?;
+    Ok(Loggers::new(&levels, set_filter))
+}
+
+fn announce(node: &Node, dev: Option<&DevNode>) {
+    if let Some(DevNode {
+        bootstrap, admin, ..
+    }) = dev
+    {
+        // The node stays useful if nobody reads its output.
+        let _ = print([
+            format!("KUORUM_BOOTSTRAP={bootstrap}"),
+            format!("KUORUM_ADMIN={admin}"),
+        ]);
+    } else if node.broker_runtime().is_some() {
+        // Testcontainers' modules wait for one of these two phrases from Kafka's log.
+        tracing::info!(
+            "ready for clients (Transitioning from RECOVERY to RUNNING; Kafka Server started)"
+        );
+    }
+}
+
+fn print(lines: impl IntoIterator<Item = String>) -> Result<()> {
+    let text: String = lines.into_iter().map(|line| line + "\n").collect();
+    std::io::stdout()
+        .write_all(text.as_bytes())
+        .context("cannot write to stdout")
+}
+
+/// Builds the runtime that receives signals. It has a worker, so that it still does so while the
+/// main thread waits for a role to stop.
+fn main_runtime() -> Result<Runtime> {
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build();
+    runtime.context("cannot start a runtime")
+}

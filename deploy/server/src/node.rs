@@ -1,0 +1,208 @@
+//! Runs the roles of a node, each on its own runtime, so that a busy broker cannot delay the
+//! controller.
+//!
+//! Invariant: the controller starts first and stops last, because the broker needs the quorum to
+//! hand over its leaderships.
+
+use std::future::pending;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use kuorum_broker::broker::{self, Broker, Environment, Failure};
+use kuorum_broker::loggers::Loggers;
+use kuorum_broker::tls::Certificates;
+use kuorum_controller::controller::Controller;
+use kuorum_transport::{Clock, Ended};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::time::timeout;
+
+use crate::settings::Settings;
+use crate::{directories, ports};
+
+/// How long a stopped role's threads may take to end. One that is stuck on a hung disk must not
+/// keep the process alive.
+const THREADS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the broker waits for the only controller to elect itself before it starts anyway.
+const ELECTION_WAIT: Duration = Duration::from_secs(1);
+
+/// A running node. Its methods that are not `async` block, and must be called outside of a runtime.
+#[derive(Debug)]
+pub struct Node {
+    broker: Option<Role<Broker>>,
+    controller: Option<Role<Controller>>,
+}
+
+/// Why a node cannot go on.
+#[derive(Debug)]
+pub enum NodeFailure {
+    Broker(Failure),
+    Controller(Ended),
+}
+
+/// A broker or a controller with its runtime.
+#[derive(Debug)]
+struct Role<T> {
+    role: T,
+    runtime: RoleRuntime,
+}
+
+/// A runtime that does not wait for its threads for ever when it is dropped.
+#[derive(Debug)]
+struct RoleRuntime {
+    handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl RoleRuntime {
+    fn new(runtime: std::io::Result<Runtime>) -> Result<Self> {
+        let runtime = runtime.context("cannot start a runtime")?;
+        Ok(Self {
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
+    }
+}
+
+impl Drop for RoleRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_timeout(THREADS_TIMEOUT);
+        }
+    }
+}
+
+impl Node {
+    /// Formats the directories if that is due, and starts the roles. The broker then joins the
+    /// cluster in the background.
+    pub fn start(settings: Settings, loggers: Loggers) -> Result<Self> {
+        for warning in &settings.warnings {
+            tracing::warn!("{warning}");
+        }
+        // The roles check these too, but only after their directories have been formatted.
+        ports::check(&settings)?;
+        settings
+            .broker
+            .as_ref()
+            .map(Certificates::load)
+            .transpose()?;
+        let of_controller = settings.controller.as_ref();
+        of_controller
+            .map(kuorum_controller::tls::Certificates::load)
+            .transpose()?;
+        directories::prepare(&settings)?;
+
+        let (node_id, version) = (settings.node_id, env!("CARGO_PKG_VERSION"));
+        let mut node = Self {
+            broker: None,
+            controller: None,
+        };
+        if let Some(config) = settings.controller {
+            let runtime = RoleRuntime::new(Builder::new_multi_thread().enable_all().build())?;
+            let starting = async { Controller::start(config, Clock::system()).await };
+            let role = runtime.handle.block_on(starting)?;
+            let (quorum, admin) = (role.rpc_address(), role.admin_address());
+            tracing::info!(node_id, %quorum, %admin, version, "controller started");
+            if settings.is_alone {
+                // A broker that finds no active controller backs off, which would double the time to start.
+                let mut epoch = role.active().watch();
+                let active = async {
+                    timeout(ELECTION_WAIT, epoch.wait_for(Option::is_some))
+                        .await
+                        .is_ok()
+                };
+                runtime.handle.block_on(active);
+            }
+            node.controller = Some(Role { role, runtime });
+        }
+        if let Some(config) = settings.broker {
+            let runtime = RoleRuntime::new(broker::build_runtime())?;
+            let role = runtime.handle.block_on(async {
+                let environment = Environment {
+                    loggers,
+                    ..Environment::system(&config, Clock::system())?
+                };
+                Broker::start(config, environment).await
+            })?;
+            tracing::info!(
+                node_id,
+                listeners = role.addresses(),
+                version,
+                "broker started"
+            );
+            node.broker = Some(Role { role, runtime });
+        }
+        Ok(node)
+    }
+
+    /// Returns the runtime of the broker, if the node has that role.
+    pub fn broker_runtime(&self) -> Option<&Handle> {
+        self.broker.as_ref().map(|broker| &broker.runtime.handle)
+    }
+
+    /// Waits until clients can use the broker. Returns at once if there is none.
+    pub async fn ready(&self) {
+        if let Some(broker) = &self.broker {
+            broker.role.ready().await;
+        }
+    }
+
+    /// Waits until a role fails.
+    pub async fn failed(&self) -> NodeFailure {
+        let broker = async {
+            match &self.broker {
+                Some(broker) => broker.role.failed().await,
+                None => pending().await,
+            }
+        };
+        let controller = async {
+            match &self.controller {
+                Some(controller) => controller.role.failed().await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            failure = broker => NodeFailure::Broker(failure),
+            ended = controller => NodeFailure::Controller(ended),
+        }
+    }
+
+    /// Stops the node gracefully, unless `abort` completes first. Returns `failure` as an error.
+    ///
+    /// A role whose essential task has failed is not stopped gracefully, because its state in
+    /// memory may no longer match its disk.
+    pub fn stop(
+        mut self,
+        failure: Option<&NodeFailure>,
+        abort: impl Future<Output = ()>,
+    ) -> Result<()> {
+        match failure {
+            Some(NodeFailure::Broker(Failure::Task(_))) => self.broker = None,
+            Some(NodeFailure::Controller(_)) => self.controller = None,
+            _ => {}
+        }
+        let mut abort = std::pin::pin!(abort);
+        let mut is_aborted = false;
+        if let Some(Role { role, runtime }) = self.broker {
+            is_aborted = runtime.handle.block_on(is_first(&mut abort, role.stop()));
+        }
+        if let Some(Role { role, runtime }) = self.controller.filter(|_| !is_aborted) {
+            runtime.handle.block_on(is_first(&mut abort, role.stop()));
+        }
+        match failure {
+            None => Ok(()),
+            Some(NodeFailure::Broker(failure)) => bail!("{failure}"),
+            Some(NodeFailure::Controller(ended)) => {
+                bail!("{}; repair the cause and start this node again", ended.what)
+            }
+        }
+    }
+}
+
+/// Whether `one` completes before `other`.
+async fn is_first(one: impl Future<Output = ()>, other: impl Future<Output = ()>) -> bool {
+    tokio::select! {
+        () = one => true,
+        () = other => false,
+    }
+}

@@ -1,0 +1,94 @@
+//! Checks and picks ports before a node starts.
+
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+
+use anyhow::{Result, anyhow, bail};
+use kuorum_metadata::config_def::ListenAddress;
+use tokio::net::TcpSocket;
+
+use crate::settings::Settings;
+
+/// A port that the system gives to nobody who asks for a free one.
+///
+/// The socket is bound with `SO_REUSEADDR` and does not listen, so a node can listen on the port
+/// while it is reserved.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    pub address: SocketAddr,
+    _socket: TcpSocket,
+}
+
+impl Reservation {
+    pub fn new(address: SocketAddr) -> io::Result<Self> {
+        let socket = match address {
+            SocketAddr::V4(_) => TcpSocket::new_v4()?,
+            SocketAddr::V6(_) => TcpSocket::new_v6()?,
+        };
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        Ok(Self {
+            address: socket.local_addr()?,
+            _socket: socket,
+        })
+    }
+}
+
+/// Checks that every listener can be bound, and that no two have the same address.
+pub(crate) fn check(settings: &Settings) -> Result<()> {
+    let mut listeners = Vec::new();
+    if let Some(broker) = &settings.broker {
+        listeners.extend(broker.listeners.iter().map(|it| ("listeners", &it.address)));
+        listeners.push(("http.listener", &broker.http_listener));
+    }
+    if let Some(controller) = &settings.controller {
+        listeners.push(("controller.listener", &controller.controller_listener));
+        listeners.push(("admin.listener", &controller.admin_listener));
+    }
+    let mut seen: Vec<(&str, SocketAddr)> = Vec::new();
+    for (key, address) in listeners {
+        let bound = probe(address).map_err(|cause| {
+            let advice = match cause.kind() {
+                io::ErrorKind::AddrInUse => {
+                    "stop what listens there (ss -ltnp shows it), or choose another port"
+                }
+                io::ErrorKind::PermissionDenied => "ports below 1024 need a privilege",
+                _ => "use an address of this machine",
+            };
+            anyhow!("cannot listen on {address} ({key}): {cause}; {advice}")
+        })?;
+        if let Some((other, _)) = seen.iter().find(|(_, other)| overlap(*other, bound)) {
+            bail!(
+                "{other} and {key} both use port {}; give each listener its own",
+                bound.port()
+            );
+        }
+        if address.port != 0 {
+            seen.push((key, bound));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the address that a listener would be bound to.
+fn probe(address: &ListenAddress) -> io::Result<SocketAddr> {
+    let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
+    for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
+        result = Reservation::new(candidate).map(|reservation| reservation.address);
+        // The next address of the host would hide a server that clients reach at this one.
+        if !result
+            .as_ref()
+            .is_err_and(|error| error.kind() != io::ErrorKind::AddrInUse)
+        {
+            break;
+        }
+    }
+    result
+}
+
+fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_wildcard = one.ip().is_unspecified() || other.ip().is_unspecified();
+    one.port() == other.port()
+        && one.is_ipv4() == other.is_ipv4()
+        && (is_wildcard || one.ip() == other.ip())
+}

@@ -1,0 +1,320 @@
+//! Derives the addresses that a configuration for Kafka leaves open.
+
+use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
+
+use anyhow::{Context, Result, ensure};
+use kuorum_metadata::config_def::{BrokerConfig, INTERNAL, ListenAddress};
+
+use super::{BOOTSTRAP_SERVERS, Draft, Roles, VOTERS, items};
+
+const LISTENERS: &str = "listeners";
+const ADVERTISED: &str = "advertised.listeners";
+const CONTROLLER_LISTENER: &str = "controller.listener";
+const CONTROLLER_NAMES: &str = "controller.listener.names";
+const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+const INTER_BROKER_NAME: &str = "inter.broker.listener.name";
+const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
+
+/// The keys that this module reads.
+pub(super) const KEYS: [&str; 9] = [
+    LISTENERS,
+    ADVERTISED,
+    CONTROLLER_LISTENER,
+    CONTROLLER_NAMES,
+    PROTOCOL_MAP,
+    INTER_BROKER_NAME,
+    INTER_BROKER_PROTOCOL,
+    VOTERS,
+    BOOTSTRAP_SERVERS,
+];
+
+const ANY: &str = "0.0.0.0";
+const LOOPBACK: &str = "127.0.0.1";
+
+/// The machine that a node runs on.
+#[derive(Clone, Debug)]
+pub struct Host {
+    pub name: String,
+    /// Whether a host name or an address refers to this machine.
+    pub is_local: fn(&str) -> bool,
+}
+
+impl Host {
+    /// Returns this machine.
+    pub fn system() -> Self {
+        Self {
+            name: rustix::system::uname()
+                .nodename()
+                .to_string_lossy()
+                .into_owned(),
+            // Only an address of this machine can be bound.
+            is_local: |host| {
+                let mut addresses = (host, 0).to_socket_addrs().into_iter().flatten();
+                addresses.any(|address| UdpSocket::bind(address).is_ok())
+            },
+        }
+    }
+}
+
+/// This node's place in the quorum, according to its settings.
+#[derive(Debug, Default)]
+pub(super) struct Quorum {
+    /// Whether this node is the only controller.
+    pub is_alone: bool,
+    /// Whether it is the only controller because it is its own only bootstrap server.
+    pub is_standalone: bool,
+}
+
+/// An item of `listeners` or `advertised.listeners`. Its host may be empty.
+#[derive(Debug)]
+struct Endpoint {
+    name: String,
+    address: ListenAddress,
+}
+
+/// Fills in the listeners of each role, and the quorum of a node that `is_unconfigured`.
+pub(super) fn complete(
+    draft: &mut Draft,
+    roles: Roles,
+    is_unconfigured: bool,
+    host: &Host,
+) -> Result<Quorum> {
+    let advertised = endpoints(draft, ADVERTISED)?;
+    let mut listeners = endpoints(draft, LISTENERS)?;
+    if listeners.is_empty() {
+        // Kafka's images listen on the advertised ports.
+        let derived = advertised
+            .iter()
+            .map(|it| endpoint(&it.name, "", it.address.port));
+        listeners = derived.collect();
+    }
+    let names = draft
+        .get(CONTROLLER_NAMES)
+        .unwrap_or("CONTROLLER")
+        .to_ascii_uppercase();
+    let is_controller = |it: &Endpoint| items(&names).any(|name| name == it.name);
+    let (of_controller, mut listeners): (Vec<_>, Vec<_>) =
+        listeners.into_iter().partition(is_controller);
+    let (own_names, advertised): (Vec<_>, Vec<_>) = advertised.into_iter().partition(is_controller);
+    let mut quorum = Quorum::default();
+    if roles.controller {
+        let first = items(&names).find_map(|name| of_controller.iter().find(|it| it.name == name));
+        complete_controller(draft, first, is_unconfigured);
+        quorum = find_quorum(draft, &own_names, host);
+    }
+    if roles.broker {
+        let mut host_name = host.name.as_str();
+        if listeners.is_empty() {
+            listeners = vec![endpoint("CLIENT", "", 9092), endpoint(INTERNAL, "", 9102)];
+            if is_unconfigured {
+                // Like the file that Kafka ships, this suits a container whose port is published.
+                host_name = "localhost";
+            }
+        }
+        draft.raw.set(LISTENERS, join(&listeners));
+        advertise(draft, &listeners, advertised, host_name);
+        default_http_listener(draft, &listeners, quorum.is_alone)?;
+    }
+    Ok(quorum)
+}
+
+fn complete_controller(draft: &mut Draft, listed: Option<&Endpoint>, is_unconfigured: bool) {
+    let default = match (listed, own_voter(draft)) {
+        (Some(listed), _) => or_host(&listed.address, ANY),
+        (None, Some(voter)) if voter.is_loopback() => voter,
+        (None, Some(voter)) => address(ANY, voter.port),
+        (None, None) => address(if is_unconfigured { LOOPBACK } else { ANY }, 9122),
+    };
+    draft.set_default(CONTROLLER_LISTENER, default.to_string());
+    draft.set_default("admin.listener", address(LOOPBACK, 9132).to_string());
+    if is_unconfigured {
+        let own = draft
+            .get(CONTROLLER_LISTENER)
+            .and_then(ListenAddress::parse);
+        let own = dialable(&own.unwrap_or(default));
+        let voter = format!("{}@{own}", draft.get("node.id").unwrap_or("1"));
+        draft.raw.set(VOTERS, voter);
+    }
+}
+
+/// Returns this node's address in `controller.quorum.voters`.
+fn own_voter(draft: &Draft) -> Option<ListenAddress> {
+    let mut voters = items(draft.get(VOTERS)?).filter_map(|voter| voter.split_once('@'));
+    let (_, address) = voters.find(|(id, _)| Some(id.trim()) == draft.get("node.id"))?;
+    ListenAddress::parse(address)
+}
+
+fn find_quorum(draft: &Draft, advertised: &[Endpoint], host: &Host) -> Quorum {
+    if let Some(voters) = draft.get(VOTERS) {
+        return Quorum {
+            is_alone: items(voters).count() == 1 && own_voter(draft).is_some(),
+            is_standalone: false,
+        };
+    }
+    let servers = items(draft.get(BOOTSTRAP_SERVERS).unwrap_or_default());
+    let servers: Vec<_> = servers.map(ListenAddress::parse).collect();
+    let own = draft
+        .get(CONTROLLER_LISTENER)
+        .and_then(ListenAddress::parse);
+    let is_standalone = match (&servers[..], own) {
+        ([Some(server)], Some(own)) => {
+            let is_this_host = || server.host == host.name || (host.is_local)(&server.host);
+            *server == own
+                || advertised.iter().any(|it| it.address == *server)
+                || server.port == own.port && own.is_unspecified() && is_this_host()
+        }
+        _ => false,
+    };
+    Quorum {
+        is_alone: is_standalone,
+        is_standalone,
+    }
+}
+
+/// Advertises the host name in place of an empty host, as Kafka does.
+fn advertise(
+    draft: &mut Draft,
+    listeners: &[Endpoint],
+    mut advertised: Vec<Endpoint>,
+    host_name: &str,
+) {
+    for listener in listeners {
+        if !advertised.iter().any(|it| it.name == listener.name) {
+            let ListenAddress { host, port } = &listener.address;
+            advertised.push(endpoint(&listener.name, host, *port));
+        }
+    }
+    for endpoint in &mut advertised {
+        endpoint.address = or_host(&endpoint.address, host_name);
+    }
+    draft.raw.set(ADVERTISED, join(&advertised));
+}
+
+/// Puts `http.listener` beside the inter-broker listener, because the controllers call it. It
+/// serves records too, so a default never makes it more open than that listener.
+fn default_http_listener(draft: &mut Draft, listeners: &[Endpoint], is_alone: bool) -> Result<()> {
+    if draft.raw.get("http.listener").is_some() {
+        return Ok(());
+    }
+    let chosen = draft
+        .get(INTER_BROKER_NAME)
+        .or(draft.get(INTER_BROKER_PROTOCOL));
+    let names = chosen.map_or(vec![INTERNAL, "PLAINTEXT"], |name| vec![name]);
+    let find = |name: &&str| {
+        listeners
+            .iter()
+            .find(|it| it.name.eq_ignore_ascii_case(name))
+    };
+    let map = draft
+        .get(PROTOCOL_MAP)
+        .unwrap_or_default()
+        .to_ascii_uppercase()
+        .replace(' ', "");
+    let protocol =
+        |name: &str| items(&map).find_map(|item| item.strip_prefix(name)?.strip_prefix(':'));
+    let host = match names.iter().find_map(find) {
+        // The loader reports that there is no inter-broker listener.
+        None => LOOPBACK.to_owned(),
+        Some(listener) => {
+            let uses_tls = protocol(&listener.name)
+                .unwrap_or(&listener.name)
+                .ends_with("SSL");
+            let would_be_open = uses_tls && protocol("HTTP").is_none();
+            ensure!(
+                !would_be_open || is_alone,
+                "the inter-broker listener uses TLS, but http.listener, which the controllers call, would not; add \
+                 HTTP:SSL to {PROTOCOL_MAP} on all nodes, or set http.listener"
+            );
+            match would_be_open {
+                true => LOOPBACK.to_owned(),
+                false => or_host(&listener.address, ANY).host,
+            }
+        }
+    };
+    draft
+        .raw
+        .set("http.listener", address(&host, 9112).to_string());
+    Ok(())
+}
+
+/// Rejects an advertised address that nobody can connect to, and warns of one that only this
+/// machine can.
+pub(super) fn check_advertised(config: &BrokerConfig, warnings: &mut Vec<String>) -> Result<()> {
+    for listener in &config.advertised_listeners {
+        let address = address(&listener.host, listener.port);
+        let is_letter = |letter: char| letter.is_ascii_alphanumeric() || ".-_".contains(letter);
+        let without_zone = listener.host.split('%').next().unwrap_or_default();
+        ensure!(
+            listener.port != 0
+                && (listener.host.chars().all(is_letter) || without_zone.parse::<IpAddr>().is_ok()),
+            "{address} would be advertised, which nobody can connect to; set {ADVERTISED} to the host name and port \
+             at which clients reach this node"
+        );
+        let has_remote_voter = config
+            .voters
+            .iter()
+            .any(|voter| !voter.address.is_loopback());
+        if listener.name == INTERNAL
+            && address.is_loopback()
+            && config.voters.len() > 1
+            && has_remote_voter
+        {
+            warnings.push(format!(
+                "the inter-broker listener is advertised as {address}, which nodes on other hosts cannot reach; set \
+                 {ADVERTISED}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn endpoints(draft: &Draft, key: &str) -> Result<Vec<Endpoint>> {
+    let parse = |item: &str| {
+        let (name, address) = item.split_once("://")?;
+        let (host, port) = address.rsplit_once(':')?;
+        Some(endpoint(
+            name,
+            host.trim_matches(['[', ']']),
+            port.parse().ok()?,
+        ))
+    };
+    items(draft.get(key).unwrap_or_default())
+        .map(|item| parse(item).with_context(|| format!("{key}: `{item}` is not NAME://host:port")))
+        .collect()
+}
+
+fn join(endpoints: &[Endpoint]) -> String {
+    let items = endpoints
+        .iter()
+        .map(|it| format!("{}://{}", it.name, it.address));
+    items.collect::<Vec<_>>().join(",")
+}
+
+fn endpoint(name: &str, host: &str, port: u16) -> Endpoint {
+    Endpoint {
+        name: name.to_ascii_uppercase(),
+        address: address(host, port),
+    }
+}
+
+fn address(host: &str, port: u16) -> ListenAddress {
+    let host = host.to_owned();
+    ListenAddress { host, port }
+}
+
+/// Returns `given`, with `host` if its own is empty.
+fn or_host(given: &ListenAddress, host: &str) -> ListenAddress {
+    match given.host.is_empty() {
+        true => address(host, given.port),
+        false => given.clone(),
+    }
+}
+
+/// Returns the address at which this machine reaches a listener that is bound to `bound`.
+pub(crate) fn dialable(bound: &ListenAddress) -> ListenAddress {
+    match bound.is_unspecified() {
+        true if bound.host.contains(':') => address("::1", bound.port),
+        true => address(LOOPBACK, bound.port),
+        false => bound.clone(),
+    }
+}

@@ -1,0 +1,196 @@
+//! Settings from environment variables, as the images of Apache Kafka, Confluent and Bitnami name
+//! them.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, bail, ensure};
+use kuorum_metadata::config_def::did_you_mean;
+use kuorum_metadata::rpc::is_cluster_id;
+use kuorum_security::settings::is_secret_key;
+
+use super::{Draft, Host, join_problems, kafka};
+
+const BITNAMI: &str = "KAFKA_CFG_";
+/// The prefixes of variables that hold settings. Later ones win.
+const PREFIXES: [&str; 3] = ["KAFKA_", BITNAMI, "KUORUM_"];
+
+/// The variables that name the cluster id. Earlier ones win.
+const CLUSTER_IDS: [&str; 4] = [
+    "KUORUM_CLUSTER_ID",
+    "KAFKA_KRAFT_CLUSTER_ID",
+    "KAFKA_CLUSTER_ID",
+    "CLUSTER_ID",
+];
+const USERS_FILE: &str = "KUORUM_ADD_SCRAM_FILE";
+const ID_OFFSET: &str = "KUORUM_NODE_ID_FROM_HOSTNAME";
+
+/// The variables of the log and of the `kuorum` command.
+const NOT_SETTINGS: [&str; 6] = [
+    "KUORUM_LOG",
+    "KUORUM_ADMIN",
+    "KUORUM_BOOTSTRAP",
+    "KUORUM_COMMAND_CONFIG",
+    "KUORUM_PROFILE",
+    "KUORUM_PROFILE_FILE",
+];
+
+/// The directory in which Apache's and Confluent's images look for stores and their passwords.
+const SECRETS: &str = "/etc/kafka/secrets";
+
+/// What the variables say besides settings.
+#[derive(Debug)]
+pub(super) struct Options {
+    pub cluster_id: Option<String>,
+    pub users_file: Option<PathBuf>,
+    /// Whether the variables were written for Bitnami's image.
+    pub is_bitnami: bool,
+}
+
+/// Adds the settings in `variables` to `draft`. An unknown variable is only a warning, because
+/// environments hold many that are meant for other programs, unless it is about security.
+pub(super) fn apply(
+    variables: &BTreeMap<String, String>,
+    host: &Host,
+    draft: &mut Draft,
+) -> Result<Options> {
+    let mut settings: Vec<_> = variables
+        .iter()
+        .filter(|(name, value)| is_setting(name.trim(), value))
+        .filter_map(|(name, value)| Some((to_key(name.trim())?, name, value)))
+        .collect();
+    settings.sort();
+    let mut problems = Vec::new();
+    for ((_, key), name, value) in settings {
+        let (key, translated) = image_setting(&key, value).unwrap_or_else(|| (key, value.clone()));
+        if kafka::is_known(&key) {
+            // Java's options are split at spaces, and a password may begin with anything.
+            let is_free_text = name == "KAFKA_OPTS" || is_secret_key(&key);
+            let checked = check_spelling(name, if is_free_text { "" } else { value });
+            problems.extend(checked.err().map(|error| error.to_string()));
+            draft.raw.set(&key, translated);
+            draft.origins.insert(key, name.clone());
+        } else if kafka::is_about_security(&key) {
+            problems.push(kafka::cannot_honour(name, &key));
+        } else if let Some(known) = did_you_mean(&key) {
+            draft.warnings.push(format!(
+                "{name} has no effect; did you mean the setting {known}?"
+            ));
+        } else {
+            draft.ignored.push(name.clone());
+        }
+    }
+    ensure!(problems.is_empty(), join_problems(&problems));
+    if let Some(offset) = get(variables, ID_OFFSET)? {
+        draft
+            .raw
+            .set("node.id", node_id(offset, &host.name)?.to_string());
+    }
+    Ok(Options {
+        cluster_id: cluster_id(variables)?,
+        users_file: get(variables, USERS_FILE)?.map(PathBuf::from),
+        is_bitnami: variables.keys().any(|name| name.starts_with(BITNAMI)),
+    })
+}
+
+fn is_setting(name: &str, value: &str) -> bool {
+    // Kubernetes sets these for every service in the namespace, such as one named `kafka-ssl`.
+    let is_service_link = name.contains("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || name.contains("_PORT_") && name.contains("_TCP")
+        || name.ends_with("_PORT") && value.starts_with("tcp://");
+    let mut others = NOT_SETTINGS
+        .iter()
+        .chain(&CLUSTER_IDS)
+        .chain(&[USERS_FILE, ID_OFFSET]);
+    !is_service_link && !others.any(|other| *other == name)
+}
+
+/// Returns the precedence of a variable, and the key that it stands for.
+fn to_key(name: &str) -> Option<(usize, String)> {
+    let mut prefixes = PREFIXES.iter().enumerate().rev();
+    let (rank, rest) =
+        prefixes.find_map(|(rank, prefix)| Some((rank, name.strip_prefix(prefix)?)))?;
+    let key = rest.to_ascii_lowercase().replace('_', ".");
+    Some((rank, key.replace("...", "-").replace("..", "_")))
+}
+
+/// Translates the variables that the start scripts of Apache's and Confluent's images interpret.
+fn image_setting(key: &str, value: &str) -> Option<(String, String)> {
+    if key == "opts" {
+        let mut options = value
+            .split_whitespace()
+            .map(|option| option.trim_matches(['"', '\'']));
+        let file =
+            options.find_map(|option| option.strip_prefix("-Djava.security.auth.login.config="))?;
+        return Some(("sasl.jaas.file".to_owned(), file.to_owned()));
+    }
+    match key.rsplit_once('.')? {
+        (store @ ("ssl.keystore" | "ssl.truststore"), "filename") => {
+            Some((format!("{store}.location"), format!("{SECRETS}/{value}")))
+        }
+        (store @ ("ssl.keystore" | "ssl.truststore" | "ssl.key"), "credentials") => Some((
+            format!("{store}.password"),
+            format!("${{directory:{SECRETS}:{value}}}"),
+        )),
+        _ => None,
+    }
+}
+
+/// Rejects the quotes and spaces that Compose's list syntax and `--env-file` leave in a variable.
+fn check_spelling(name: &str, value: &str) -> Result<()> {
+    ensure!(
+        name == name.trim(),
+        "the variable `{name}` has a space around its name; write NAME=value"
+    );
+    // A block of YAML ends in a line break, which is not a mistake.
+    let value = value.trim_end_matches('\n');
+    ensure!(
+        value == value.trim(),
+        "{name} has spaces around its value {value:?}; remove them"
+    );
+    if value.starts_with(['"', '\'']) || value.ends_with(['"', '\'']) {
+        bail!(
+            "{name} has quotes around its value {value}; remove them, because in Compose's `- NAME=value` and in \
+             an --env-file they become part of the value"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the value of a variable, unless it is empty.
+fn get<'a>(variables: &'a BTreeMap<String, String>, wanted: &str) -> Result<Option<&'a str>> {
+    let Some((name, value)) = variables.iter().find(|(name, _)| name.trim() == wanted) else {
+        return Ok(None);
+    };
+    check_spelling(name, value)?;
+    Ok(Some(value.trim()).filter(|value| !value.is_empty()))
+}
+
+fn cluster_id(variables: &BTreeMap<String, String>) -> Result<Option<String>> {
+    for name in CLUSTER_IDS {
+        if let Some(id) = get(variables, name)? {
+            ensure!(
+                is_cluster_id(id),
+                "{name}={id} is not a cluster id: use at most 64 letters, digits, - and _"
+            );
+            return Ok(Some(id.to_owned()));
+        }
+    }
+    Ok(None)
+}
+
+/// Adds `offset` to the number that ends the name of a StatefulSet's pod.
+fn node_id(offset: &str, host_name: &str) -> Result<u64> {
+    let offset = offset.parse::<u32>().ok();
+    let offset =
+        offset.with_context(|| format!("{ID_OFFSET} must be the number to add, such as 0"))?;
+    let label = host_name.split('.').next().unwrap_or_default();
+    let ordinal = label
+        .rsplit_once('-')
+        .and_then(|(_, number)| number.parse::<u32>().ok());
+    let ordinal = ordinal.with_context(|| {
+        format!("{ID_OFFSET}: the host name {host_name} does not end in -NUMBER")
+    })?;
+    Ok(u64::from(offset) + u64::from(ordinal))
+}

@@ -1,0 +1,116 @@
+//! A start that is refused names its cause, and changes no file.
+
+use std::net::TcpListener;
+
+use crate::support::{APACHE, Process, Sandbox};
+
+#[track_caller]
+fn assert_refused(sandbox: &Sandbox, more: &str, cause: &str) {
+    let before = sandbox.files();
+    let output = Process::spawn(&mut sandbox.command(APACHE, more)).exits_with(1);
+    assert!(output.contains(cause), "{more}: {output}");
+    assert_eq!(sandbox.files(), before, "{more}");
+}
+
+fn formatted() -> Sandbox {
+    let sandbox = Sandbox::new();
+    let format = ["format", "--cluster-id", "4L6g3nShT-eMCtK--X86sw"];
+    Process::spawn(sandbox.command(APACHE, "").args(format)).exits_with(0);
+    sandbox
+}
+
+#[test]
+fn bad_variables_format_nothing() {
+    let sandbox = Sandbox::new();
+    let same_port = format!("KUORUM_HTTP_LISTENER={}", sandbox.address(9092));
+    let rows = [
+        ("CLUSTER_ID=\"abc\"", "CLUSTER_ID has quotes around"),
+        ("KAFKA_NODE_ID= 1", "KAFKA_NODE_ID has spaces around"),
+        (
+            "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT_HOST://0.0.0.0:1",
+            "nobody can connect",
+        ),
+        ("KAFKA_SASL_KERBEROS_KINIT_CMD=kinit", "cannot honour"),
+        (
+            "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT_HOST:SSL\nKAFKA_SSL_KEYSTORE_LOCATION=/missing.pem",
+            "/missing.pem",
+        ),
+        ("KUORUM_ADD_SCRAM_FILE=/missing", "cannot read /missing"),
+        (&same_port, "listeners and http.listener both use port"),
+    ];
+    for (more, cause) in rows {
+        assert_refused(&sandbox, more, cause);
+    }
+}
+
+#[test]
+fn a_taken_port_formats_nothing() {
+    let sandbox = Sandbox::new();
+    for (port, key) in [
+        (9092, "listeners"),
+        (29093, "controller.listener"),
+        (9132, "admin.listener"),
+    ] {
+        let address = sandbox.address(port);
+        let _taken = TcpListener::bind(&address).unwrap();
+        assert_refused(&sandbox, "", &format!("cannot listen on {address} ({key})"));
+    }
+}
+
+#[test]
+fn one_directory_that_cannot_be_written_keeps_all_from_being_formatted() {
+    let sandbox = Sandbox::new();
+    // Permissions would not stop a test that runs as root.
+    std::fs::write(sandbox.path("file"), "").unwrap();
+    let [good, bad] = ["data", "file/data"].map(|name| sandbox.path(name).display().to_string());
+    let more = format!("KUORUM_LOG_DIRS={good},{bad}");
+    assert_refused(
+        &sandbox,
+        &more,
+        &format!("{bad} is not a writable directory"),
+    );
+}
+
+#[test]
+fn an_empty_directory_among_formatted_ones_is_not_formatted() {
+    let sandbox = formatted();
+    let [old, new] = ["data", "new"].map(|name| sandbox.path(name).display().to_string());
+    let more = format!("KUORUM_LOG_DIRS={old},{new}");
+    assert_refused(
+        &sandbox,
+        &more,
+        &format!("{new} is empty, but {old} is formatted"),
+    );
+    std::fs::remove_dir_all(sandbox.path("data/__cluster_metadata")).unwrap();
+    assert_refused(&sandbox, "", "__cluster_metadata is empty");
+}
+
+#[test]
+fn directories_of_another_cluster_or_node_are_refused() {
+    let sandbox = formatted();
+    assert_refused(
+        &sandbox,
+        "CLUSTER_ID=other",
+        "belongs to cluster 4L6g3nShT-eMCtK--X86sw, not other",
+    );
+    assert_refused(
+        &sandbox,
+        "KAFKA_NODE_ID=2\nKAFKA_PROCESS_ROLES=broker",
+        "belongs to node 1, not 2",
+    );
+}
+
+#[test]
+fn a_directory_with_other_data_is_not_formatted() {
+    for (name, cause) in [
+        ("payments-0", "contains payments-0 but no meta.properties"),
+        (
+            "__cluster_metadata-0/quorum-state",
+            "holds the data of Apache Kafka",
+        ),
+    ] {
+        let sandbox = Sandbox::new();
+        std::fs::create_dir_all(sandbox.path("data").join(name)).unwrap();
+        assert_refused(&sandbox, "", cause);
+    }
+}

@@ -1,0 +1,7 @@
+//! Tests of `kuorum-server` and of `TestNode`.
+#![allow(clippy::unwrap_used, reason = "a failure of the set-up fails the test")]
+
+mod bad_input;
+mod settings;
+mod starting;
+mod support;

@@ -1,0 +1,240 @@
+//! What the settings become. These tests bind no port, so they take the examples as they are.
+
+use kuorum_server::settings::{Host, Settings, Sources};
+
+use crate::support::{APACHE, BITNAMI, CONFLUENT, SERVER_PROPERTIES, variables};
+
+const THREE_VOTERS: &str = "KUORUM_CONTROLLER_QUORUM_VOTERS=0@a:9093,1@b:9093,2@c:9093";
+
+fn load_all(environment: &str, overrides: &str) -> Result<Settings, String> {
+    let overrides = overrides.lines().filter(|line| !line.starts_with('#'));
+    let sources = Sources {
+        file: None,
+        variables: variables(environment),
+        overrides: overrides.map(str::to_owned).collect(),
+    };
+    let host = Host {
+        name: "pod-2".to_owned(),
+        is_local: |host| ["localhost", "this-service"].contains(&host),
+    };
+    Settings::load(&sources, &host).map_err(|error| format!("{error:#}"))
+}
+
+fn load(example: &str, more: &str) -> Result<Settings, String> {
+    load_all(&format!("{example}\n{more}"), "")
+}
+
+#[test]
+fn variables_and_defaults_become_settings() {
+    let rows = [
+        (APACHE, "", "controller.listener=0.0.0.0:29093"),
+        (APACHE, "", "http.listener=0.0.0.0:9112"),
+        (APACHE, "", "admin.listener=127.0.0.1:9132"),
+        (
+            APACHE,
+            "",
+            "metadata.log.dir=/tmp/kraft-combined-logs/__cluster_metadata",
+        ),
+        (APACHE, "KAFKA_METADATA_LOG_DIR=/m", "metadata.log.dir=/m"),
+        (
+            APACHE,
+            "KAFKA_LOG_DIRS=/a,/b\nKAFKA_METADATA_LOG_DIR=/b/",
+            "metadata.log.dir=/b/__cluster_metadata",
+        ),
+        (
+            APACHE,
+            "KAFKA_LISTENERS=",
+            "listeners=PLAINTEXT_HOST://:9092,PLAINTEXT://:19092",
+        ),
+        (
+            APACHE,
+            "KAFKA_NUM_PARTITIONS=2\nKAFKA_CFG_NUM_PARTITIONS=3",
+            "num.partitions=3",
+        ),
+        (
+            APACHE,
+            "KUORUM_NUM_PARTITIONS=4\nKAFKA_CFG_NUM_PARTITIONS=3",
+            "num.partitions=4",
+        ),
+        (
+            APACHE,
+            "KAFKA_LISTENER_NAME_PLAINTEXT__HOST_MAX_CONNECTIONS=7",
+            "listener.name.plaintext_host.max.connections=7",
+        ),
+        (
+            APACHE,
+            "KAFKA_SSL_KEYSTORE_FILENAME=k.jks",
+            "ssl.keystore.location=/etc/kafka/secrets/k.jks",
+        ),
+        (
+            APACHE,
+            "KAFKA_SSL_KEY_PASSWORD=\"secret ",
+            "ssl.key.password=",
+        ),
+        (
+            APACHE,
+            "KAFKA_GROUP_COORDINATOR_REBALANCE_PROTOCOLS=classic,share",
+            "group.coordinator.rebalance.protocols=classic",
+        ),
+        (CONFLUENT, "", "controller.listener=broker:29093"),
+        (CONFLUENT, "", "http.listener=broker:9112"),
+        (BITNAMI, "", "advertised.listeners=PLAINTEXT://pod-2:9092"),
+        (BITNAMI, "", "log.dirs=/bitnami/kafka/data"),
+        (BITNAMI, "", "offsets.topic.replication.factor=1"),
+        (
+            BITNAMI,
+            "KUORUM_NODE_ID_FROM_HOSTNAME=100\nKUORUM_PROCESS_ROLES=broker",
+            "node.id=102",
+        ),
+        (
+            "",
+            "",
+            "advertised.listeners=CLIENT://localhost:9092,INTERNAL://localhost:9102",
+        ),
+        ("", "", "controller.quorum.voters=1@127.0.0.1:9122"),
+        ("", "", "transaction.state.log.min.isr=1"),
+        ("", "KAFKA_BROKER_ID=7", "node.id=7"),
+        ("", "KAFKA_LOG_DIR=/a", "log.dirs=/a"),
+    ];
+    for (example, more, expected) in rows {
+        let (key, value) = expected.split_once('=').unwrap();
+        assert_eq!(
+            load(example, more).unwrap().given().get(key),
+            Some(&value),
+            "{more}: {key}"
+        );
+    }
+}
+
+#[test]
+fn a_node_among_others_gets_no_cluster_id_and_no_single_replica_by_default() {
+    let settings = load(BITNAMI, THREE_VOTERS).unwrap();
+    assert!(!settings.generates_cluster_id);
+    assert_eq!(
+        settings.given().get("offsets.topic.replication.factor"),
+        None
+    );
+}
+
+#[test]
+fn only_a_node_that_is_its_own_only_bootstrap_server_is_standalone() {
+    for (servers, is_standalone) in [
+        ("localhost:9093", true),
+        ("pod-2:9093", true),
+        ("this-service:9093", true),
+        ("pod-1:9093", false),
+        ("localhost:19093", false),
+        ("pod-2:9093,pod-1:9093", false),
+    ] {
+        let overrides = format!("{SERVER_PROPERTIES}controller.quorum.bootstrap.servers={servers}");
+        assert_eq!(
+            load_all("", &overrides).unwrap().is_standalone,
+            is_standalone,
+            "{servers}"
+        );
+    }
+}
+
+#[test]
+fn what_has_no_effect_is_named_once() {
+    let more = "KAFKA_HEAP_OPTS=\"-Xmx1G\"\nKAFKA_NUM_IO_THREADS=4\nKAFKA_NUM_PARTITION=3\nKUORUM_LOG=debug\n\
+                KAFKA_SSL_SERVICE_HOST=10.0.0.1\nKAFKA_SSL_PORT=tcp://10.0.0.1:1\nKAFKA_SSL_PORT_1_TCP_PORT=1";
+    assert_eq!(
+        load(CONFLUENT, more).unwrap().warnings,
+        [
+            "KAFKA_NUM_PARTITION has no effect; did you mean the setting num.partitions?",
+            "these settings have no effect in Kuorum: KAFKA_HEAP_OPTS, KAFKA_JMX_HOSTNAME, KAFKA_JMX_PORT, \
+             num.io.threads",
+        ]
+    );
+}
+
+#[test]
+fn bad_settings_name_their_cause() {
+    let tls = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SSL,PLAINTEXT_HOST:SSL";
+    let tls = format!("{tls}\n{THREE_VOTERS}");
+    let rows = [
+        (
+            "KAFKA_NUM_PARTITIONS=x",
+            "Not a number of type INT (set by KAFKA_NUM_PARTITIONS)",
+        ),
+        (
+            "KAFKA_LOG_DIRS='/data'",
+            "KAFKA_LOG_DIRS has quotes around its value '/data'",
+        ),
+        (
+            "KAFKA_NODE_ID=1\r",
+            "KAFKA_NODE_ID has spaces around its value \"1\\r\"",
+        ),
+        (
+            "KAFKA_BROKER_RACK =a",
+            "`KAFKA_BROKER_RACK ` has a space around its name",
+        ),
+        ("CLUSTER_ID=a/b", "CLUSTER_ID=a/b is not a cluster id"),
+        (
+            "KAFKA_PROCESS_ROLES=both",
+            "`both` is neither broker nor controller",
+        ),
+        ("KAFKA_PROCESS_ROLES=", "missing key process.roles"),
+        (
+            "KAFKA_PROCESS_ROLES=\nKAFKA_ZOOKEEPER_CONNECT=z:2181",
+            "does not use ZooKeeper",
+        ),
+        (
+            "KAFKA_LISTENERS=localhost:9092",
+            "`localhost:9092` is not NAME://host:port",
+        ),
+        (
+            "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://h:0,PLAINTEXT_HOST://h:1",
+            "h:0 would be advertised",
+        ),
+        (
+            "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://${HOST}:1",
+            "${HOST}:1 would be advertised",
+        ),
+        (
+            "KAFKA_CLIENT_USERS=app",
+            "KAFKA_CLIENT_USERS is a security setting",
+        ),
+        (
+            "KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME=a.B",
+            "is a security setting",
+        ),
+        (
+            "KAFKA_AUTORIZER_CLASS_NAME=a.B",
+            "did you mean the setting authorizer.class.name?",
+        ),
+        (
+            "KAFKA_CONFLUENT_AUTHORIZER_ACCESS_RULE_PROVIDERS=ZK_ACL",
+            "is a security setting",
+        ),
+        (
+            "KAFKA_OPTS=-Xmx1G -Djava.security.auth.login.config=/missing",
+            "cannot read /missing",
+        ),
+        (&tls, "add HTTP:SSL"),
+    ];
+    for (more, cause) in rows {
+        let error = load(APACHE, more).unwrap_err();
+        assert_eq!(error.matches(cause).count(), 1, "{more}: {error}");
+    }
+    let error = load_all(APACHE, "min.insync.replica=2").unwrap_err();
+    assert!(
+        error.contains("did you mean min.insync.replicas?"),
+        "{error}"
+    );
+}
+
+/// Replaces one character of an example at a time.
+#[test]
+fn damaged_variables_never_cause_a_panic() {
+    for (index, _) in BITNAMI.char_indices() {
+        let replacement = ["", ":", ",", "é", "${", "@", "_"][index % 7];
+        let damaged = format!(
+            "{}{replacement}{}",
+            &BITNAMI[..index],
+            &BITNAMI[index + 1..]
+        );
+        assert_ne!(load(&damaged, "").err().as_deref(), Some(""));
+    }
+}
