@@ -63,6 +63,12 @@ $(foreach v,$(VERBS),$(v)-node): ; @$(CLUSTER) $(firstword $(subst -, ,$@)) node
 wipe-broker: ## delete a stopped broker's data: wipe-broker ID=n (likewise kill-, stop-, start-, pause-, resume- and -broker, -controller, -node)
 	@$(CLUSTER) wipe broker $(ID)
 
+.PHONY: wipe-controller replace-controller
+wipe-controller: ## delete a stopped controller's data: wipe-controller ID=n
+	@$(CLUSTER) wipe controller $(ID)
+replace-controller: ## start a wiped controller and make it a voter again: replace-controller ID=n
+	@$(CLUSTER) replace controller $(ID)
+
 .PHONY: add-broker
 add-broker: ## one more broker, to move replicas to: add-broker ID=4 (up to 9)
 	@$(CLUSTER) add broker $(ID)
@@ -100,6 +106,7 @@ sim-smoke: ## the seeds that CI runs, in two minutes; after `make test`
 
 sim-mutations: ## the simulation and its scripted runs with each rule removed, one at a time: each time a property must be found broken
 	cargo test --profile chaos --locked -p kuorum-sim --features mutations --test sim -- mutations:: each_script_fails_without_its_rule
+	cargo test --locked -p kuorum-shell-tests --features mutations --test shells -- mutation_
 
 sim-shells: shells-build ## controllers with openraft, brokers and clients on a simulated network and disks: SEEDS=n, or SEED=s to run one again
 	$(BIN_DIR)/sim-shells $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))

@@ -411,6 +411,24 @@ add() { # broker id
     echo "Broker $1 is up. Partitions come to it when they are moved there: kuorum reassignments plan --topics … --brokers …"
 }
 
+wipe_controller() { # id
+    local n others=0
+    ! running controller "$1" >/dev/null || die "controller $1 runs: 'make stop-controller ID=$1$vars' or 'make kill-controller ID=$1$vars' first"
+    # A wiped controller has no vote until it has been replaced.
+    for n in "${NODES[@]}"; do [ "$n" = "$1" ] || [ ! -f "$(home controller "$n")/data/vote" ] || others=$((others + 1)); done
+    [ $((2 * others)) -gt ${#NODES[@]} ] || die "without the data of controller $1 the others are no majority, so it could not be replaced"
+    rm -rf "$(home controller "$1")/data"; format controller "$1"
+    echo "The data of controller $1 are gone. 'make replace-controller ID=$1$vars' starts it and makes it a voter again"
+}
+
+replace_controller() { # id
+    [ -x "$BIN_DIR/kuorum" ] || die "there is no $BIN_DIR/kuorum: run 'make build' once"
+    running controller "$1" >/dev/null || start_one controller "$1"
+    await_bound controller "$1"
+    ! is_secure || export KUORUM_COMMAND_CONFIG=$security/admin.properties
+    "$BIN_DIR/kuorum" --admin "$(admins)" quorum replace "$1"
+}
+
 status() {
     local n role pid state health
     [ -f "$CLUSTER_DIR/port_base" ] || { echo "There is no cluster in $CLUSTER_DIR: 'make up$vars' makes one."; return 0; }
@@ -453,7 +471,7 @@ logs() {
 }
 
 command=${1:-}; what=${2:-}; id=${3:-}
-case $command in kill|stop|start|pause|resume|wipe|add)
+case $command in kill|stop|start|pause|resume|wipe|replace|add)
     [[ "$what" =~ ^(broker|controller|node)$ ]] || die "$command what? Say broker, controller or node"
     if [ $command = add ]; then { [ "$what" = broker ] && [[ "$id" =~ ^[4-9]$ ]]; } || die "ID=$id cannot be added: a local cluster takes brokers up to 9, so say ID=4 to ID=9"
     else [[ "$id" =~ ^[1-3]$ ]] || { [ "$what" = broker ] && [ -n "$id" ] && grep -qx "$id" <<<"$(added)"; } || {
@@ -483,7 +501,10 @@ case $command in
     # shellcheck disable=SC2086 # pairs of words
     pause|resume) [ $command = pause ] && signal=STOP || signal=CONT
                   victims=$(named "$what" "$id"); signal_all $signal $victims; echo "$what $id ${command%e}ed" ;;
-    wipe) [ "$what" = broker ] || die "only a broker's data can be wiped: what a controller agreed to must not be forgotten"
+    replace) [ "$what" = controller ] || die "only a controller is replaced: a wiped broker just starts again"
+             replace_controller "$id" ;;
+    wipe) [ "$what" != node ] || die "wipe what? Say broker or controller"
+          [ "$what" = broker ] || { wipe_controller "$id"; exit; }
           running broker "$id" >/dev/null && die "broker $id runs: 'make stop-broker ID=$id$vars' or 'make kill-broker ID=$id$vars' first"
           # An added one is gone with its data; 'make add-broker' begins it anew.
           if [[ "$id" =~ ^[1-3]$ ]]; then
@@ -493,5 +514,5 @@ case $command in
               rm -rf "$(home broker "$id")"
               echo "Broker $id and its data are gone. 'make add-broker ID=$id$vars' begins it anew and copies what is assigned to it. To go on without it, move that to others, and have it forgotten: kuorum brokers unregister $id"
           fi ;;
-    *) die "usage: cluster.sh up|down|clean|status|logs|env|kill|stop|start|pause|resume|wipe|add [broker|controller|node ID]" ;;
+    *) die "usage: cluster.sh up|down|clean|status|logs|env|kill|stop|start|pause|resume|wipe|replace|add [broker|controller|node ID]" ;;
 esac

@@ -38,6 +38,8 @@ Some requests have an answer of their own here:
 - **UpdateFeatures**: `transaction.version` can be 0 to 2, and new clusters begin with 2. Of `metadata.version` this version
   knows one level. `kuorum.version` is 0 to 3 and cannot be lowered. There is no other feature.
 - **UnregisterBroker** forgets a broker that is stopped and holds no replica. Any other is refused.
+- **AddRaftVoter, RemoveRaftVoter** go to a broker (`--bootstrap-server`), because controllers do not speak this protocol.
+  A removal that would cost the [quorum](quorum.md) its majority is refused with INVALID_REQUEST.
 - **DescribeAcls, CreateAcls, DeleteAcls**: SECURITY_DISABLED unless `authorizer.class.name` is set.
 - **SaslHandshake, SaslAuthenticate**: SCRAM, PLAIN and OAUTHBEARER, but not GSSAPI. **Delegation tokens** are refused as by
   a Kafka broker that has them disabled.

@@ -300,6 +300,15 @@ impl LocalCluster {
             .map(drop)
     }
 
+    /// Deletes the data of a stopped controller, and formats its directory again.
+    ///
+    /// # Errors
+    /// When it still runs.
+    pub fn wipe_controller(&self, id: i32) -> Result<()> {
+        self.script(&["wipe", "controller", &id.to_string()], "")
+            .map(drop)
+    }
+
     /// SIGTERM to all six; returns when they have ended by themselves. The data stays.
     ///
     /// # Errors

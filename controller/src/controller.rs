@@ -63,9 +63,10 @@ pub enum StartError {
         cause: io::Error,
     },
     #[error(
-        "the metadata log in {path} cannot be opened: {cause}. Do not delete its files, format it \
-         again or restore an older copy: this controller would forget its votes. Keep the other \
-         controllers running; a majority of them is enough (docs/operations.md)"
+        "the metadata log in {path} cannot be opened: {cause}. Do not delete single files or \
+         restore an older copy: this controller would forget its votes. If a majority of the other \
+         controllers runs, move the directory aside, format a new one, start this controller and run \
+         `kuorum quorum replace` (docs/quorum.md)"
     )]
     Quorum { path: String, cause: io::Error },
     #[error("cannot start the audit log: {0}")]
@@ -351,6 +352,14 @@ fn founding(config: &ControllerConfig, directory: &MetadataDir, bound: SocketAdd
 }
 
 fn quorum_config(config: &ControllerConfig) -> QuorumConfig {
+    let voters = config
+        .voters
+        .iter()
+        .map(|it| (Some(it.id), it.address.to_string()));
+    let servers = config
+        .bootstrap_servers
+        .iter()
+        .map(|it| (None, it.to_string()));
     QuorumConfig {
         heartbeat_interval: config.quorum_heartbeat_interval,
         election_timeout_min: config.quorum_election_timeout_min,
@@ -359,5 +368,7 @@ fn quorum_config(config: &ControllerConfig) -> QuorumConfig {
         snapshot_entries: config.max_records_between_snapshots,
         kept_entries: config.records_kept_after_snapshot,
         kept_events: config.max_events,
+        learner_timeout: config.quorum_learner_timeout,
+        addresses: voters.chain(servers).collect(),
     }
 }

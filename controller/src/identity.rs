@@ -108,11 +108,11 @@ pub fn format(
                 controller_id: node,
                 directory_id: DirectoryId(Uuid::new_v4()),
             };
-            // Earlier releases of the controller read only a hyphenated directory id, so
-            // `MetaProperties::to_text` cannot be used here.
+            // Kafka's `kafka-metadata-quorum add-controller` reads this file, so the directory id is
+            // in Kafka's format.
             let text = format!(
                 "version=1\ncluster.id={cluster_id}\nnode.id={node}\ndirectory.id={}\n",
-                identity.directory_id
+                id_to_text(identity.directory_id.0)
             );
             write_atomically(&dir, META_PROPERTIES, text.as_bytes()).map_err(failed)?;
             Ok(identity)

@@ -165,6 +165,7 @@ fn essential_tasks() {
         "partition report refresh",
         "salvage replays",
         "quorum bootstrap",
+        "quorum membership",
         "controller.listener",
         "admin.listener",
     ];

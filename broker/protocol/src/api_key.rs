@@ -128,6 +128,8 @@ api_keys! {
     ConsumerGroupDescribe = 69, advertise 0..=1, read 0..=1, flexible 0..;
     ListConfigResources = 74, advertise 0..=1, read 0..=1, flexible 0..;
     DescribeTopicPartitions = 75, advertise 0..=0, read 0..=0, flexible 0..;
+    AddRaftVoter = 80, advertise 0..=1, read 0..=1, flexible 0..;
+    RemoveRaftVoter = 81, advertise 0..=0, read 0..=0, flexible 0..;
 }
 
 impl ApiKey {

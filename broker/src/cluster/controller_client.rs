@@ -15,7 +15,7 @@ use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
     AlterPartitionRequest, AssignDirectoriesRequest, ControllerName, HeartbeatReply,
     HeartbeatRequest, QuorumReply, RegisterReply, RegisterRequest, Reply, ReportEventsRequest,
-    RpcError, SessionRequest, VoterSet,
+    RpcError, SessionRequest, VoterChange, VoterSet,
 };
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, QuorumId};
@@ -321,6 +321,15 @@ impl ControllerClient {
         self.call(rpc::PATH_QUORUM, &(), patience).await
     }
 
+    /// Asks the active controller to change the voters.
+    pub async fn change_voters(
+        &self,
+        change: &VoterChange,
+        patience: Duration,
+    ) -> Result<(), ControllerError> {
+        self.call(rpc::PATH_CHANGE_VOTERS, change, patience).await
+    }
+
     /// Opens the session stream to one controller and returns its unbounded response body.
     pub async fn session(
         &self,
@@ -391,8 +400,11 @@ impl ControllerClient {
                 Ok(controller) => {
                     let reply = self.attempt::<A>(&controller, path, body.clone(), wait());
                     let trouble = match reply.await {
+                        // A change of the voters is refused with the same code if the new
+                        // controller, rather than this broker, belongs to another cluster.
                         Ok(Reply::Err(refusal))
-                            if is_stranger(&refusal) || is_other_quorum(&refusal) =>
+                            if (is_stranger(&refusal) && path != rpc::PATH_CHANGE_VOTERS)
+                                || is_other_quorum(&refusal) =>
                         {
                             self.greet(&controller, Some(&refusal));
                             self.doubt(controller.id);

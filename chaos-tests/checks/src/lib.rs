@@ -16,6 +16,7 @@ pub const MUTATIONS_OF_REAL_PROCESSES: &[Mutation] = &[
     Mutation::DiskFailureGoesUntold,
     Mutation::SessionsByWallClock,
     Mutation::OneControllerDecides,
+    Mutation::WipedControllerVotes,
     Mutation::TornTailStays,
     Mutation::FailedSyncIsRepeated,
     Mutation::ReplaysAreForgotten,

@@ -115,6 +115,9 @@ pub enum Mutation {
     SessionsByWallClock,
     /// A controller that nobody answers decides alone.
     OneControllerDecides,
+    /// A controller that has lost its directory takes the place of the voter with its id (before
+    /// KIP-853).
+    WipedControllerVotes,
     /// What a crash left half-written at the end of a log stays there, and what comes next is
     /// written after it.
     TornTailStays,
@@ -200,6 +203,7 @@ impl Mutation {
         Self::DiskFailureGoesUntold,
         Self::SessionsByWallClock,
         Self::OneControllerDecides,
+        Self::WipedControllerVotes,
         Self::TornTailStays,
         Self::FailedSyncIsRepeated,
         Self::ReplaysAreForgotten,

@@ -39,6 +39,7 @@ kuorum_checks::tally! {
     unknown: "proposals with unknown outcome",
     entries: "log entries",
     offices: "controller activations",
+    replacements: "controllers replaced",
     crashes: "crashes",
     cuts: "links cut or held",
     snapshots: "images from snapshots",

@@ -189,6 +189,11 @@ impl Plan {
         };
         (plan, random)
     }
+
+    /// Whether an operator replaces controllers during the faults.
+    pub(crate) fn replaces_controllers(&self) -> bool {
+        self.seed.is_multiple_of(2)
+    }
 }
 
 impl fmt::Display for Plan {
@@ -203,6 +208,9 @@ impl fmt::Display for Plan {
             self.quorum.snapshot_entries,
             self.quorum.kept_entries
         )?;
+        if self.replaces_controllers() {
+            f.write_str(", controllers are replaced")?;
+        }
         if self.shuffled {
             f.write_str(", turns shuffled")?;
         }

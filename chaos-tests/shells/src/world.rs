@@ -4,6 +4,7 @@
 mod broker;
 mod client;
 mod controller;
+mod operator;
 mod outsider;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,6 +100,10 @@ struct Inner {
     probed: BTreeMap<String, u64>,
     followed: BTreeMap<i32, (i64, MetadataImage)>,
     numbers: u64,
+    /// How often each controller's disk has been replaced.
+    generations: BTreeMap<ControllerId, u64>,
+    /// Whether the operator is in the middle of replacing a controller.
+    is_replacing: bool,
 }
 
 impl Cluster {
@@ -129,6 +134,10 @@ impl Cluster {
 
     pub(crate) fn disk(&self, machine: Machine) -> &Disk {
         &self.disks[&machine]
+    }
+
+    pub(crate) fn generation(&self, id: ControllerId) -> u64 {
+        self.inner.lock().generations.get(&id).copied().unwrap_or(0)
     }
 
     /// A seed for a process, another one each time.
@@ -176,6 +185,10 @@ impl Cluster {
         let inner = self.inner.lock();
         if inner.running.len() < CONTROLLERS.len() {
             return Some("not all controllers run".to_owned());
+        }
+        let mut members = inner.running.values().map(|it| it.quorum.status());
+        if inner.is_replacing || members.any(|it| it.is_changing) {
+            return Some("a change of the voters has not finished".to_owned());
         }
         for host in self.askers() {
             if inner.probed.get(&host).copied().unwrap_or_default() < inner.orders.probe {
@@ -398,6 +411,10 @@ impl<'a> World<'a> {
                 Kind::Controllers => outsider::run(Arc::clone(&cluster), id).boxed_local(),
                 Kind::Brokers => broker::run(Arc::clone(&cluster), id).boxed_local(),
             });
+        }
+        if plan.replaces_controllers() {
+            let cluster = Arc::clone(&cluster);
+            sim.host(operator::HOST, move || operator::run(Arc::clone(&cluster)));
         }
         if plan.kind == Kind::Brokers {
             for id in CLIENTS {

@@ -32,6 +32,7 @@ fn nothing_is_found_in_controllers() {
     assert!(total.crashes > 6 * SEEDS, "{total}");
     assert!(total.cuts > 3 * SEEDS, "{total}");
     assert!(total.snapshots > 0, "{total}");
+    assert!(total.replacements >= SEEDS / 2, "{total}");
 }
 
 #[test]
@@ -67,4 +68,20 @@ fn what_is_acknowledged_before_it_is_flushed_is_missed() {
             None => panic!("{lie:?}: nobody missed anything"),
         }
     }
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+fn mutation_of_the_directory_check_is_caught() {
+    use kuorum_metadata::mutation::{Mutation, without};
+
+    let caught = (2..=10).step_by(2).any(|seed| {
+        let outcome = without(Some(Mutation::WipedControllerVotes), || {
+            run(seed, Options::default())
+        });
+        outcome
+            .violation
+            .is_some_and(|it| it.starts_with("only-members-vote"))
+    });
+    assert!(caught, "a wiped controller voted, and nobody noticed");
 }

@@ -234,8 +234,19 @@ impl Faults {
     pub fn wipe(&self, broker: i32) -> Result<()> {
         self.note("wiped", &Process::Broker(broker), true);
         self.note("wiped", &Process::Broker(broker), false);
-        self.new_laboratory(broker)?;
+        self.new_laboratory(Process::Broker(broker))?;
         blocking(|| self.cluster.wipe_broker(broker))
+    }
+
+    /// The disk of a stopped controller is replaced by an empty one.
+    ///
+    /// # Errors
+    /// When it still runs.
+    pub fn wipe_controller(&self, id: i32) -> Result<()> {
+        self.note("wiped", &Process::Controller(id), true);
+        self.note("wiped", &Process::Controller(id), false);
+        self.new_laboratory(Process::Controller(id))?;
+        blocking(|| self.cluster.wipe_controller(id))
     }
 
     /// The data of a stopped broker moves to a disk of its own, of so many MiB. Only inside the
@@ -303,8 +314,8 @@ impl Faults {
     }
 
     /// What a stopped broker's laboratory knows of its files is of other files.
-    fn new_laboratory(&self, broker: i32) -> Result<()> {
-        let laboratory = self.laboratory(Process::Broker(broker));
+    fn new_laboratory(&self, process: Process) -> Result<()> {
+        let laboratory = self.laboratory(process);
         if laboratory.is_dir() {
             fs::remove_dir_all(&laboratory)?;
             fs::create_dir(&laboratory)?;

@@ -74,6 +74,29 @@ impl Admin {
         .await
     }
 
+    /// Reads the state of the quorum. A new or removed controller answers too, but knows no leader.
+    /// If another one does, its answer is returned and it is asked first from now on.
+    pub(crate) async fn quorum(&mut self) -> Result<kuorum_admin_api::Quorum, Failure> {
+        let first: kuorum_admin_api::Quorum = self.get("/quorum").await?;
+        if first.leader.is_some() || self.addresses.len() == 1 {
+            return Ok(first);
+        }
+        let all = std::mem::take(&mut self.addresses);
+        let mut found = None;
+        for (at, address) in all.iter().enumerate().skip(1) {
+            self.addresses = vec![address.clone()];
+            let other = self.get_now::<kuorum_admin_api::Quorum>("/quorum").await;
+            if let Some(other) = other.ok().filter(|it| it.leader.is_some()) {
+                found = Some((at, other));
+                break;
+            }
+        }
+        let (at, quorum) = found.unwrap_or((0, first));
+        self.addresses = all;
+        self.addresses.rotate_left(at);
+        Ok(quorum)
+    }
+
     /// Reads a whole list, page by page.
     pub(crate) async fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, Failure> {
         let mut items = Vec::new();

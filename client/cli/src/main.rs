@@ -25,6 +25,7 @@ mod groups;
 mod output;
 mod produce;
 mod profiles;
+mod quorum;
 mod quotas;
 mod reassignments;
 mod salvage;
@@ -201,6 +202,9 @@ enum Command {
     /// List, describe, drain and unregister brokers
     #[command(subcommand)]
     Brokers(brokers::Brokers),
+    /// Show, add, remove and replace controllers
+    #[command(subcommand)]
+    Quorum(quorum::Quorum),
     /// Show and raise feature levels
     #[command(subcommand)]
     Features(features::Features),
@@ -352,6 +356,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Quotas(command) => Box::pin(command.run(&global)).await,
         Command::Whoami => whoami::run(&global).await,
         Command::Brokers(command) => command.run(&global).await,
+        Command::Quorum(command) => Box::pin(command.run(&global)).await,
         Command::Features(command) => command.run(&global).await,
         Command::ElectLeaders(command) => command.run(&global).await,
         Command::Reassignments(command) => Box::pin(command.run(&global)).await,
@@ -491,6 +496,10 @@ mod tests {
             "acls suggest audit.jsonl --user billing",
             "quotas set --user billing producer_byte_rate=1048576",
             "status -o json",
+            "quorum add 4 ctl4:9122 --dry-run",
+            "quorum remove 2 --yes",
+            "quorum replace 2",
+            "quorum set-address 2 ctl2:9122",
             "brokers describe 1",
             "events --follow --topic payments -o json",
             "events --type leader_changed,isr_shrunk --broker 1 --since 10m -n 5",

@@ -2,14 +2,14 @@
 //! cluster is unhealthy.
 
 use clap::Args;
-use kuorum_admin_api::{Broker, Health, Page, Quorum, QuorumRole};
+use kuorum_admin_api::{Broker, Health, Page, Quorum};
 use serde_json::json;
 
 use crate::Global;
 use crate::admin::Admin;
 use crate::brokers;
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, json, note, or_dash, print_line, table};
+use crate::output::{Output, json, note, print_line, table};
 
 /// Show the cluster's health, its controllers and its brokers
 #[derive(Debug, Args)]
@@ -17,9 +17,9 @@ pub(crate) struct Status {}
 
 impl Status {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let admin = Admin::new(global)?;
+        let mut admin = Admin::new(global)?;
+        let quorum = admin.quorum().await?;
         let health: Health = admin.get("/cluster/health").await?;
-        let quorum: Quorum = admin.get("/quorum").await?;
         // Listing brokers needs an active controller. Without one, try once and show the rest
         // anyway.
         let brokers: Result<Vec<Broker>, Failure> = match lacks_a_controller(&health) {
@@ -90,22 +90,11 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
     print_line("")?;
     table(
         &["CONTROLLER", "ROLE", "ADDRESS", "END", "LAG"],
-        quorum.voters.iter().map(|voter| {
-            let silent = voter.reachable == Some(false);
-            let role = match voter.role {
-                _ if silent => "unreachable",
-                QuorumRole::Leader => "active",
-                QuorumRole::Follower => "follower",
-            };
-            vec![
-                voter.id.to_string(),
-                role.to_owned(),
-                voter.address.clone(),
-                or_dash(voter.log_end_offset),
-                // Hide the lag of an unreachable voter, because it is stale.
-                or_dash(voter.lag.filter(|_| !silent)),
-            ]
-        }),
+        quorum
+            .voters
+            .iter()
+            .chain(&quorum.learners)
+            .map(crate::quorum::row),
     )?;
     match brokers {
         Some(brokers) => {

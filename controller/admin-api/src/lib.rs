@@ -46,7 +46,10 @@ pub use group::{
 pub use page::{BrokerQuery, MAX_PAGE_SIZE, NameQuery, Page, PageQuery, PlaceQuery};
 pub use partition::{Partition, PartitionDetail, PartitionPage, Replica, ReplicaState};
 pub use problem::{FieldError, KafkaError, Problem};
-pub use quorum::{Quorum, QuorumRole, QuorumVoter};
+pub use quorum::{
+    AddVoter, Quorum, QuorumRole, QuorumVoter, RemoveVoter, ReplaceVoter, VoterChangeReport,
+    VoterPatch,
+};
 pub use quota::{Quota, QuotaPatch};
 pub use reassignment::{
     PartitionAssignment, PlannedReassignment, Reassignment, ReassignmentPage, ReassignmentProgress,

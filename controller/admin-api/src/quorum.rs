@@ -1,4 +1,4 @@
-//! The state of the controller quorum.
+//! The state of the controller quorum, and changes of its voters.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -22,6 +22,12 @@ pub struct Quorum {
     /// Milliseconds since a majority last acknowledged the leader.
     pub quorum_acked_ms_ago: Option<u64>,
     pub voters: Vec<QuorumVoter>,
+    /// The controllers that are catching up in order to become voters.
+    #[serde(default)]
+    pub learners: Vec<QuorumVoter>,
+    /// Whether a change of the voters is under way.
+    #[serde(default)]
+    pub changing: bool,
 }
 
 /// One voter of the quorum.
@@ -48,4 +54,62 @@ pub struct QuorumVoter {
 pub enum QuorumRole {
     Leader,
     Follower,
+    Learner,
+}
+
+/// A request to add a running controller to the voters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddVoter {
+    /// Its `node.id`.
+    pub id: u64,
+    /// The `host:port` of its `controller.listener`.
+    pub address: String,
+    /// Check the change without making it.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// A request to remove a voter, or to cancel the addition of a learner.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RemoveVoter {
+    /// Check the change without making it.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// A request to replace a voter by a running controller with the same id and a new directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceVoter {
+    /// The `host:port` of the new controller's `controller.listener`; by default the voter's.
+    #[serde(default)]
+    pub address: Option<String>,
+    /// Check the change without making it.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// A request to record a voter's new address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VoterPatch {
+    /// The `host:port` at which the voter answers now.
+    pub address: String,
+    /// Check the change without making it.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The result of a change of the voters.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VoterChangeReport {
+    pub dry_run: bool,
+    /// Whether the new controller is still catching up. The status is then 202.
+    pub catching_up: bool,
+    /// The voters once the change is complete.
+    pub voters: Vec<u64>,
+    /// How many of these voters may be down at once.
+    pub tolerated_failures: usize,
 }

@@ -77,6 +77,8 @@ pub const PATH_COMMAND: &str = "/rpc/v1/command";
 pub const PATH_METERED_COMMAND: &str = "/rpc/v1/command/metered";
 /// POST, `()` → `QuorumReply`: the quorum as the active controller sees it.
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
+/// POST, `VoterChange` → `()`. An added controller may still be a learner when this returns.
+pub const PATH_CHANGE_VOTERS: &str = "/rpc/v1/quorum/voters";
 /// GET `?from=OFFSET` → the metadata feed: an endless stream of committed metadata entries, one
 /// `FeedLine` per line. Any controller serves it.
 pub const PATH_FEED: &str = "/rpc/v1/feed";
@@ -268,6 +270,49 @@ pub struct QuorumReply {
     pub high_watermark: i64,
     pub voters: Vec<QuorumVoter>,
     pub observers: Vec<QuorumObserver>,
+    /// The controllers that are catching up in order to become voters.
+    #[serde(default)]
+    pub learners: Vec<QuorumVoter>,
+    /// Whether a change of the voters is under way.
+    #[serde(default)]
+    pub changing: bool,
+}
+
+/// An operator's change of the voters (KIP-853). A `directory_id`, if given, must match.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VoterChange {
+    Add {
+        id: u64,
+        address: String,
+        directory_id: Option<DirectoryId>,
+    },
+    Remove {
+        id: u64,
+        directory_id: Option<DirectoryId>,
+    },
+    /// Removes a voter, and adds the controller that has its id and a new directory. The address
+    /// defaults to the voter's.
+    Replace {
+        id: u64,
+        address: Option<String>,
+    },
+    SetAddress {
+        id: u64,
+        address: String,
+    },
+}
+
+impl VoterChange {
+    /// Returns the id of the controller that the change is about.
+    pub fn id(&self) -> u64 {
+        match self {
+            Self::Add { id, .. }
+            | Self::Remove { id, .. }
+            | Self::Replace { id, .. }
+            | Self::SetAddress { id, .. } => *id,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

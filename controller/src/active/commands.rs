@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::Active;
 use super::state::ActiveState;
+use crate::quorum::Voter;
 
 impl Active {
     /// Reserves a producer id for a replay, which produces a salvaged item (records saved from
@@ -107,7 +108,7 @@ impl Active {
             true => now.wall,
             false => Timestamp::NONE,
         };
-        let voters = status.voters.into_iter().map(|(id, voter)| {
+        let describe = |(id, voter): (u64, Voter)| {
             let matched = status.matched.get(&id).copied().flatten();
             let log_end_offset = match id == status.id {
                 true => end,
@@ -120,7 +121,7 @@ impl Active {
                 log_end_offset,
                 caught_up_at: caught_up_at(log_end_offset),
             }
-        });
+        };
         let observers = state.heartbeats.heard_from().map(|(id, heard, offset)| {
             let ago = now.monotonic.since(heard).as_millis() as i64;
             QuorumObserver {
@@ -134,7 +135,9 @@ impl Active {
             leader: status.id,
             term: status.term,
             high_watermark: status.applied_end,
-            voters: voters.collect(),
+            voters: status.voters.into_iter().map(describe).collect(),
+            learners: status.learners.into_iter().map(describe).collect(),
+            changing: status.is_changing,
             observers: observers.collect(),
         })
     }

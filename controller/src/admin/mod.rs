@@ -214,6 +214,11 @@ paths! {
     post "/topics/{topic}/partitions/{partition}/transactions/{start_offset}/abort"
         transactions::abort_hanging, Cluster(Alter);
     get "/quorum" quorum::get, Cluster(Describe);
+    post "/quorum/voters" quorum::add, Cluster(Alter);
+    patch "/quorum/voters/{id}" quorum::patch, Cluster(Alter);
+    delete "/quorum/voters/{id}" quorum::delete, Cluster(Alter);
+    post "/quorum/voters/{id}/remove" quorum::remove, Cluster(Alter);
+    post "/quorum/voters/{id}/replace" quorum::replace, Cluster(Alter);
     get "/cluster/health" health::get, Cluster(Describe);
     get "/cluster/features" features::get, Authenticated;
     patch "/cluster/features" features::upgrade, Cluster(Alter);

@@ -55,10 +55,14 @@ problem_codes! {
     InvalidPageToken = BAD_REQUEST, "INVALID_PAGE_TOKEN", "`page_token` was not issued for this list";
     InvalidPath = BAD_REQUEST, "INVALID_PATH", "a path parameter is invalid, such as text in place of a number";
     InvalidQuery = BAD_REQUEST, "INVALID_QUERY", "a query parameter is unknown or has an invalid value";
+    LearnerNotPromoted = CONFLICT, "LEARNER_NOT_PROMOTED", "a new controller did not catch up in time, and is not a voter";
     MethodNotAllowed = METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", "the resource does not support this method";
     NotFound = NOT_FOUND, "NOT_FOUND", "no resource exists at this path";
+    QuorumChangeInProgress = CONFLICT, "QUORUM_CHANGE_IN_PROGRESS", "another change of the voters has not finished";
     ReplayRefused = CONFLICT, "REPLAY_REFUSED", "the replay's target rejected a record; `detail` gives the reason and the number replayed";
+    UnsuitableController = CONFLICT, "UNSUITABLE_CONTROLLER", "the controller at this address does not answer or cannot be this voter; `detail` says why";
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", "a body needs `Content-Type: application/json`";
+    VoterNeeded = CONFLICT, "VOTER_NEEDED", "the quorum would have no majority without this voter";
 }
 
 /// An error that is rendered as a [`Problem`] response.
@@ -261,11 +265,13 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::UnknownTopicId
         | ErrorCode::BrokerIdNotRegistered
         | ErrorCode::NoReassignmentInProgress
+        | ErrorCode::VoterNotFound
         | ErrorCode::GroupIdNotFound
         | ErrorCode::TransactionalIdNotFound
         | ErrorCode::ResourceNotFound => StatusCode::NOT_FOUND,
         ErrorCode::TopicAlreadyExists
         | ErrorCode::DuplicateResource
+        | ErrorCode::DuplicateVoter
         | ErrorCode::ReassignmentInProgress
         | ErrorCode::ElectionNotNeeded
         | ErrorCode::PreferredLeaderNotAvailable

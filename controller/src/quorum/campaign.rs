@@ -10,18 +10,20 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use kuorum_protocol::DirectoryId;
 use kuorum_transport::Clock;
 use openraft::ServerState;
 
 use super::network::{Network, PreVoteRequest};
 use super::pre_vote::{View, is_majority};
-use super::types::{ControllerId, Raft, Voter};
+use super::types::{ControllerId, LogId, Raft, Voter};
 use super::{LogInfo, QuorumConfig};
 
 /// The election timer and pre-vote logic of one member.
 #[derive(Clone)]
 pub(super) struct Campaign {
     pub id: ControllerId,
+    pub directory: DirectoryId,
     pub raft: Raft,
     pub network: Network,
     pub log: Arc<dyn LogInfo>,
@@ -35,6 +37,11 @@ struct MemberState {
     /// The voters: one set normally, or the old and the new set during a membership change.
     voters: Vec<Vec<ControllerId>>,
     others: Vec<(ControllerId, Voter)>,
+    /// The directory that the membership records under this member's id.
+    recorded: Option<DirectoryId>,
+    /// If this member's removal is in its log but not known to be committed: the entry of the joint
+    /// configuration before it.
+    leaves_after: Option<LogId>,
     view: View,
 }
 
@@ -91,7 +98,12 @@ impl Campaign {
             let others = membership.nodes().filter(|(id, _)| **id != me);
             let others = others.filter(|(id, _)| voters.iter().any(|set| set.contains(id)));
             let heard = state.vote_last_modified();
+            let recorded = membership.get_node(&me).map(|node| node.directory_id);
+            let committed = state.membership_state.committed();
+            let is_leaving = recorded.is_none() && committed.get_node(&me).is_some();
             MemberState {
+                recorded,
+                leaves_after: committed.log_id().filter(|_| is_leaving),
                 state: state.server_state,
                 others: others.map(|(id, voter)| (*id, voter.clone())).collect(),
                 voters,
@@ -105,15 +117,34 @@ impl Campaign {
         read.await.ok()
     }
 
+    /// A replacement that is still catching up may find its id among the voters, with the directory
+    /// of its predecessor. It must not cast that voter's vote.
     fn may_campaign(&self, member: &MemberState) -> bool {
         member.state != ServerState::Leader
+            && member.recorded == Some(self.directory)
             && member.voters.iter().any(|set| set.contains(&self.id))
     }
 
     /// Whether this member grants the pre-vote request.
     pub(super) async fn would_vote(&self, request: &PreVoteRequest) -> bool {
+        let last_log_id = self.log_to_compare(request.last_log_id).await;
         let member = self.read_state().await;
-        member.is_some_and(|mine| mine.view.would_vote(request.last_log_id, &self.config))
+        member.is_some_and(|mine| mine.view.would_vote(last_log_id, &self.config))
+    }
+
+    /// Returns the last entry by which to judge a candidate whose log ends with `theirs`.
+    ///
+    /// A leader that restarts after appending its own removal cannot campaign, and its longer log
+    /// would make it refuse a candidate that still needs its vote. So it accepts any log that holds
+    /// the joint configuration. That is safe, because such a candidate also needs a majority of the
+    /// new voters, which have everything that was committed since.
+    pub(super) async fn log_to_compare(&self, theirs: Option<LogId>) -> Option<LogId> {
+        match self.read_state().await {
+            Some(mine) if mine.leaves_after.is_some() && theirs >= mine.leaves_after => {
+                theirs.max(mine.view.last_log_id)
+            }
+            _ => theirs,
+        }
     }
 
     async fn campaign(&self, member: &MemberState) {

@@ -43,7 +43,7 @@ const LOG_DIRECTORY: &str = "__cluster_metadata-0";
 /// Recovery cannot tell corruption beyond the last written value from a torn write.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// Appended to errors when a controller has lost data that it acknowledged.
-const CANNOT_REJOIN: &str = "This controller cannot rejoin the quorum";
+const CANNOT_REJOIN: &str = "This controller cannot rejoin the quorum with this directory";
 const NO_SNAPSHOT: &str = "no snapshot covers the entries to be removed";
 const WRITER: &str = "writer of the metadata log";
 const CANNOT_MARK: &str = "cannot checkpoint the durable end of the metadata log";

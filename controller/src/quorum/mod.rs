@@ -5,11 +5,14 @@
 //! enough, so writes wait for their entry and responses require recent contact with a majority.
 
 mod campaign;
+mod change;
 pub(crate) mod file;
 mod founding;
 mod log_store;
+mod members;
 mod network;
 mod pre_vote;
+mod routes;
 mod state_machine;
 mod types;
 mod voters;
@@ -23,7 +26,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use kuorum_metadata::control::features;
 use kuorum_metadata::{MetadataImage, RecordBatch};
-use kuorum_protocol::{DirectoryId, Monotonic};
+use kuorum_protocol::Monotonic;
 use kuorum_storage::Dir;
 use kuorum_transport::http::client::Client;
 use kuorum_transport::{Clock, Supervisor};
@@ -35,8 +38,9 @@ use openraft::raft::{
 };
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
+pub use change::ChangeError;
 pub use founding::Founding;
 pub use kuorum_metadata::rpc::PATH_IDENTITY;
 pub use log_store::{LogStore, has_state};
@@ -44,11 +48,13 @@ pub use network::{
     ControllerInfo, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Network, PATH_APPEND,
     PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest, PreVoteResponse, controller_name,
 };
+pub use routes::Configured;
 pub use state_machine::{AppliedEntry, Next, Published, SnapshotInfo, StateMachine};
 pub use types::{ControllerId, Outcome, TypeConfig, Voter};
 pub use voters::Probe;
 
 use campaign::Campaign;
+use change::Members;
 use types::{LogId, Metrics, Raft};
 
 /// The message of a fatal error caused by a race in openraft 0.9. Its core stops with this error if
@@ -63,6 +69,9 @@ const MACHINE: &str = "state machine of the quorum";
 /// Name of the task that starts elections.
 const CAMPAIGN: &str = "quorum election timer";
 
+/// For how many election timeouts a follower names a leader that it has not heard from.
+const LEADER_MEMORY: u32 = 4;
+
 /// Threads for Raft itself.
 const RAFT_THREADS: usize = 2;
 
@@ -76,7 +85,7 @@ pub enum Threads {
     Borrowed { slowest_write: Duration },
 }
 
-/// The quorum's timers and how much log it keeps.
+/// The quorum's timers, how much log it keeps, and where else to look for members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
     /// The leader's heartbeat interval, which is also the timeout of an AppendEntries request.
@@ -95,6 +104,10 @@ pub struct QuorumConfig {
     pub kept_entries: u64,
     /// How many events are kept, the newest ones.
     pub kept_events: usize,
+    /// How long a learner may take to catch up.
+    pub learner_timeout: Duration,
+    /// The addresses to try when a member does not answer at its recorded one.
+    pub addresses: Vec<Configured>,
 }
 
 impl Default for QuorumConfig {
@@ -107,6 +120,8 @@ impl Default for QuorumConfig {
             snapshot_entries: 10_000,
             kept_entries: 5_000,
             kept_events: 20_000,
+            learner_timeout: Duration::from_secs(60),
+            addresses: Vec::new(),
         }
     }
 }
@@ -173,6 +188,10 @@ pub struct Status {
     /// The time since a majority last responded. Set only on the leader.
     pub quorum_acked_ms_ago: Option<u64>,
     pub voters: BTreeMap<ControllerId, Voter>,
+    /// The members that are catching up in order to become voters.
+    pub learners: BTreeMap<ControllerId, Voter>,
+    /// Whether a change of the members is under way.
+    pub is_changing: bool,
     /// The index after the last entry each member is known to have; only on the leader.
     pub matched: BTreeMap<ControllerId, Option<i64>>,
 }
@@ -216,6 +235,10 @@ struct Inner {
     /// When a majority last acknowledged this leader. It is kept as a time on the local clock
     /// rather than as an age, so that time during which the process is paused counts too.
     quorum_acked: Mutex<Option<Monotonic>>,
+    /// When a leader last sent this member entries, a heartbeat or part of a snapshot.
+    leader_heard: Mutex<Option<Monotonic>>,
+    /// The single permit to change the members.
+    change_turn: Semaphore,
 }
 
 impl Drop for Inner {
@@ -277,7 +300,12 @@ impl Quorum {
             machine.covered(),
         )?;
         let published = machine.published();
-        let network = Network::new(client, identity.clone(), config.heartbeat_interval / 2);
+        let network = Network::new(
+            client,
+            identity.clone(),
+            config.heartbeat_interval / 2,
+            config.addresses.clone(),
+        );
         let runtime = match threads {
             Threads::Own => Some(
                 tokio::runtime::Builder::new_multi_thread()
@@ -304,6 +332,7 @@ impl Quorum {
         let log: Arc<dyn LogInfo> = Arc::new(log);
         let campaign = Campaign {
             id,
+            directory: identity.directory_id,
             raft: raft.clone(),
             network: network.clone(),
             log: Arc::clone(&log),
@@ -331,8 +360,11 @@ impl Quorum {
                 clock,
                 supervisor: supervisor.clone(),
                 quorum_acked: Mutex::new(None),
+                leader_heard: Mutex::new(None),
+                change_turn: Semaphore::new(1),
             }),
         };
+        supervisor.spawn_until_shutdown("quorum membership", quorum.clone().finish_changes());
         supervisor.spawn(CORE, quorum.clone().monitor());
         Ok(quorum)
     }
@@ -359,6 +391,8 @@ impl Quorum {
 
     /// Returns the identity and state that this member reports to its peers.
     pub fn info(&self) -> ControllerInfo {
+        let status = self.status();
+        let members = status.voters.values().chain(status.learners.values());
         ControllerInfo {
             cluster_id: self.inner.identity.cluster_id.clone(),
             controller_id: self.inner.identity.controller_id,
@@ -366,6 +400,8 @@ impl Quorum {
             pristine: self.inner.log.is_pristine(),
             features: features::supported(),
             applied_end: Some(self.inner.published.applied_end()),
+            quorum_id: self.image().quorum_id(),
+            members: members.map(|member| member.directory_id).collect(),
         }
     }
 
@@ -413,11 +449,16 @@ impl Quorum {
         leading(&self.inner.raft.metrics().borrow())
     }
 
-    /// Returns the current leader, if known. A leader that has lost its majority returns `None`.
+    /// Returns the current leader, if known. A leader that has lost its majority returns `None`, and
+    /// so does a follower that has been cut off or removed, whose metadata is becoming stale.
     pub fn leader(&self) -> Option<ControllerId> {
         let leader = self.inner.raft.metrics().borrow().current_leader?;
-        let me = self.inner.identity.controller_id;
-        (leader != me || self.has_recent_majority()).then_some(leader)
+        if leader == self.inner.identity.controller_id {
+            return self.has_recent_majority().then_some(leader);
+        }
+        let heard = (*self.inner.leader_heard.lock())?;
+        let silence = self.inner.clock.now().monotonic.since(heard);
+        (silence <= self.inner.config.election_timeout_max * LEADER_MEMORY).then_some(leader)
     }
 
     /// Whether a majority acknowledged this leader within the maximum election timeout. No other
@@ -463,7 +504,15 @@ impl Quorum {
         let leader = self.leader();
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
-        let membership = metrics.membership_config.membership();
+        let stored = &metrics.membership_config;
+        let offset = stored.log_id().map(|id| id.index);
+        let members = Members::new(
+            offset,
+            stored.membership(),
+            self.inner.published.applied_end(),
+        );
+        let nodes = members.nodes.clone().into_iter();
+        let (voters, learners) = nodes.partition(|(id, _)| members.is_voter(*id));
         let mut matched: BTreeMap<ControllerId, Option<i64>> = BTreeMap::new();
         for (id, log_id) in metrics.replication.iter().flatten() {
             matched.insert(*id, log_id.map(|log_id| log_id.index as i64 + 1));
@@ -477,10 +526,9 @@ impl Quorum {
             log: self.inner.log.bounds(),
             applied_end: self.inner.published.applied_end(),
             quorum_acked_ms_ago: metrics.millis_since_quorum_ack,
-            voters: membership
-                .voter_ids()
-                .filter_map(|id| Some((id, membership.get_node(&id)?.clone())))
-                .collect(),
+            voters,
+            learners,
+            is_changing: members.is_changing(),
             matched,
         }
     }
@@ -490,14 +538,24 @@ impl Quorum {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<ControllerId>, RaftError<ControllerId>> {
+        self.heard_from_leader();
         self.inner.raft.append_entries(request).await
+    }
+
+    fn heard_from_leader(&self) {
+        *self.inner.leader_heard.lock() = Some(self.inner.clock.now().monotonic);
     }
 
     /// Handles a peer's RequestVote request.
     pub async fn on_vote(
         &self,
-        request: VoteRequest<ControllerId>,
+        mut request: VoteRequest<ControllerId>,
     ) -> Result<VoteResponse<ControllerId>, RaftError<ControllerId>> {
+        request.last_log_id = self
+            .inner
+            .campaign
+            .log_to_compare(request.last_log_id)
+            .await;
         self.inner.raft.vote(request).await
     }
 
@@ -514,17 +572,8 @@ impl Quorum {
         request: InstallSnapshotRequest<TypeConfig>,
     ) -> Result<InstallSnapshotResponse<ControllerId>, RaftError<ControllerId, InstallSnapshotError>>
     {
+        self.heard_from_leader();
         self.inner.raft.install_snapshot(request).await
-    }
-
-    /// Whether a sender's directory id matches the membership. Always true before the quorum is
-    /// initialized.
-    pub fn is_member_directory(&self, id: ControllerId, directory: DirectoryId) -> bool {
-        if !self.is_initialised() {
-            return true;
-        }
-        self.voter(id)
-            .is_some_and(|voter| voter.directory_id == directory)
     }
 
     /// Stops this member. Flushed entries are kept.

@@ -1,9 +1,10 @@
 //! Raft transport between controllers, over HTTP.
 //!
 //! Invariant: every request names the cluster, the sender, the recipient and both directory ids. A
-//! peer rejects a mismatch, so that a wiped voter cannot vote twice.
+//! peer rejects what is meant for another directory, so that a wiped voter cannot vote twice.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -11,7 +12,7 @@ use bytes::Bytes;
 use kuorum_metadata::rpc::{
     HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, PATH_IDENTITY, VERSION,
 };
-use kuorum_protocol::DirectoryId;
+use kuorum_protocol::{DirectoryId, QuorumId};
 use kuorum_transport::http::client::{self, Client, RequestBuilder, read_body};
 use openraft::error::{
     InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError, RemoteError, Timeout,
@@ -26,9 +27,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
+use super::routes::{Configured, Routes};
 use super::types::{ControllerId, LogId, TypeConfig, Voter};
 
-/// The sender's directory id.
+/// The sender's directory id, which older releases require.
 pub const HEADER_FROM_DIRECTORY: &str = "kuorum-from-directory";
 /// The directory id the sender expects the addressee to have.
 pub const HEADER_TO_DIRECTORY: &str = "kuorum-to-directory";
@@ -59,6 +61,12 @@ pub struct ControllerInfo {
     /// The offset after the last entry that it has applied. Older releases do not report it.
     #[serde(default)]
     pub applied_end: Option<i64>,
+    /// The quorum whose entries it has applied.
+    #[serde(default)]
+    pub quorum_id: Option<QuorumId>,
+    /// The directories of the members that it knows. Older releases report none.
+    #[serde(default)]
+    pub members: Vec<DirectoryId>,
 }
 
 /// Asks a member whether it would vote for the sender now. The request changes no state.
@@ -128,16 +136,27 @@ pub struct Network {
     client: Client,
     identity: Identity,
     backoff: Duration,
+    routes: Arc<Routes>,
 }
 
 impl Network {
     /// Creates the transport. `backoff` is the delay before retrying an unreachable controller.
-    pub fn new(client: Client, identity: Identity, backoff: Duration) -> Self {
+    pub fn new(
+        client: Client,
+        identity: Identity,
+        backoff: Duration,
+        configured: Vec<Configured>,
+    ) -> Self {
         Self {
             client,
             identity,
             backoff,
+            routes: Arc::new(Routes::new(configured)),
         }
+    }
+
+    pub(super) fn routes(&self) -> &Routes {
+        &self.routes
     }
 
     /// Fetches the identity of the controller at an address.
@@ -168,8 +187,7 @@ impl Network {
             target,
             node: node.clone(),
         };
-        let Ok((status, body)) = exchange(peer.request(PATH_PRE_VOTE, request), deadline).await
-        else {
+        let Ok((status, body)) = peer.exchange(PATH_PRE_VOTE, request, deadline).await else {
             return false;
         };
         // Older controllers do not support pre-vote. Count them as granting, since they also start
@@ -202,11 +220,26 @@ pub struct Peer {
 type RpcResult<T, E> = Result<T, RPCError<ControllerId, Voter, RaftError<ControllerId, E>>>;
 
 impl Peer {
-    fn request(&self, path: &str, body: &impl Serialize) -> RequestBuilder {
+    async fn exchange(
+        &self,
+        path: &str,
+        body: &(impl Serialize + Sync),
+        timeout: Duration,
+    ) -> Result<(StatusCode, Bytes), SendError> {
+        let routes = self.network.routes();
+        let address = routes.choose(self.target, &self.node.address, Instant::now());
+        let (status, body) = exchange(self.request(&address, path, body), timeout).await?;
+        if status.is_success() {
+            routes.answered(self.target, address);
+        }
+        Ok((status, body))
+    }
+
+    fn request(&self, address: &str, path: &str, body: &impl Serialize) -> RequestBuilder {
         let identity = &self.network.identity;
         self.network
             .client
-            .post(&self.node.address, path)
+            .post(address, path)
             .header(HEADER_CLUSTER_ID, &identity.cluster_id)
             .header(HEADER_FROM, controller_name(identity.controller_id))
             .header(HEADER_TO, controller_name(self.target))
@@ -224,7 +257,7 @@ impl Peer {
         deadline: Duration,
     ) -> RpcResult<A, E>
     where
-        Q: Serialize,
+        Q: Serialize + Sync,
         A: DeserializeOwned,
         E: std::error::Error + DeserializeOwned,
     {
@@ -239,7 +272,7 @@ impl Peer {
             SendError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(&error)),
             SendError::BadResponse(_) => RPCError::Network(NetworkError::new(&error)),
         };
-        let response = exchange(self.request(path, request), deadline).await;
+        let response = self.exchange(path, request, deadline).await;
         let (status, body) = response.map_err(failed)?;
         if !status.is_success() {
             let refusal = std::io::Error::other(format!(

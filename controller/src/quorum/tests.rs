@@ -1,5 +1,6 @@
 //! Tests of the quorum's stores: openraft's own suite, and recovery after a power failure.
 
+mod changes;
 mod elections;
 mod members;
 

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use kuorum_metadata::control::features::ControllerFeatures;
 use kuorum_metadata::rpc::{ControllerPeer, VoterSet};
 
-use super::{ControllerId, ControllerInfo, Quorum};
+use super::{ControllerId, ControllerInfo, Quorum, Status};
 
 /// Timeout of one attempt to fetch a voter's features. Two attempts must fit in the time that a
 /// broker waits for a forwarded request.
@@ -64,9 +64,40 @@ impl Quorum {
         }
     }
 
-    /// Asks every voter which feature levels it supports.
+    /// Looks for member `id` at the configured addresses other than its recorded one.
+    pub async fn find_moved(
+        &self,
+        id: ControllerId,
+        timeout: Duration,
+    ) -> Option<(String, ControllerInfo)> {
+        let voter = self.voter(id)?;
+        let network = &self.inner.network;
+        let ask = |address: &str| {
+            let address = address.to_owned();
+            async move {
+                let request = tokio::time::timeout(timeout, network.fetch_info(&address));
+                let info = request.await.ok()?.ok()?;
+                (info.directory_id == voter.directory_id).then_some((address, info))
+            }
+        };
+        let others = network.routes().alternatives(id, &voter.address);
+        let others: Vec<_> = others.into_iter().map(ask).collect();
+        // `probe` does not dial this controller, so its recorded address is checked here.
+        let is_own = id == self.identity().controller_id;
+        if others.is_empty() || (is_own && ask(&voter.address).await.is_some()) {
+            return None;
+        }
+        join_all(others).await.into_iter().flatten().next()
+    }
+
+    /// Asks every voter and learner which feature levels it supports.
     pub async fn controller_features(&self) -> ControllerFeatures {
-        let voters = self.status().voters;
+        let Status {
+            mut voters,
+            learners,
+            ..
+        } = self.status();
+        voters.extend(learners);
         let requests = voters.iter().map(|(id, voter)| async move {
             // Ask twice. A voter that does not answer is assumed to support no features, so one
             // slow response would make a new cluster start at feature level 0.

@@ -14,9 +14,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, QuorumId};
 
 use super::{Rpc, refuse};
-use crate::quorum::{
-    ControllerId, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Quorum, controller_name,
-};
+use crate::quorum::{HEADER_TO_DIRECTORY, Quorum, controller_name};
 
 /// Checks the headers every request carries.
 pub(super) async fn check(State(rpc): State<Rpc>, request: Request, next: Next) -> Response {
@@ -27,13 +25,14 @@ pub(super) async fn check(State(rpc): State<Rpc>, request: Request, next: Next) 
     }
 }
 
-/// Checks the sender's and the recipient's directory ids in the headers of a request between
-/// controllers.
+/// Checks the recipient's directory id in a request between controllers. The sender is not checked,
+/// because a member that lags behind may not know the new leader yet.
 pub(super) async fn check_member(State(rpc): State<Rpc>, request: Request, next: Next) -> Response {
-    match check_directories(&rpc.quorum, request.headers()) {
+    match check_directory(&rpc.quorum, request.headers()) {
         Ok(()) => next.run(request).await,
         Err(error) => {
-            tracing::warn!("refused a request of the quorum: {error}");
+            // The leader retries many times a second, and the health check reports the cause.
+            tracing::debug!("refused a request of the quorum: {error}");
             refuse(StatusCode::FORBIDDEN, error)
         }
     }
@@ -110,7 +109,8 @@ fn check_quorum_id(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
     Err(RpcError::new(ErrorCode::InconsistentVoterSet, message))
 }
 
-fn check_directories(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcError> {
+#[cfg_attr(feature = "mutations", without(WipedControllerVotes => Ok(())))]
+fn check_directory(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcError> {
     let me = quorum.identity();
     let meant = directory(headers, HEADER_TO_DIRECTORY)?;
     if meant != me.directory_id {
@@ -118,28 +118,8 @@ fn check_directories(quorum: &Quorum, headers: &HeaderMap) -> Result<(), RpcErro
             ErrorCode::InvalidRequest,
             format!(
                 "the quorum knows controller {} with directory {meant}, this one has {}: it was \
-                 reformatted and may not vote under its old id",
+                 reformatted and may not vote until `kuorum quorum replace` admits it",
                 me.controller_id, me.directory_id
-            ),
-        ));
-    }
-    let from = text(headers, HEADER_FROM)?;
-    let sender = from
-        .strip_prefix("controller-")
-        .and_then(|id| id.parse::<ControllerId>().ok())
-        .ok_or_else(|| {
-            RpcError::new(
-                ErrorCode::InvalidRequest,
-                format!("{from} is not a controller"),
-            )
-        })?;
-    let directory = directory(headers, HEADER_FROM_DIRECTORY)?;
-    if !quorum.is_member_directory(sender, directory) {
-        return Err(RpcError::new(
-            ErrorCode::InvalidRequest,
-            format!(
-                "{from} is not a member of the quorum with directory {directory}: it was \
-                 reformatted and may not vote under its old id"
             ),
         ));
     }

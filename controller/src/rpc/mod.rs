@@ -22,10 +22,10 @@ use axum::routing::{get, post};
 use kuorum_metadata::command::{Command, MeteredCommand};
 use kuorum_metadata::rpc::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AssignDirectoriesRequest, CommandQuery,
-    HeartbeatRequest, PATH_ALTER_PARTITION, PATH_ASSIGN_DIRECTORIES, PATH_COMMAND, PATH_FEED,
-    PATH_GOODBYE, PATH_HEARTBEAT, PATH_METERED_COMMAND, PATH_PRODUCER_IDS, PATH_QUORUM,
-    PATH_REGISTER, PATH_REPORT_EVENTS, PATH_SESSION, RegisterRequest, Reply, ReportEventsRequest,
-    RpcError, SessionRequest,
+    HeartbeatRequest, PATH_ALTER_PARTITION, PATH_ASSIGN_DIRECTORIES, PATH_CHANGE_VOTERS,
+    PATH_COMMAND, PATH_FEED, PATH_GOODBYE, PATH_HEARTBEAT, PATH_METERED_COMMAND, PATH_PRODUCER_IDS,
+    PATH_QUORUM, PATH_REGISTER, PATH_REPORT_EVENTS, PATH_SESSION, RegisterRequest, Reply,
+    ReportEventsRequest, RpcError, SessionRequest, VoterChange,
 };
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_transport::Clock;
@@ -71,6 +71,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
         .route(PATH_COMMAND, post(command))
         .route(PATH_METERED_COMMAND, post(metered_command))
         .route(PATH_QUORUM, post(quorum))
+        .route(PATH_CHANGE_VOTERS, post(change_voters))
         .layer(DefaultBodyLimit::max(BODY_BYTES));
     let raft = Router::new()
         .route(PATH_APPEND, post(raft::append))
@@ -211,6 +212,14 @@ async fn metered_command(
 
 async fn quorum(State(rpc): State<Rpc>) -> Response {
     reply(rpc.active.describe_quorum())
+}
+
+async fn change_voters(State(rpc): State<Rpc>, Payload(change): Payload<VoterChange>) -> Response {
+    if !rpc.active.may_decide() {
+        return reply::<()>(Err(rpc.active.not_controller()));
+    }
+    let changed = rpc.quorum.change_voters(&change, false).await;
+    reply(changed.map(drop).map_err(RpcError::from))
 }
 
 /// The query of a request to stream the metadata log. `from` is the first offset to send.

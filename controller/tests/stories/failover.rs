@@ -229,26 +229,21 @@ async fn a_member_formatted_anew_gets_no_vote() {
     cluster.start_one(wiped).await;
     // The other two controllers keep working.
     assert!(created(&cluster.create_topic("without-it", 1, 1).await));
-    // Requests to and from the reformatted controller are rejected.
+    // Requests to the former voter are rejected.
     let leader = cluster.active().await;
-    let directory = |id: u64| cluster.running[&id].quorum().identity().directory_id;
-    for (from, from_directory, to, to_directory) in [
-        (leader, directory(leader), wiped, former),
-        (wiped, directory(wiped), leader, directory(leader)),
-    ] {
-        let request = cluster
-            .client
-            .post(cluster.rpc_url(to, PATH_VOTE))
-            .header(HEADER_CLUSTER_ID, crate::support::CLUSTER)
-            .header(HEADER_FROM, controller_name(from))
-            .header(HEADER_TO, controller_name(to))
-            .header(HEADER_VERSION, VERSION)
-            .header(HEADER_FROM_DIRECTORY, from_directory.to_string())
-            .header(HEADER_TO_DIRECTORY, to_directory.to_string());
-        let response = request.body("{}").send().await.unwrap();
-        assert_eq!(response.status().as_u16(), 403, "{from} to {to}");
-        assert!(response.text().await.unwrap().contains("reformatted"));
-    }
+    let directory = cluster.running[&leader].quorum().identity().directory_id;
+    let request = cluster
+        .client
+        .post(cluster.rpc_url(wiped, PATH_VOTE))
+        .header(HEADER_CLUSTER_ID, crate::support::CLUSTER)
+        .header(HEADER_FROM, controller_name(leader))
+        .header(HEADER_TO, controller_name(wiped))
+        .header(HEADER_VERSION, VERSION)
+        .header(HEADER_FROM_DIRECTORY, directory.to_string())
+        .header(HEADER_TO_DIRECTORY, former.to_string());
+    let response = request.body("{}").send().await.unwrap();
+    assert_eq!(response.status().as_u16(), 403);
+    assert!(response.text().await.unwrap().contains("reformatted"));
     assert!(!cluster.running[&wiped].quorum().is_initialised());
     for id in 1..=3 {
         cluster.stop_one(id).await;

@@ -15,3 +15,4 @@ mod salvage;
 mod security;
 mod support;
 mod transactions;
+mod voters;

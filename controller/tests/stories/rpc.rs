@@ -48,14 +48,14 @@ async fn what_is_not_meant_for_this_controller_is_refused() {
         assert_eq!(error.code, code, "{changed}: {value:?}: {error}");
     }
 
-    // A request from another voter must carry the directory ids that the membership records.
+    // A request from another voter must name this controller's directory.
     let own = cluster.running[&1]
         .quorum()
         .identity()
         .directory_id
         .to_string();
     let foreign = Uuid::new_v4().to_string();
-    for (from, to) in [(&foreign, &own), (&own, &foreign), (&foreign, &foreign)] {
+    for (from, to) in [(&own, &foreign), (&foreign, &foreign)] {
         let response = cluster
             .post(1, PATH_VOTE)
             .header(HEADER_FROM, "controller-1")

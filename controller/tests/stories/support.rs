@@ -31,7 +31,7 @@ pub struct Cluster {
     pub configs: BTreeMap<u64, ControllerConfig>,
     pub running: BTreeMap<u64, Controller>,
     pub client: reqwest::Client,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl Cluster {
@@ -98,8 +98,26 @@ impl Cluster {
             configs,
             running: BTreeMap::new(),
             client,
-            _directory: directory,
+            directory,
         }
+    }
+
+    /// Configures controller `id` on new ports, with these bootstrap servers and without voters.
+    pub fn configure(&mut self, id: u64, servers: &str) -> &ControllerConfig {
+        let held = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let [quorum, admin] = held.map(|listener| listener.local_addr().unwrap().to_string());
+        let data = self.directory.path().join(format!("controller-{id}"));
+        let mut raw = RawConfig::default();
+        raw.set("node.id", id.to_string());
+        raw.set("controller.quorum.bootstrap.servers", servers);
+        raw.set("controller.listener", quorum);
+        raw.set("admin.listener", admin);
+        raw.set("metadata.log.dir", data.display().to_string());
+        raw.set("quorum.election.timeout.min.ms", "500");
+        raw.set("quorum.election.timeout.max.ms", "1000");
+        self.configs
+            .insert(id, ControllerConfig::load(&raw).unwrap());
+        &self.configs[&id]
     }
 
     pub async fn start_one(&mut self, id: u64) {

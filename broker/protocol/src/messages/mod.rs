@@ -221,6 +221,8 @@ apis! {
     DescribeTopicPartitions: describe_topic_partitions::{
         DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse
     },
+    AddRaftVoter: add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse},
+    RemoveRaftVoter: remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse},
 }
 
 /// Decodes a request, tolerating one trailing byte. In some requests librdkafka writes the final,

@@ -92,6 +92,8 @@ fn normalised(debug: &str) -> String {
     // replacements below treat both alike. A separate comparison of the encoded bytes catches the
     // cases where the difference matters.
     out.replace(", unknown_tagged_fields: {}", "")
+        // `kafka_protocol` lacks the version that added this field.
+        .replace(", ack_when_committed: true", "")
         // Only `kafka_protocol` has these fields, which belong to unstable API versions.
         .replace(", enable_2_pc: false, keep_prepared_txn: false", "")
         .replace(
@@ -125,7 +127,9 @@ fn redact_like(ours: &str, theirs: &str) -> String {
 /// The message versions that this crate supports but the `kafka_protocol` crate does not, so they
 /// cannot be compared. They add topic ids to the offset APIs (KIP-848) and a transaction version to
 /// WriteTxnMarkers (KIP-1228).
-const ONLY_HERE: [(&str, i16); 5] = [
+const ONLY_HERE: [(&str, i16); 7] = [
+    ("AddRaftVoterRequest", 1),
+    ("AddRaftVoterResponse", 1),
     ("OffsetCommitRequest", 10),
     ("OffsetFetchRequest", 10),
     ("OffsetFetchResponse", 10),

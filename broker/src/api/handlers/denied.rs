@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::message::RequestMessage;
 use kuorum_protocol::messages::{
-    alter_client_quotas, alter_partition_reassignments as alter_reassignments,
+    add_raft_voter, alter_client_quotas, alter_partition_reassignments as alter_reassignments,
     alter_replica_log_dirs, alter_user_scram_credentials as alter_scram, create_acls, delete_acls,
     describe_acls, describe_client_quotas, describe_log_dirs, describe_quorum,
     describe_user_scram_credentials as describe_scram, elect_leaders, list_config_resources,
-    list_partition_reassignments as list_reassignments, unregister_broker, update_features,
+    list_partition_reassignments as list_reassignments, remove_raft_voter, unregister_broker,
+    update_features,
 };
 
 /// A request for which the API table checks a cluster permission, and builds the response if that
@@ -44,6 +45,8 @@ top_level! {
         error_message;
     describe_log_dirs::DescribeLogDirsRequest => describe_log_dirs::DescribeLogDirsResponse;
     describe_quorum::DescribeQuorumRequest => describe_quorum::DescribeQuorumResponse, error_message;
+    add_raft_voter::AddRaftVoterRequest => add_raft_voter::AddRaftVoterResponse, error_message;
+    remove_raft_voter::RemoveRaftVoterRequest => remove_raft_voter::RemoveRaftVoterResponse, error_message;
     list_config_resources::ListConfigResourcesRequest => list_config_resources::ListConfigResourcesResponse;
     list_reassignments::ListPartitionReassignmentsRequest => list_reassignments::ListPartitionReassignmentsResponse,
         error_message;

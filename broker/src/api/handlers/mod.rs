@@ -109,6 +109,8 @@ api_table! {
     DeleteGroups: group::delete_groups::delete_groups, Needs::groups(Delete);
     DescribeCluster: cluster::describe_cluster::describe_cluster, Needs::NOTHING;
     DescribeQuorum: cluster::describe_quorum::describe_quorum, Needs::cluster(Describe);
+    AddRaftVoter: cluster::raft_voters::add_raft_voter, Needs::cluster(Alter);
+    RemoveRaftVoter: cluster::raft_voters::remove_raft_voter, Needs::cluster(Alter);
     DescribeTopicPartitions: cluster::describe_topic_partitions::describe_topic_partitions, Needs::topics(Describe);
     CreateTopics: cluster::create_topics::create_topics, Needs::topics(Create);
     DeleteTopics: cluster::delete_topics::delete_topics, Needs::topics(Delete);

@@ -94,8 +94,7 @@ pub fn id_to_text(id: Uuid) -> String {
     BASE64.encode(id.as_bytes())
 }
 
-/// Parses an id in Kafka's format, which brokers write, or as a hyphenated UUID, which controllers
-/// write.
+/// Parses an id in Kafka's format, or as a hyphenated UUID, which older controllers wrote.
 pub(crate) fn id_from_text(text: &str) -> Option<Uuid> {
     if text.len() != 22 {
         return Uuid::parse_str(text).ok();

@@ -57,8 +57,12 @@ async fn start(
     supervisor: &Supervisor,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let disk = cluster.disk(Machine::Controller(id)).clone();
-    if disk.create()? {
-        disk.sync_parent()?;
+    // Each replacement of the disk is a directory of its own.
+    let generation = cluster.generation(id);
+    let data = disk.subdirectory(&format!("data-{generation}"));
+    for dir in [&disk, &data] {
+        dir.create()?;
+        dir.sync_parent()?;
     }
     let clock = Clock::seeded(cluster.number(id));
     if let Some(elapsed) = turmoil::sim_elapsed() {
@@ -67,10 +71,10 @@ async fn start(
     let identity = Identity {
         cluster_id: CLUSTER.to_owned(),
         controller_id: id,
-        directory_id: DirectoryId(Uuid::from_u128(u128::from(id))),
+        directory_id: directory_id(id, generation),
     };
     let quorum = Quorum::open(
-        disk,
+        data,
         identity,
         cluster.plan.quorum.clone(),
         Client::with_transport(Roads::default()),
@@ -123,6 +127,10 @@ async fn start(
         },
     );
     Ok(())
+}
+
+pub(crate) fn directory_id(id: ControllerId, generation: u64) -> DirectoryId {
+    DirectoryId(Uuid::from_u64_pair(generation, id))
 }
 
 fn voters() -> BTreeMap<ControllerId, String> {

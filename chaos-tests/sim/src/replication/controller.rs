@@ -32,6 +32,8 @@ use crate::random::Random;
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 const QUORUM: QuorumId = QuorumId(uuid::Uuid::from_u128(1));
+/// Two entries remove a voter, one adds the learner, and two promote it.
+const ENTRIES_OF_A_REPLACEMENT: usize = 5;
 
 /// The quorum, seen from outside.
 #[derive(Debug)]
@@ -157,7 +159,19 @@ impl Controller {
 
     /// Another controller takes office: it knows what is recorded, and nobody's heartbeats.
     pub(super) fn take_office(&mut self, now: Now) {
-        let id = 1 + self.next_id % 3;
+        let mut id = 1 + self.next_id % 3;
+        if self.next_id.is_multiple_of(4) {
+            // A newly added controller takes office. To brokers, a change of the voters is a run of
+            // entries without records.
+            id = self.next_id;
+            for _ in 0..ENTRIES_OF_A_REPLACEMENT {
+                self.append(RecordBatch {
+                    controller_epoch: self.image.controller_epoch(),
+                    decided_at: Timestamp::NONE,
+                    records: Vec::new(),
+                });
+            }
+        }
         self.next_id += 1;
         self.active = Some(id);
         let batch =

@@ -12,6 +12,7 @@ use kuorum_mutations::Mutation;
 
 use super::lab::Lab;
 
+mod controllers;
 mod disks;
 mod groups;
 mod leaders;
@@ -91,6 +92,7 @@ pub const ALL: &[Scenario] = &[
     leaders::ISOLATE_THE_LEADER,
     leaders::PAUSE_A_ZOMBIE,
     leaders::CONTROLLER_AND_BROKER,
+    controllers::REPLACE_EACH,
     leaders::BACK_TO_BACK,
     racks::NEAREST_REPLICA,
     unclean::THE_CRISIS,

@@ -48,6 +48,9 @@ settings! {
         quorum_election_timeout_max: Duration = "quorum.election.timeout.max.ms", int(1), "500";
         /// The timeout for sending one chunk of a snapshot. Kuorum only.
         quorum_install_snapshot_timeout: Duration = "quorum.install.snapshot.timeout.ms", int(1), "5000";
+        /// How long a controller that is being added may take to catch up. After that, the addition is
+        /// abandoned. Kuorum only.
+        quorum_learner_timeout: Duration = "quorum.learner.timeout.ms", int(1), "60000";
         /// The number of log entries between two snapshots. Kuorum only.
         max_records_between_snapshots: u64 = "metadata.log.max.records.between.snapshots", long(1), "10000";
         /// The number of log entries kept before a snapshot, so that a slightly lagging node does not

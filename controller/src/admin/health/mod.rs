@@ -65,6 +65,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
         &image,
         admin.broker_client.wrong_unit_timestamps(&image),
     ));
+    notes.extend(voters::notes(&admin.quorum.status()));
     notes.extend(security);
     notes.extend(unidentified);
     notes.extend(stuck_groups_note(stuck));

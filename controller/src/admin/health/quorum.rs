@@ -4,6 +4,10 @@ use kuorum_admin_api::HealthReason;
 
 /// Returns the message explaining that the quorum has not been bootstrapped yet.
 pub(in crate::admin) fn not_bootstrapped(voters: usize) -> String {
+    if voters == 0 {
+        return "this controller belongs to no quorum yet: it waits for `kuorum quorum add`"
+            .to_owned();
+    }
     format!(
         "this controller belongs to no quorum yet: a new cluster is bootstrapped when all {voters} \
          controllers are up and reach each other, not by a majority"
@@ -34,6 +38,12 @@ pub(super) fn quorum_reasons(
                 }
                 .to_owned(),
             ),
+            false if voters == 0 => (
+                not_bootstrapped(voters),
+                "run that against a voter. The first controller of a new cluster must be formatted \
+                 with --standalone instead"
+                    .to_owned(),
+            ),
             false => (
                 format!(
                     "{}; {} of {voters} do not respond",
@@ -55,7 +65,9 @@ pub(super) fn quorum_reasons(
         let (cause, until) = match bootstrapped {
             true => (
                 "a controller is stopped, paused or cut off, or has lost its directory and was reformatted",
-                "the quorum works as long as a majority responds. A reformatted controller cannot rejoin",
+                "the quorum works as long as a majority responds. If its directory is lost, format and \
+                 start it, and run `kuorum quorum replace ID`; if it is gone for good, `kuorum quorum \
+                 remove ID`",
             ),
             false => (
                 "a controller is stopped, paused or cut off",

@@ -22,12 +22,15 @@ const MAX_REPORT_BYTES: usize = 1024 * 1024;
 
 /// Asks every node for its report. Nodes that are down or run an older release report nothing.
 pub(super) async fn check(admin: &Admin, image: &MetadataImage) -> Vec<HealthNote> {
-    let controllers = admin.config.voters.iter().map(|voter| async move {
-        let report = match voter.id == admin.config.node_id {
+    let mut addresses = BTreeMap::from([(admin.config.node_id, String::new())]);
+    let voters = admin.quorum.status().voters.into_iter();
+    addresses.extend(voters.map(|(id, voter)| (id, voter.address)));
+    let controllers = addresses.into_iter().map(|(id, address)| async move {
+        let report = match id == admin.config.node_id {
             true => admin.certificates.report(&admin.config),
-            false => fetch(admin, &voter.address.to_string()).await?,
+            false => fetch(admin, &address).await?,
         };
-        Some((controller_name(voter.id), report))
+        Some((controller_name(id), report))
     });
     let (controllers, brokers) = tokio::join!(
         join_all(controllers),

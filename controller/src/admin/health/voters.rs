@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kuorum_admin_api::HealthReason;
+use kuorum_admin_api::{HealthNote, HealthReason};
 use kuorum_metadata::control::features;
 use kuorum_metadata::image::KUORUM_VERSION;
 
 use super::reason::reason;
 use crate::admin::Admin;
-use crate::quorum::{ControllerId, Probe};
+use crate::quorum::{ControllerId, ControllerInfo, Probe, Status};
 
 /// Timeout for probing another controller.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -24,6 +24,8 @@ pub(in crate::admin) struct Checked {
     pub(in crate::admin) id: ControllerId,
     address: String,
     probe: Probe,
+    /// The configured address at which the voter answered, if it did not at the recorded one.
+    moved_to: Option<String>,
     /// Whether the voter failed to reach the offset that was committed when the check began.
     is_behind: bool,
 }
@@ -64,7 +66,13 @@ async fn check_one(
 ) -> Checked {
     let mut retries = 0;
     loop {
-        let probe = admin.quorum.probe(id, &address, TIMEOUT).await;
+        let mut probe = admin.quorum.probe(id, &address, TIMEOUT).await;
+        let mut moved_to = None;
+        if (id == admin.config.node_id || !matches!(probe, Probe::Voter(_)))
+            && let Some((address, found)) = admin.quorum.find_moved(id, TIMEOUT).await
+        {
+            (moved_to, probe) = (Some(address), Probe::Voter(found));
+        }
         let is_behind = match (&probe, committed) {
             (Probe::Voter(found), Some(committed)) => {
                 let matched = || admin.quorum.status().matched.get(&id).copied().flatten();
@@ -77,6 +85,7 @@ async fn check_one(
                 id,
                 address,
                 probe,
+                moved_to,
                 is_behind,
             };
         }
@@ -88,7 +97,16 @@ async fn check_one(
 /// Reports problems with the controllers that responded.
 pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
     let image = admin.quorum.image();
-    let is_member = admin.quorum.is_initialised();
+    let own = admin.quorum.info();
+    // A controller that is ahead of this one knows the members better.
+    let excludes_this = |found: &ControllerInfo| match own.members.is_empty() {
+        true => found.applied_end > Some(0),
+        false => {
+            !found.members.is_empty()
+                && !found.members.contains(&own.directory_id)
+                && found.applied_end > own.applied_end
+        }
+    };
     let (mut replaced, mut behind, mut outdated, mut bootstrapped) =
         (vec![], vec![], vec![], vec![]);
     for voter in voters {
@@ -105,9 +123,7 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
                 outdated.push(name);
             }
             Probe::Voter(_) if voter.is_behind => behind.push(name),
-            Probe::Voter(found) if !is_member && found.applied_end > Some(0) => {
-                bootstrapped.push(name)
-            }
+            Probe::Voter(found) if excludes_this(found) => bootstrapped.push(name),
             Probe::Voter(_) | Probe::Unreachable => {}
         }
     }
@@ -116,8 +132,22 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
             "VOTERS_REPLACED",
             replaced,
             "another controller runs at a voter's address, and cannot vote in its place",
-            "stop it, and start the voter on its original metadata.log.dir. Until then do not \
-             restart the other controllers: the quorum could lose its majority",
+            "if the voter's directory is lost, run `kuorum quorum replace ID`, or `kuorum quorum \
+             remove ID` if its id is not used any more. Otherwise start it on its original \
+             metadata.log.dir. Until then do not restart the other controllers: the quorum could \
+             lose its majority",
+        ),
+        reason(
+            "VOTERS_MOVED",
+            voters.iter().filter_map(|it| {
+                Some(format!(
+                    "{} answers at {}",
+                    it.name(),
+                    it.moved_to.as_ref()?
+                ))
+            }),
+            "a voter answers at a configured address, but not at the one that the quorum records",
+            "record the new one: `kuorum quorum set-address ID HOST:PORT`",
         ),
         reason(
             "VOTERS_BEHIND",
@@ -136,10 +166,40 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
             "NOT_A_VOTER",
             bootstrapped,
             "these controllers form a quorum without this controller",
-            "a new or reformatted controller cannot join. Stop it, and ask one of these for the \
-             cluster's health",
+            "this controller is new, was formatted again or was removed. Admit it with `kuorum \
+             quorum add` or `kuorum quorum replace`, or stop it. Ask one of these for the cluster's \
+             health",
         ),
     ];
     reasons.retain(|reason| reason.count > 0);
     reasons
+}
+
+/// Notes a controller that is being added, and a number of voters that wastes one.
+pub(super) fn notes(status: &Status) -> Option<HealthNote> {
+    let (code, members, meaning) = match status.voters.len() {
+        _ if !status.learners.is_empty() => (
+            "VOTER_JOINING",
+            &status.learners,
+            "a new controller is catching up, and becomes a voter when it has".to_owned(),
+        ),
+        count if count > 0 && count.is_multiple_of(2) => (
+            "EVEN_VOTERS",
+            &status.voters,
+            format!(
+                "{count} voters survive no more failures than {}: add one with `kuorum quorum add`",
+                count - 1
+            ),
+        ),
+        _ => return None,
+    };
+    Some(HealthNote {
+        code: code.to_owned(),
+        count: members.len(),
+        sample: members
+            .keys()
+            .map(|id| format!("controller-{id}"))
+            .collect(),
+        meaning,
+    })
 }

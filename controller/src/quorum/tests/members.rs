@@ -22,8 +22,8 @@ use uuid::Uuid;
 use super::fresh;
 use crate::active::Active;
 use crate::quorum::{
-    ControllerId, Identity, PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE,
-    Quorum, QuorumConfig, Threads, TypeConfig,
+    ControllerId, HEADER_TO_DIRECTORY, Identity, PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE,
+    PATH_SNAPSHOT, PATH_VOTE, Quorum, QuorumConfig, Threads, TypeConfig,
 };
 
 /// The latency of a request.
@@ -46,6 +46,10 @@ struct Inner {
     interrupts_activation: bool,
     /// Members that respond to pre-votes with 404, as older releases do, even when partitioned.
     old: BTreeSet<ControllerId>,
+    /// Members that answer only the question who they are.
+    stalled: BTreeSet<ControllerId>,
+    /// Cuts off the next leader that sends a membership with these voters, before it is delivered.
+    interrupts_membership: Option<Vec<BTreeSet<ControllerId>>>,
 }
 
 impl Network {
@@ -58,6 +62,16 @@ impl Network {
     /// its proposal is delivered.
     pub(super) fn cut_off_next_active(&self) {
         self.inner.lock().interrupts_activation = true;
+    }
+
+    /// Arranges to cut off the leader that is about to send a membership with these sets of voters.
+    pub(super) fn cut_off_at(&self, voters: &[&[ControllerId]]) {
+        let sets = voters.iter().map(|set| set.iter().copied().collect());
+        self.inner.lock().interrupts_membership = Some(sets.collect());
+    }
+
+    pub(super) fn stall(&self, id: ControllerId) {
+        self.inner.lock().stalled.insert(id);
     }
 
     /// Returns the partitioned members.
@@ -97,7 +111,14 @@ impl Transport for Wire {
                     inner.interrupts_activation = false;
                     inner.cut_off.insert(from);
                 }
-                let passes = !inner.cut_off.contains(&from) && !inner.cut_off.contains(&to);
+                let is_sent =
+                    |voters: &mut Vec<_>| path == PATH_APPEND && has_voters(request.body(), voters);
+                if inner.interrupts_membership.take_if(is_sent).is_some() {
+                    inner.cut_off.insert(from);
+                }
+                let passes = !inner.cut_off.contains(&from)
+                    && !inner.cut_off.contains(&to)
+                    && (path == PATH_IDENTITY || !inner.stalled.contains(&to));
                 (
                     inner.members.get(&to).cloned(),
                     passes,
@@ -106,7 +127,9 @@ impl Transport for Wire {
             };
             let response = match member {
                 _ if is_old && path == PATH_PRE_VOTE => not_found(),
-                Some(member) if passes => response(&member, path, request.body()).await,
+                Some(member) if passes && is_for(&member, &request) => {
+                    response(&member, path, request.body()).await
+                }
                 _ => std::future::pending().await,
             };
             Ok(response.map(|body| stream::iter([Ok(body)]).boxed()))
@@ -128,6 +151,18 @@ fn is_activation(sender: ControllerId, body: &[u8]) -> bool {
     records.flatten().any(|record| {
         matches!(record, MetadataRecord::ControllerEpoch { controller_id, .. } if *controller_id == sender)
     })
+}
+
+fn has_voters(body: &[u8], voters: &[BTreeSet<ControllerId>]) -> bool {
+    let request: AppendEntriesRequest<TypeConfig> = serde_json::from_slice(body).unwrap();
+    request.entries.iter().any(|entry| {
+        matches!(&entry.payload, EntryPayload::Membership(it) if it.get_joint_config() == voters)
+    })
+}
+
+fn is_for(member: &Quorum, request: &Request<Bytes>) -> bool {
+    let meant = request.headers().get(HEADER_TO_DIRECTORY);
+    meant.is_none_or(|meant| *meant == member.identity().directory_id.to_string())
 }
 
 fn not_found() -> Response<Bytes> {
@@ -161,39 +196,61 @@ async fn response(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
     Response::new(Bytes::from(json.unwrap()))
 }
 
-/// Three members, each with its active controller role.
+/// Members, each with its active controller role.
 pub(super) struct Members {
     pub(super) network: Network,
     pub(super) clock: Clock,
     pub(super) controllers: BTreeMap<ControllerId, Active>,
+    disks: BTreeMap<ControllerId, (DirectoryId, SimDir)>,
+    seed: u64,
+    config: QuorumConfig,
 }
 
 impl Members {
-    /// Bootstraps a quorum in which the members `old` do not support pre-vote.
+    /// Bootstraps a quorum of three in which the members `old` do not support pre-vote.
     pub(super) async fn bootstrap(seed: u64, config: &QuorumConfig, old: &[ControllerId]) -> Self {
-        let network = Network::default();
-        network.inner.lock().old.extend(old);
-        let mut controllers = BTreeMap::new();
-        for id in 1..=3 {
-            let clock = Clock::seeded(seed * 10 + id);
-            let quorum = open(fresh(id), id, config, &network, &clock).await;
-            network.inner.lock().members.insert(id, quorum.clone());
-            let timings = Timings {
-                session_timeout: None,
-                disconnect_grace: Duration::from_millis(250),
-            };
-            let active = Active::new(quorum, clock, timings, BTreeMap::new(), Vec::new());
-            tokio::spawn(active.clone().run());
-            controllers.insert(id, active);
-        }
-        let members = Self {
-            network,
+        let mut members = Self {
+            network: Network::default(),
             clock: Clock::seeded(seed),
-            controllers,
+            controllers: BTreeMap::new(),
+            disks: BTreeMap::new(),
+            seed,
+            config: config.clone(),
         };
+        members.network.inner.lock().old.extend(old);
+        for id in 1..=3 {
+            members.start_empty(id).await;
+        }
         let voters = (1..=3).map(|id| (id, format!("controller-{id}:9093")));
         members.quorum(1).bootstrap(voters.collect()).await;
         members
+    }
+
+    /// Starts a controller on a new directory.
+    pub(super) async fn start_empty(&mut self, id: ControllerId) {
+        let directory = DirectoryId(Uuid::from_u128(self.clock.random_u128()));
+        self.disks.insert(id, (directory, fresh(id)));
+        self.restart(id).await;
+    }
+
+    /// Starts a controller on its directory, after stopping it if it runs.
+    pub(super) async fn restart(&mut self, id: ControllerId) {
+        let running = self.network.inner.lock().members.remove(&id);
+        if let Some(quorum) = running {
+            quorum.supervisor().start_shutdown();
+            quorum.shut_down().await;
+        }
+        let clock = Clock::seeded(self.seed * 10 + id);
+        let (directory, disk) = self.disks[&id].clone();
+        let quorum = open(disk, id, directory, &self.config, &self.network, &clock).await;
+        self.network.inner.lock().members.insert(id, quorum.clone());
+        let timings = Timings {
+            session_timeout: None,
+            disconnect_grace: Duration::from_millis(250),
+        };
+        let active = Active::new(quorum, clock, timings, BTreeMap::new(), Vec::new());
+        tokio::spawn(active.clone().run());
+        self.controllers.insert(id, active);
     }
 
     pub(super) fn quorum(&self, id: ControllerId) -> Quorum {
@@ -218,6 +275,7 @@ impl Members {
 async fn open(
     disk: SimDir,
     id: ControllerId,
+    directory_id: DirectoryId,
     config: &QuorumConfig,
     network: &Network,
     clock: &Clock,
@@ -225,7 +283,7 @@ async fn open(
     let identity = Identity {
         cluster_id: "members".to_owned(),
         controller_id: id,
-        directory_id: DirectoryId(Uuid::from_u128(u128::from(id))),
+        directory_id,
     };
     let wire = Wire {
         from: id,

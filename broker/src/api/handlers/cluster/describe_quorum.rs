@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kuorum_metadata::MetadataImage;
-use kuorum_metadata::rpc::QuorumReply;
+use kuorum_metadata::rpc::{QuorumReply, QuorumVoter};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResponse,
@@ -80,14 +80,14 @@ fn build_response(
 }
 
 fn described(quorum: &QuorumReply) -> PartitionDataResponse {
-    let voters = quorum.voters.iter().map(|voter| ReplicaState {
+    let controller = |voter: &QuorumVoter| ReplicaState {
         replica_id: node_id(voter.id),
         replica_directory_id: voter.directory_id.0,
         log_end_offset: voter.log_end_offset,
         // Voters do not fetch, so report when the voter was last known to be caught up.
         last_fetch_timestamp: voter.caught_up_at.0,
         last_caught_up_timestamp: voter.caught_up_at.0,
-    });
+    };
     let observers = quorum.observers.iter().map(|observer| ReplicaState {
         replica_id: observer.id.0,
         replica_directory_id: Uuid::nil(),
@@ -99,8 +99,13 @@ fn described(quorum: &QuorumReply) -> PartitionDataResponse {
         leader_id: node_id(quorum.leader),
         leader_epoch: i32::try_from(quorum.term).unwrap_or(i32::MAX),
         high_watermark: quorum.high_watermark,
-        current_voters: voters.collect(),
-        observers: observers.collect(),
+        current_voters: quorum.voters.iter().map(controller).collect(),
+        observers: quorum
+            .learners
+            .iter()
+            .map(controller)
+            .chain(observers)
+            .collect(),
         ..Default::default()
     }
 }
@@ -109,7 +114,7 @@ fn described(quorum: &QuorumReply) -> PartitionDataResponse {
 /// names distinguish them.
 fn nodes(image: &MetadataImage, quorum: &QuorumReply) -> Vec<Node> {
     let mut nodes: BTreeMap<i32, Vec<Listener>> = BTreeMap::new();
-    for voter in &quorum.voters {
+    for voter in quorum.voters.iter().chain(&quorum.learners) {
         let listeners = nodes.entry(node_id(voter.id)).or_default();
         let address = voter.address.rsplit_once(':');
         listeners.extend(address.and_then(|(host, port)| {

@@ -22,6 +22,7 @@ pub mod create_topics;
 pub mod delete_topics;
 pub mod elect_leaders;
 pub mod incremental_alter_configs;
+pub mod raft_voters;
 pub mod unregister_broker;
 pub mod update_features;
 

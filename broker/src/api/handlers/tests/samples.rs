@@ -136,6 +136,10 @@ pub(super) fn sample(api: ApiKey) -> Sample {
             .groups_names
             .push(group)),
         ApiKey::DescribeQuorum => edit!(m::describe_quorum::DescribeQuorumRequest),
+        ApiKey::AddRaftVoter => edit!(m::add_raft_voter::AddRaftVoterRequest),
+        ApiKey::RemoveRaftVoter => edit!(m::remove_raft_voter::RemoveRaftVoterRequest, |r| r
+            .voter_id =
+            -1),
         ApiKey::DescribeTopicPartitions => edit!(
             m::describe_topic_partitions::DescribeTopicPartitionsRequest,
             |r| add(&mut r.topics).name = topic

@@ -1,0 +1,197 @@
+//! Carries out changes of the quorum's members on the leader. The rules are in `change`.
+//!
+//! Invariant: the log alone says what is left to do. So whoever leads finishes a change, even if
+//! the request or the leader that began it is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_metadata::Refusal;
+use kuorum_metadata::rpc::VoterChange;
+use kuorum_protocol::Monotonic;
+use kuorum_protocol::error_code::ErrorCode;
+use openraft::ChangeMembers;
+
+use super::change::{ChangeError, Facts, Members, Step, address_to_check};
+use super::{ControllerId, ControllerInfo, Probe, Quorum, Term};
+
+/// Timeout for asking a controller who it is. A change must fit in the time that a broker waits
+/// for a forwarded request.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(600);
+/// How long a change waits for the last step of the previous one.
+const TURN_TIMEOUT: Duration = Duration::from_millis(200);
+/// Timeout for committing one step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often an unfinished change is looked at.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Quorum {
+    /// Makes a change, or only checks it, and returns the voters that it leads to. An added
+    /// controller is a learner when this returns.
+    ///
+    /// # Errors
+    /// If the change is refused, or is not confirmed in time.
+    pub async fn change_voters(
+        &self,
+        change: &VoterChange,
+        dry_run: bool,
+    ) -> Result<Vec<ControllerId>, ChangeError> {
+        let turn = tokio::time::timeout(TURN_TIMEOUT, self.inner.change_turn.acquire());
+        let Ok(Ok(_turn)) = turn.await else {
+            let message = "another change of the voters is under way: try again in a moment";
+            return Err(ChangeError::InProgress(message.to_owned()));
+        };
+        let not_leader = || {
+            Refusal::new(
+                ErrorCode::NotController,
+                "this controller is not the active one",
+            )
+        };
+        let term = self.leading().ok_or_else(not_leader)?;
+        let members = self.members().await.ok_or_else(not_leader)?;
+        let address = address_to_check(change, &members)?;
+        let (responding, found) = tokio::join!(self.responding(&members), self.find(address));
+        let facts = Facts {
+            leader: self.identity(),
+            image: &self.image(),
+            members: &members,
+            responding,
+            found,
+        };
+        let steps = facts.plan(change)?;
+        // Another leader may have changed the members meanwhile.
+        if self.leading() != Some(term) {
+            return Err(not_leader().into());
+        }
+        for step in steps.into_iter().filter(|_| !dry_run) {
+            self.commit(step).await?;
+        }
+        let mut voters: BTreeSet<_> = members.nodes.into_keys().collect();
+        match change {
+            VoterChange::Remove { id, .. } => voters.remove(id),
+            other => voters.insert(other.id()),
+        };
+        Ok(voters.into_iter().collect())
+    }
+
+    /// Waits up to `timeout` until no change is under way. Returns whether `id` is a voter then, or
+    /// `None` on a timeout.
+    pub async fn await_voter(&self, id: ControllerId, timeout: Duration) -> Option<bool> {
+        let settled = async {
+            loop {
+                let members = self.members().await?;
+                if !members.is_changing() {
+                    return Some(members.is_voter(id));
+                }
+                self.inner.clock.sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(timeout, settled).await.ok()?
+    }
+
+    /// While this member leads, ends joint configurations, promotes the learner once it has caught
+    /// up, and removes it if that takes too long. Runs until dropped.
+    pub(super) async fn finish_changes(self) {
+        let clock = &self.inner.clock;
+        // The term and the membership's offset, with the time at which both were first seen.
+        let mut seen: Option<((Term, i64), Monotonic)> = None;
+        loop {
+            // A learner of a busy quorum is never level with the leader, so it only has to reach
+            // what was committed one interval ago.
+            let committed = self.inner.published.applied_end();
+            clock.sleep(POLL_INTERVAL).await;
+            let Some(term) = self.leading() else { continue };
+            let status = self.status();
+            if !status.is_changing {
+                continue;
+            }
+            let Ok(_turn) = self.inner.change_turn.try_acquire() else {
+                continue;
+            };
+            let Some(members) = self.members().await else {
+                continue;
+            };
+            let (key, now) = ((term, members.offset), clock.now().monotonic);
+            seen = seen.filter(|(known, _)| *known == key);
+            let (_, since) = *seen.get_or_insert((key, now));
+            let reached = members.learner().and_then(|id| *status.matched.get(&id)?);
+            let has_caught_up = reached >= Some(committed.max(members.offset + 1));
+            let is_overdue = now.since(since) >= self.inner.config.learner_timeout;
+            let Some(step) = members.next_step(has_caught_up, is_overdue) else {
+                continue;
+            };
+            if let Step::RemoveLearner(id) = step {
+                tracing::warn!(
+                    "controller {id} did not catch up within quorum.learner.timeout.ms, and is not added"
+                );
+            }
+            if let Err(error) = self.commit(step).await {
+                tracing::warn!("{error}");
+            }
+        }
+    }
+
+    /// Reads the membership from openraft's core task, because its metrics may lag behind.
+    async fn members(&self) -> Option<Members> {
+        let applied_end = self.inner.published.applied_end();
+        let read = self.inner.raft.with_raft_state(move |state| {
+            let effective = state.membership_state.effective();
+            let offset = effective.log_id().map(|id| id.index);
+            Members::new(offset, effective.membership(), applied_end)
+        });
+        read.await.ok()
+    }
+
+    async fn responding(&self, members: &Members) -> BTreeMap<ControllerId, ControllerInfo> {
+        let probes = members.nodes.iter().map(|(id, node)| async move {
+            let address = self
+                .inner
+                .network
+                .routes()
+                .last_answered(*id, &node.address);
+            match self.probe(*id, &address, PROBE_TIMEOUT).await {
+                Probe::Voter(info) => Some((*id, info)),
+                Probe::Other(_) | Probe::Unreachable => None,
+            }
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    async fn find(
+        &self,
+        address: Option<String>,
+    ) -> Option<(String, Result<ControllerInfo, String>)> {
+        let address = address?;
+        let request = self.inner.network.fetch_info(&address);
+        let found = match tokio::time::timeout(PROBE_TIMEOUT, request).await {
+            Ok(answer) => answer.map_err(|error| error.to_string()),
+            Err(_) => Err("the request timed out".to_owned()),
+        };
+        Some((address, found))
+    }
+
+    async fn commit(&self, step: Step) -> Result<(), Refusal> {
+        tracing::info!(?step, "changing the quorum's members");
+        let change = match step {
+            Step::AddLearner(id, node) => ChangeMembers::AddNodes([(id, node)].into()),
+            Step::Promote(id) => ChangeMembers::AddVoterIds([id].into()),
+            Step::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
+            Step::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
+            Step::SetAddress(id, node) => ChangeMembers::SetNodes([(id, node)].into()),
+            Step::LeaveJoint(voters) => ChangeMembers::ReplaceAllVoters(voters),
+        };
+        // A removed voter must not stay as a learner, because learners are promoted.
+        let committed = Box::pin(self.inner.raft.change_membership(change, false));
+        let why = match tokio::time::timeout(STEP_TIMEOUT, committed).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(_)) => "the active controller changed",
+            Err(_) => "a majority has not answered",
+        };
+        let message = format!(
+            "the change of the voters is not confirmed, because {why}. It may still take effect: \
+             see `kuorum quorum status`"
+        );
+        Err(Refusal::new(ErrorCode::RequestTimedOut, message))
+    }
+}
