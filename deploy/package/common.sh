@@ -1,0 +1,46 @@
+# shellcheck shell=bash
+# What the scripts in this directory share. Each of them takes a directory of finished programs.
+
+checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+# shellcheck disable=SC2034 # The scripts that source this file use it.
+all_programs=(kuorum kuorum-server kuorum-broker kuorum-controller)
+
+die() { echo "$(basename "$0" .sh): $*" >&2; exit 1; }
+
+need() { # command what-to-install
+    command -v "$1" >/dev/null || die "$1 is missing: install $2"
+}
+
+need_programs() { # directory program…
+    local program
+    for program in "${@:2}"; do
+        [[ -f $1/$program && -x $1/$program ]] ||
+            die "$1/$program is missing: build it, or set FROM to the directory that has it"
+    done
+}
+
+# ALLOW_DYNAMIC=1 skips the check, to try the packaging without a static build.
+need_static() { # advice file…
+    local file
+    [[ -z ${ALLOW_DYNAMIC:-} ]] || return 0
+    need readelf binutils
+    for file in "${@:2}"; do
+        [[ $(readelf --program-headers "$file") != *INTERP* ]] || die "$file needs shared libraries: $1"
+    done
+}
+
+version_of() { "$1/kuorum" --version | cut -d' ' -f2; } # directory
+
+# The time of the files in archives, so that the same programs give the same bytes.
+source_date() {
+    echo "${SOURCE_DATE_EPOCH:-$(git -C "$checkout" log -1 --format=%ct 2>/dev/null || date +%s)}"
+}
+
+# Lists the crates that the programs are built from, with their versions and licences.
+list_dependencies() {
+    echo "# Statically linked: Rust's standard library (MIT OR Apache-2.0), the GNU C library (LGPL-2.1-or-later),"
+    echo "# and these crates."
+    cargo tree --manifest-path "$checkout/Cargo.toml" --locked --quiet --edges normal --prefix none --format '{p} {l}' \
+        -p kuorum-cli -p kuorum-server -p kuorum-broker -p kuorum-controller |
+        sed -E '/^kuorum-/d; /^$/d; s/ \((\*|proc-macro)\)//g' | LC_ALL=C sort -u
+}
