@@ -1,15 +1,27 @@
-# One image for all three programs, static, on nothing: `docker build -t kuorum -f deploy/Dockerfile .`
-# Written without a container engine at hand: it has not been built yet.
-FROM rust:1.95-alpine AS build
-RUN apk add --no-cache build-base
-WORKDIR /src
-COPY . .
-RUN cargo build --release --locked -p kuorum-controller -p kuorum-broker -p kuorum-cli && mkdir /empty
+# `make image` builds both images from finished static programs, which deploy/package/image.sh lays
+# out as the build context. Nothing is pulled and nothing is run.
 
-FROM scratch
-COPY --from=build /src/target/release/kuorum-controller /src/target/release/kuorum-broker /src/target/release/kuorum /
-COPY LICENSE /
-# A volume mounted here for the first time belongs to whom this belongs.
-COPY --from=build --chown=65532:65532 /empty /data
+FROM scratch AS kuorum
+COPY root/ /
+# A new volume takes the owner of the directory that it is mounted on.
+COPY --chown=65532:65532 volumes/ /var/lib/kafka/data/
+COPY --chown=65532:65532 volumes/ /bitnami/kafka/
+COPY --chown=65532:65532 volumes/ /tmp/kraft-combined-logs/
+COPY --chown=65532:65532 volumes/ /tmp/kafka-logs/
+COPY --chown=65532:65532 volumes/ /data/
+ENV PATH=/usr/local/bin:/bin
 USER 65532:65532
-CMD ["/kuorum", "--help"]
+VOLUME /var/lib/kafka/data
+EXPOSE 9092 9112 9132
+LABEL org.opencontainers.image.title="Kuorum" \
+      org.opencontainers.image.description="A replicated log that speaks the Kafka protocol" \
+      org.opencontainers.image.licenses="Apache-2.0"
+HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["kuorum-server", "health"]
+# There is no entry point, so that a command such as `kuorum status` or `sh -c …` replaces the server.
+CMD ["kuorum-server"]
+
+# Testcontainers' Kafka module starts the server from a shell script.
+FROM kuorum AS kuorum-test
+COPY test/ /
+# That script exports the advertised listeners, which a health check would not see.
+HEALTHCHECK NONE

@@ -1,0 +1,67 @@
+#!/usr/bin/env bash
+# Builds the images IMAGE and IMAGE-test, each tagged `latest` and with the version.
+#
+#   deploy/package/image.sh PROGRAMS
+#
+# IMAGE        the name, kuorum by default
+# BUILDER      docker, podman or buildah; by default the first of them that is installed
+# EXTRA_FILES  a directory to copy over the root of both images
+# CA_BUNDLE, BUSYBOX, STATIC_BASH  where those files are on this machine
+set -euo pipefail
+# shellcheck source=deploy/package/common.sh
+source "$(dirname "$0")/common.sh"
+umask 022
+
+(($# == 1)) || die "usage: image.sh PROGRAMS"
+from=$1
+image=${IMAGE:-kuorum}
+ca_bundle=${CA_BUNDLE:-/etc/ssl/certs/ca-certificates.crt}
+busybox=${BUSYBOX:-/bin/busybox}
+bash=${STATIC_BASH:-/bin/bash-static}
+builder=${BUILDER:-$(type -P docker podman buildah | sed -n 1p || true)}
+[[ -n $builder ]] || die "install docker, podman or buildah"
+[[ ${image##*/} != *:* ]] || die "IMAGE=$image has a tag: give the name alone"
+[[ -f $ca_bundle ]] || die "$ca_bundle is missing: install ca-certificates, or set CA_BUNDLE"
+[[ -z ${EXTRA_FILES:-} || -d $EXTRA_FILES ]] || die "EXTRA_FILES=$EXTRA_FILES is not a directory"
+need strip binutils
+need cargo Rust
+need_programs "$from" kuorum kuorum-server
+need_static "use those of 'make static'" "$from"/kuorum{,-server}
+
+context=$(mktemp -d)
+trap 'rm -rf "$context"' EXIT
+root=$context/root
+mkdir -p "$root"/{etc,tmp,usr/local/bin} "$context"/{volumes,test/bin,test/etc/kafka/docker}
+chmod 1777 "$root/tmp"
+for program in kuorum kuorum-server; do strip -o "$root/usr/local/bin/$program" "$from/$program"; done
+install -D -m 644 "$checkout/LICENSE" "$root/usr/share/doc/kuorum/LICENSE"
+list_dependencies >"$root/usr/share/doc/kuorum/dependencies.txt"
+# These roots verify the servers of OAuth issuers.
+install -D -m 644 "$ca_bundle" "$root/etc/ssl/certs/ca-certificates.crt"
+printf 'root:x:0:0::/:/sbin/nologin\nkuorum:x:65532:65532::/tmp:/sbin/nologin\n' >"$root/etc/passwd"
+printf 'root:x:0:\nkuorum:x:65532:\n' >"$root/etc/group"
+# The C library has these two sources built in, so a static program loads nothing to resolve a name.
+printf 'passwd: files\ngroup: files\nhosts: files dns\n' >"$root/etc/nsswitch.conf"
+[[ -z ${EXTRA_FILES:-} ]] || cp -R "$EXTRA_FILES/." "$root"
+
+build() { # stage name
+    local command=(build --format docker) # The OCI format has no health check.
+    [[ ${builder##*/} != docker ]] || command=(build)
+    "$builder" "${command[@]}" --quiet --file "$checkout/deploy/Dockerfile" --target "$1" \
+        --label "org.opencontainers.image.version=$version" --tag "$2:$version" --tag "$2:latest" "$context" >/dev/null
+    echo "built $2:$version with ${builder##*/}"
+}
+
+version=$(version_of "$from")
+build kuorum "$image"
+echo "its files take $(tar -C "$root" -c . | gzip | wc -c | numfmt --to=si --format=%.1fB) compressed"
+
+[[ -x $busybox && -x $bash ]] ||
+    die "$image-test needs $busybox and $bash: install busybox-static and bash-static, or set BUSYBOX and STATIC_BASH"
+need_static "install busybox-static and bash-static" "$busybox" "$bash"
+install -m 755 "$bash" "$context/test/bin/bash"
+install -m 755 "$busybox" "$context/test/bin/busybox"
+for applet in sh sleep cat ls; do ln -s busybox "$context/test/bin/$applet"; done
+printf '#!/bin/sh\nexec kuorum-server\n' >"$context/test/etc/kafka/docker/run"
+chmod 755 "$context/test/etc/kafka/docker/run"
+build kuorum-test "$image-test"
