@@ -1,0 +1,32 @@
+{{- /* Refuses values that would install a cluster that is broken or open to the outside. It creates nothing. */}}
+{{- $name := include "kuorum.name" . }}
+{{- $external := .Values.external }}
+
+{{- /* A label of a pod holds the StatefulSet's name and 11 more characters, and has room for 63. */}}
+{{- if or (gt (len $name) 41) (not (regexMatch "^[a-z][a-z0-9-]*$" $name)) }}
+  {{- fail (printf "%s is not a name of at most 41 letters, digits and dashes that starts with a letter: rename the release" $name) }}
+{{- end }}
+
+{{- $config := merge (dict) .Values.controller.config .Values.config }}
+{{- range list "default.replication.factor" "offsets.topic.replication.factor" "transaction.state.log.replication.factor" }}
+  {{- if gt (get $config . | int) (int $.Values.broker.replicas) }}
+    {{- fail (printf "%s is %v, but broker.replicas is %v: lower it in config, or add brokers" . (get $config .) $.Values.broker.replicas) }}
+  {{- end }}
+{{- end }}
+
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (print $name "-controller") }}
+  {{- $installed := dig "kuorum/voters" "" (.metadata.annotations | default dict) }}
+  {{- if and $installed (ne (int $installed) (int $.Values.controller.replicas)) }}
+    {{- fail (printf "controller.replicas must stay %s: the chart cannot change the quorum's members" $installed) }}
+  {{- end }}
+{{- end }}
+
+{{- if and .Values.auth.secret (not .Values.tls.secret) }}
+  {{- fail "auth.secret needs tls.secret, because nodes know each other by their certificate" }}
+{{- end }}
+{{- if and $external.type (not .Values.auth.secret) (not $external.allowUnauthenticated) }}
+  {{- fail "external.type would open the cluster to anyone who reaches it: set auth.secret, or external.allowUnauthenticated=true" }}
+{{- end }}
+{{- if and (eq $external.type "LoadBalancer") (not (contains "{id}" $external.host)) }}
+  {{- fail "each load balancer needs its own name: set external.host, for example to kafka-{id}.example.com" }}
+{{- end }}

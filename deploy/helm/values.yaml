@@ -1,0 +1,83 @@
+# docs/kubernetes.md explains these values.
+
+image:
+  # No registry has the image: build it with `make image`, and push it to your own.
+  repository: kuorum
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Defaults to NAMESPACE-RELEASE. A node refuses a volume that has another id.
+clusterId: ""
+clusterDomain: cluster.local
+
+# Settings for both roles, by their names in docs/configuration.md. A change restarts the pods one at a time.
+config:
+  default.replication.factor: 3
+  min.insync.replicas: 2
+  offsets.topic.replication.factor: 3
+  transaction.state.log.replication.factor: 3
+  transaction.state.log.min.isr: 2
+
+controller:
+  # Fixed once the release is installed.
+  replicas: 3
+  # Overrides image.tag for this role.
+  imageTag: ""
+  storage: { size: 10Gi, className: "" }
+  resources: { requests: { cpu: 100m, memory: 256Mi } }
+  # Settings for this role only.
+  config: {}
+  # Container variables. A setting can use one as ${env:NAME}.
+  env: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  # By default, the pods of a role prefer different machines.
+  affinity: {}
+  topologySpreadConstraints: []
+
+broker:
+  replicas: 3
+  imageTag: ""
+  storage: { size: 100Gi, className: "" }
+  resources: { requests: { cpu: 500m, memory: 1Gi } }
+  config: {}
+  env: []
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
+
+tls:
+  # A Secret with one certificate for all nodes. Naming it turns on TLS on every port.
+  secret: ""
+  # The entry with the private key and the certificate chain together, which is reloaded when it changes.
+  # If empty, tls.key and tls.crt are used, and a renewed certificate needs a restart.
+  keyStore: node.pem
+  trustStore: ca.pem
+  # The certificate's subject, by which nodes recognise each other.
+  nodePrincipal: User:CN=kuorum-node
+
+auth:
+  # A Secret with the users of a new cluster. Naming it turns on logins and ACLs, and needs tls.secret.
+  secret: ""
+  usersFile: admin.scram
+  superUsers: User:admin
+
+# A Service for each broker, for clients outside Kubernetes.
+external:
+  # NodePort or LoadBalancer. If empty, there is no outside access.
+  type: ""
+  # The name that clients are told, in which {id} is the broker's id. For NodePort, it defaults to the machine's address.
+  host: ""
+  # The port of each load balancer.
+  port: 9094
+  # The node port of broker 1. The other brokers get the following ones.
+  firstNodePort: 31091
+  # The annotations of each Service, in which {id} is replaced too.
+  annotations: {}
+  # Allows outside access without auth.secret.
+  allowUnauthenticated: false
