@@ -77,6 +77,42 @@ demo: product ## kill a leader under 100,000 bank transfers, and count what was 
 	$(RELEASE_BUILD) --bin harness
 	@$(BIN_DIR)/harness demo
 
+# --- installing and packaging: FROM=directory takes finished programs instead of building them ------------------------
+
+PREFIX ?= /usr/local
+DIST_DIR ?= $(TARGET_DIR)/dist
+STATIC_TARGET ?= $(shell uname -m)-unknown-linux-gnu
+STATIC_BINS ?= $(addprefix --bin ,kuorum kuorum-server kuorum-broker kuorum-controller)
+STATIC := $(if $(FROM),,static)
+STATIC_DIR = $(or $(FROM),$(TARGET_DIR)/$(STATIC_TARGET)/release)
+
+.PHONY: install static dist image dist-check cargo-install-check image-check chart-check
+# Not every shell expands the tilde of PREFIX=~/.local.
+install: $(if $(FROM),,product) ## programs, completions and manual pages: PREFIX=/usr/local
+	@deploy/package/install.sh "$(or $(FROM),$(TARGET_DIR)/release)" "$(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))"
+
+# Naming the target keeps the flag away from procedural macros, which cannot be linked statically.
+static: ## the programs, optimised and without shared libraries
+	RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static" $(RELEASE_BUILD) --target $(STATIC_TARGET) $(STATIC_BINS)
+
+dist: $(STATIC) ## a static archive, a Debian package, a list of dependencies and checksums: DIST_DIR=target/dist
+	@deploy/package/dist.sh "$(STATIC_DIR)" "$(DIST_DIR)"
+
+image: $(STATIC) ## the images kuorum and kuorum-test: IMAGE=kuorum, BUILDER=docker, podman or buildah
+	@deploy/package/image.sh "$(STATIC_DIR)"
+
+dist-check: $(STATIC) ## the README's example, from the installed archive and package; needs root
+	@deploy/package/checks/installed.sh "$(STATIC_DIR)"
+
+cargo-install-check: ## the same after `cargo install` from a clone
+	@deploy/package/checks/installed.sh --cargo
+
+image-check: $(STATIC) ## the images under buildah, with the variables of the Compose files and of Testcontainers; needs root
+	@deploy/package/checks/run.sh images "$(STATIC_DIR)"
+
+chart-check: $(STATIC) ## the Helm chart against a real API server, with its pods under buildah; needs root
+	@deploy/package/checks/run.sh chart "$(STATIC_DIR)"
+
 # --- proofs -----------------------------------------------------------------------------------------------------------
 
 .PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-client bench-failover bench-security fuzz chaos chaos-smoke chaos-mutations chaos-build smoke-build

@@ -1,0 +1,139 @@
+"""Installs the Helm chart against a real API server, and runs its pods."""
+
+import os
+import subprocess
+from pathlib import Path
+
+import clients
+from containers import DEPLOY, build_images
+from control_plane import ControlPlane, Kubelet
+from network import GATEWAY, Network, main, require, run
+
+CHART = str(DEPLOY / "helm")
+BALANCED = "external.type=LoadBalancer,external.allowUnauthenticated=true"
+REFUSED = {
+    "broker.replicas=2": "lower it in config",
+    "broker.replica=4": "replica",
+    "controller.replicas=5": "must stay 3",
+    r"config.node\.id=7": "sets node.id itself",
+    "auth.secret=users": "needs tls.secret",
+    "external.type=NodePort": "would open the cluster",
+    BALANCED: "set external.host",
+}
+
+
+def helm(namespace: str, *options: str) -> list[str]:
+    return ["helm", "upgrade", "--install", "kuorum", CHART, f"--namespace={namespace}", *options]
+
+
+def create_namespace(name: str) -> None:
+    run("kubectl", "create", "namespace", name)
+    run("kubectl", "label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted")
+
+
+def create_secret(namespace: str, name: str, *files: str | Path) -> None:
+    sources = [f"--from-file={it}" for it in files]
+    run("kubectl", f"--namespace={namespace}", "create", "secret", "generic", name, *sources)
+
+
+def with_defaults(kubelet: Kubelet, _programs: Path) -> None:
+    run(*helm("open"))
+    kubelet.settle()
+    domain = "open.svc.cluster.local"
+    clients.commit_a_transaction({"bootstrap.servers": f"kuorum-bootstrap.{domain}:9092"})
+    admin = f"--admin=http://kuorum-admin.{domain}:9132"
+    kubelet.running["kuorum-broker-1"].execute("kuorum", "status", admin)
+    print("default values: six restricted pods start in parallel, and a transaction commits")
+
+    for values, advice in REFUSED.items():
+        done = subprocess.run(helm("open", f"--set={values}"), capture_output=True, text=True)
+        require(done.returncode != 0 and advice in done.stderr, f"{values} gave: {done.stderr}")
+    host = "--set-literal=external.host=kafka-{id}.example.com"
+    annotation = "--set-literal=external.annotations.name=kafka-{id}"
+    run(*helm("open", f"--set={BALANCED}", host, annotation, "--dry-run=server"))
+    print(f"{len(REFUSED)} sets of wrong values are refused")
+
+    run(*helm("open", "--set=broker.replicas=4"))
+    kubelet.settle()
+    require((len(kubelet.running), kubelet.restarts) == (7, 0), "a new broker restarted others")
+    print("a fourth broker joins, and no other restarts")
+
+
+def create_certificates(programs: Path, directory: Path, namespace: str) -> None:
+    """Runs the command of docs/kubernetes.md."""
+    pods = [f"broker-{n}" for n in (1, 2, 3)] + [f"controller-{n}" for n in (1001, 1002, 1003)]
+    names = [f"{pod}.kuorum-nodes" for pod in pods] + ["bootstrap", "admin"]
+    hosts = "+".join([f"kuorum-{name}.{namespace}.svc.cluster.local" for name in names] + [GATEWAY])
+    run(programs / "kuorum", "security", "init", f"--nodes=kuorum={hosts}", f"--dir={directory}")
+
+
+def secured(kubelet: Kubelet, programs: Path) -> None:
+    files = kubelet.work / "security"
+    create_certificates(programs, files, "secured")
+    create_secret("secured", "tls", files / "nodes/kuorum/node.pem", files / "ca.pem")
+    create_secret("secured", "users", files / "admin.scram")
+    values = "--set=tls.secret=tls,auth.secret=users,external.type=NodePort"
+    run(*helm("secured", values))
+    kubelet.settle()
+    lines = (files / "admin.librdkafka.properties").read_text().splitlines()
+    settings = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
+    settings["bootstrap.servers"] = f"{GATEWAY}:31091,{GATEWAY}:31092"
+    clients.commit_a_transaction(settings)
+    admin = "--admin=https://kuorum-admin.secured.svc.cluster.local:9132"
+    run(programs / "kuorum", "status", admin, f"--command-config={files}/admin.properties")
+    print("TLS, logins and node ports: a transaction commits from outside")
+
+    writer = clients.Writer(settings)
+    run(*helm("secured", values, r"--set-json=config.log\.retention\.ms=864000000"))
+
+    def before_stop(pod: str) -> None:
+        is_safe = "controller" in pod or writer.smallest_isr() == 3
+        require(is_safe, f"{pod} is stopped before the previous broker is in sync")
+
+    kubelet.settle(before_stop)
+    require(kubelet.restarts == 6, f"expected 6 restarts, but saw {kubelet.restarts}")
+    print(f"a rolling update of all six pods: none of {writer.verify()} writes failed or was lost")
+
+
+def smallest_with_tls(kubelet: Kubelet, programs: Path) -> None:
+    """Uses the entries of a Secret of type kubernetes.io/tls."""
+    files = kubelet.work / "security"
+    create_certificates(programs, files, "small")
+    store = files / "nodes/kuorum/node.pem"
+    run("openssl", "pkey", "-in", store, "-out", files / "tls.key")
+    run("openssl", "x509", "-in", store, "-out", files / "tls.crt")
+    create_secret("small", "tls", files / "tls.key", files / "tls.crt", f"ca.crt={files}/ca.pem")
+    values = "--set=tls.secret=tls,tls.keyStore=,tls.trustStore=ca.crt"
+    run(*helm("small", values, f"--values={CHART}/values-single.yaml"))
+    kubelet.settle()
+    clients.commit_a_transaction(
+        {
+            "bootstrap.servers": "kuorum-bootstrap.small.svc.cluster.local:9092",
+            "security.protocol": "SSL",
+            "ssl.ca.location": str(files / "ca.pem"),
+        }
+    )
+    print("one broker and one controller, with tls.key and tls.crt: a transaction commits")
+
+
+def check(programs: Path, work: Path, network: Network) -> None:
+    os.environ.update({f"HELM_{it}_HOME": f"{work}/helm" for it in ("CACHE", "CONFIG", "DATA")})
+    run("helm", "lint", "--strict", CHART)
+    version = run(programs / "kuorum", "--version").split()[1]
+    chart = run("helm", "show", "chart", CHART)
+    require(f"appVersion: {version}\n" in chart, f"set appVersion in Chart.yaml to {version}")
+    build_images(programs, work)
+    api = ControlPlane(work)
+    for namespace, part in (
+        ("open", with_defaults),
+        ("secured", secured),
+        ("small", smallest_with_tls),
+    ):
+        create_namespace(namespace)
+        kubelet = Kubelet(api, network, work, namespace)
+        part(kubelet, programs)
+        kubelet.stop()
+
+
+if __name__ == "__main__":
+    main(["helm", "kubectl", "kube-apiserver", "kube-controller-manager", "etcd", "openssl"], check)

@@ -1,0 +1,106 @@
+"""Builds the images, and runs them with buildah, each in a network namespace."""
+
+import json
+import os
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from network import Network, require, run, wait_for
+
+DEPLOY = Path(__file__).resolve().parents[2]
+IMAGE = "localhost/kuorum"
+
+
+def build_images(programs: Path, work: Path) -> None:
+    """Builds into a store under `work`, so that this machine's own images stay as they are."""
+    storage = work / "storage"
+    (work / "storage.conf").write_text(
+        f'[storage]\ndriver = "overlay"\ngraphroot = "{storage}"\nrunroot = "{storage}/run"\n'
+    )
+    os.environ.update(
+        CONTAINERS_STORAGE_CONF=str(work / "storage.conf"),
+        BUILDAH_ISOLATION="chroot",
+        BUILDER="buildah",
+        IMAGE=IMAGE,
+    )
+    print(run(DEPLOY / "package/image.sh", programs), end="")
+
+
+class Container:
+    def __init__(
+        self,
+        network: Network,
+        work: Path,
+        name: str,
+        variables: dict[str, str],
+        image: str = IMAGE,
+    ) -> None:
+        self.hostname = name.split(".")[0]
+        self.namespace, self.address = network.add_host(name)
+        self.log = work / f"{self.hostname}.log"
+        self.config: dict[str, Any] = json.loads(
+            run("buildah", "inspect", "--type", "image", image)
+        )["Docker"]["config"]
+        limit = "nofile=16384:16384"
+        self.id = run("buildah", "from", "--pull-never", "--ulimit", limit, image).strip()
+        self.root = Path(run("buildah", "mount", self.id).strip())
+        self.options = [f"--env={key}={value}" for key, value in variables.items()]
+
+    def mount(self, source: Path, target: str, mode: str = "rw") -> None:
+        """Mounts a directory. A new one gets the owner that it has in the image, as in Docker."""
+        if not source.exists():
+            source.mkdir()
+            owner = (self.root / target.lstrip("/")).stat()
+            os.chown(source, owner.st_uid, owner.st_gid)
+        self.options.append(f"--volume={source}:{target}:{mode}")
+
+    def command(self, arguments: Sequence[str]) -> list[str]:
+        enter = ["nsenter", f"--net=/run/netns/{self.namespace}"]
+        buildah = ["buildah", "run", "--network=host", f"--hostname={self.hostname}"]
+        return [*enter, *buildah, *self.options, self.id, "--", *arguments]
+
+    def start(self, arguments: Sequence[str] = ()) -> None:
+        command = self.command(arguments or self.config["Cmd"])
+        with self.log.open("a") as log:
+            self.process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+
+    def execute(self, *arguments: str) -> str:
+        return run(*self.command(arguments))
+
+    def require_running(self) -> None:
+        if self.process.poll() is not None:
+            require(False, f"{self.hostname} has ended:\n{self.log.read_text()[-2000:]}")
+
+    def is_healthy(self) -> bool:
+        """Runs the image's own health check."""
+        command = self.command(self.config["Healthcheck"]["Test"][1:])
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=60)
+        return done.returncode == 0
+
+    def wait_until_healthy(self) -> None:
+        def probe() -> bool:
+            self.require_running()
+            return self.is_healthy()
+
+        wait_for(f"the health check of {self.hostname}", probe)
+
+    def server(self) -> int:
+        """Returns the process id of the server."""
+
+        def find() -> int | None:
+            self.require_running()
+            for pid in run("ip", "netns", "pids", self.namespace).split():
+                if Path(f"/proc/{pid}/comm").read_text() == "kuorum-server\n":
+                    return int(pid)
+            return None
+
+        return wait_for(f"the server of {self.hostname}", find)
+
+    def stop(self, signal: int) -> int:
+        """Signals the server, and returns its exit code."""
+        os.kill(self.server(), signal)
+        return self.process.wait(60)

@@ -1,0 +1,85 @@
+#!/usr/bin/env bash
+# Installs Kuorum into a temporary directory, and runs the README's example there against `kuorum dev`.
+#
+#   deploy/package/checks/installed.sh PROGRAMS  from the archive and from the Debian package; needs root
+#   deploy/package/checks/installed.sh --cargo   with `cargo install` from a file:// clone of HEAD
+set -euo pipefail
+# shellcheck source=deploy/package/common.sh
+source "$(dirname "$0")/../common.sh"
+
+(($# == 1)) || die "usage: installed.sh PROGRAMS|--cargo"
+work=$(mktemp -d)
+node=
+trap '[[ -z $node ]] || kill "$node" || true; wait; rm -rf "$work"' EXIT
+
+# The lines of the README's first section that use a cluster, without repetitions.
+sed -n '/^## /,$p' "$checkout/README.md" | sed '2,${/^## /,$d}' |
+    awk '/^(kuorum|echo) / && !/^kuorum dev/ && !seen[$0]++' >"$work/example.sh"
+grep -q 'kuorum consume' "$work/example.sh" || die "the README's first section no longer has its example"
+
+run_example() { # what bin-directory
+    local alone=(env -i --chdir="$work" "HOME=$work" "TMPDIR=$work" "PATH=$2:/usr/bin:/bin") addresses
+    local deadline=$((SECONDS + 60))
+    : >"$work/addresses"
+    "${alone[@]}" kuorum dev --port 0 >"$work/addresses" 2>"$work/log" &
+    node=$!
+    until mapfile -t addresses < <(grep -E '^KUORUM_(BOOTSTRAP|ADMIN)=' "$work/addresses") && ((${#addresses[@]} == 2)); do
+        if ((SECONDS > deadline)) || [[ ! -e /proc/$node ]]; then die "$1: kuorum dev did not start: $(<"$work/log")"; fi
+        sleep 0.1
+    done
+    "${alone[@]}" "${addresses[@]}" timeout 120 bash -eo pipefail example.sh >"$work/output" 2>&1 ||
+        die "$1: the example failed: $(<"$work/output")"
+    grep -q '"amount": *50000' "$work/output" || die "$1: the record was not read back: $(<"$work/output")"
+    kill "$node"
+    wait "$node" || die "$1: kuorum dev did not exit with 0: $(<"$work/log")"
+    node=
+    echo "$1: the README's example runs"
+}
+
+if [[ $1 == --cargo ]]; then
+    git clone --quiet "file://$checkout" "$work/clone"
+    for crate in client/cli deploy/server; do
+        CARGO_TARGET_DIR=$work/target cargo install --locked --root "$work/cargo" --path "$work/clone/$crate"
+    done
+    rm -rf "$work/clone" "$work/target"
+    run_example "cargo install" "$work/cargo/bin"
+    exit
+fi
+
+((EUID == 0)) || die "run this as root, because the package creates a user in the temporary root"
+need man man-db
+"$checkout/deploy/package/dist.sh" "$1" "$work/dist"
+(cd "$work/dist" && sha256sum --check --quiet SHA256SUMS)
+
+mkdir "$work/archive"
+tar -xf "$work"/dist/*.tar.gz -C "$work/archive" --strip-components=1
+run_example archive "$work/archive/bin"
+for page in "$work"/archive/share/man/man1/*; do
+    warnings=$(man --warnings --local-file "$page" 2>&1 >/dev/null)
+    [[ -z $warnings ]] || die "$page: $warnings"
+done
+[[ $(MANPATH=$work/archive/share/man man kuorum-topics) == *--partitions* ]] || die "kuorum-topics(1) lacks its options"
+bash -n "$work/archive/share/bash-completion/completions/kuorum"
+
+# The package's scripts follow DPKG_ROOT, so this machine's users and units stay as they are.
+root=$work/root
+mkdir -p "$root"/{etc,var/lib/dpkg/updates}
+touch "$root"/etc/{passwd,group}
+printf 'Package: passwd\nStatus: install ok installed\nVersion: 1\nArchitecture: all\nMaintainer: -\nDescription: -\n' \
+    >"$root/var/lib/dpkg/status"
+mkdir "$root/var/lib/dpkg/info"
+touch "$root/var/lib/dpkg/info/passwd.list"
+in_root() { dpkg --root="$root" --log=/dev/null --force-script-chrootless "$@" >/dev/null; }
+in_root --install "$work"/dist/*.deb
+[[ $(stat -c %u "$root/var/lib/kuorum") == "$(grep ^kuorum: "$root/etc/passwd" | cut -d: -f3)" ]] ||
+    die "/var/lib/kuorum does not belong to the user kuorum"
+for unit in "$root"/lib/systemd/system/kuorum-{server,broker,controller}.service; do
+    [[ -x $root$(sed -n 's/^ExecStart=\([^ ]*\).*/\1/p' "$unit") ]] || die "$unit starts a program that is missing"
+done
+run_example package "$root/usr/bin"
+touch "$root/var/lib/kuorum/data" "$root/etc/kuorum/server.properties"
+in_root --install "$work"/dist/*.deb
+in_root --purge kuorum 2>/dev/null
+[[ ! -e $root/usr/bin/kuorum ]] || die "a purge left the programs"
+[[ -e $root/var/lib/kuorum/data && -e $root/etc/kuorum/server.properties ]] || die "a purge deleted data or settings"
+echo "package: installing it again and purging it keep the data and the settings"

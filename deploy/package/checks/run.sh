@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# Runs images.py or chart.py with the librdkafka of the conformance suite.
+#
+#   deploy/package/checks/run.sh images|chart PROGRAMS
+set -euo pipefail
+# shellcheck source=deploy/package/common.sh
+source "$(dirname "$0")/../common.sh"
+
+[[ $# == 2 && $1 =~ ^(images|chart)$ ]] || die "usage: run.sh images|chart PROGRAMS"
+need_programs "$2" kuorum kuorum-server
+"$checkout/chaos-tests/conformance/install.sh" librdkafka
+# The check has no network, so cargo must already have the crates that the image's list of dependencies names.
+list_dependencies >/dev/null
+exec env -u http_proxy -u https_proxy -u HTTP_PROXY -u HTTPS_PROXY -u KUORUM_PROFILE PYTHONDONTWRITEBYTECODE=1 \
+    "${CONFORMANCE_DIR:-$checkout/.conformance}/python/bin/python" "$checkout/deploy/package/checks/$1.py" "$2"
