@@ -417,6 +417,7 @@ pub(crate) fn change(topic: &str) -> PartitionChange {
         adding_replicas: None,
         removing_replicas: None,
         original_replicas: None,
+        balancer_goal: None,
         cause: String::new(),
     }
 }

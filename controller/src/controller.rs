@@ -20,6 +20,7 @@ use kuorum_transport::{Clock, Dialing, Ended, Supervisor, SystemNetwork, http, t
 
 use crate::active::Active;
 use crate::admin::{self, Admin};
+use crate::balancer;
 use crate::broker_client::BrokerClient;
 use crate::events;
 use crate::identity::{self, IdentityError, MetadataDir};
@@ -216,6 +217,10 @@ impl Controller {
             ticker::run(active.clone(), clock.clone(), rebalance),
         );
         supervisor.spawn_until_shutdown("broker probe", probe::run(active.clone(), clock.clone()));
+        supervisor.spawn_until_shutdown(
+            "balancer",
+            balancer::run(active.clone(), broker_client.clone(), clock.clone()),
+        );
         supervisor.spawn_until_shutdown(
             "partition report refresh",
             ticker::refresh_reports(active.clone(), quorum.clone(), broker_client, clock),

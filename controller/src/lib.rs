@@ -10,6 +10,7 @@ extern crate kuorum_mutations;
 
 pub mod active;
 pub mod admin;
+pub mod balancer;
 pub mod broker_client;
 pub mod controller;
 mod coordinator_topics;

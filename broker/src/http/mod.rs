@@ -11,6 +11,7 @@ mod in_sync;
 pub(crate) mod metrics;
 mod salvage;
 mod transaction_watch;
+mod usage;
 
 use std::sync::Arc;
 
@@ -97,6 +98,7 @@ fn router(services: &Arc<HttpServices>) -> Router {
         .route(PATH_AUDIT, get(audit))
         .route(PATH_SECURITY, get(security))
         .merge(salvage::routes())
+        .merge(usage::routes())
         .merge(group_watch::http::routes())
         .merge(transaction_watch::routes())
         .route_layer(nodes_only);

@@ -125,11 +125,13 @@ impl Hosted {
             let list = configs.and_then(|configs| configs.get(list));
             list.is_some_and(|list| reassignment::is_listed(list, self.index, me))
         };
-        let served = is_named(reassignment::LEADER_REPLICAS);
-        let fetched = !partition.isr.contains(&me) && is_named(reassignment::FOLLOWER_REPLICAS);
+        let arriving = partition.adding_replicas.contains(&me);
+        let by_balancer = image.balancer_goal(self.topic_id, self.index).is_some();
+        let served = by_balancer || is_named(reassignment::LEADER_REPLICAS);
+        let fetched = !partition.isr.contains(&me)
+            && (by_balancer && arriving || is_named(reassignment::FOLLOWER_REPLICAS));
         self.served_throttled.store(served, Ordering::Relaxed);
         self.fetched_throttled.store(fetched, Ordering::Relaxed);
-        let arriving = partition.adding_replicas.contains(&me);
         self.arriving.store(arriving, Ordering::Relaxed);
     }
 

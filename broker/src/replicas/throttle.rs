@@ -1,5 +1,5 @@
 //! Replication throttling for out-of-sync replicas (`*.replication.throttled.rate` and
-//! `.replicas`).
+//! `.replicas`), and for the balancer's moves.
 //!
 //! Bytes are charged after they are transferred, so a response is never cut short. Later transfers
 //! wait until the debt is repaid. Callers pass in the time.
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::control::balance;
 use kuorum_metadata::control::reassignment::{FOLLOWER_RATE, LEADER_RATE};
 use kuorum_protocol::{BrokerId, Monotonic};
 use parking_lot::Mutex;
@@ -29,8 +30,9 @@ pub struct Throttle {
 impl Throttle {
     /// Updates the rates from the broker's configs in the image.
     pub fn configure(&self, image: &MetadataImage, me: BrokerId) {
-        self.leader.set(image.broker_number(me, LEADER_RATE));
-        self.follower.set(image.broker_number(me, FOLLOWER_RATE));
+        self.leader.set(balance::throttle(image, me, LEADER_RATE));
+        self.follower
+            .set(balance::throttle(image, me, FOLLOWER_RATE));
     }
 }
 

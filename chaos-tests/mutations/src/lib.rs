@@ -92,6 +92,16 @@ pub enum Mutation {
     MoveCompletesTooSoon,
     /// Who leaves with a move does so under the leader epoch that counted on it.
     MoveKeepsLeaderEpoch,
+    /// The balancer replaces a broker's replicas as soon as it is out.
+    BalancerDoesNotWait,
+    /// The balancer starts moves although a third or more of the brokers are out.
+    BalancerIgnoresMassOutage,
+    /// The balancer moves replicas to and from brokers that are drained for maintenance.
+    BalancerIgnoresDraining,
+    /// The balancer replaces a reassignment that an operator started.
+    BalancerTakesOperatorMoves,
+    /// The balancer moves partitions that have no leader to copy from.
+    BalancerMovesLeaderless,
     /// What an unclean election makes a replica cut off is gone.
     CutWithoutSalvage,
     /// A replica that leaves with a move is deleted, whatever it alone may have.
@@ -192,6 +202,11 @@ impl Mutation {
         Self::CutStopsAtLogStart,
         Self::MoveCompletesTooSoon,
         Self::MoveKeepsLeaderEpoch,
+        Self::BalancerDoesNotWait,
+        Self::BalancerIgnoresMassOutage,
+        Self::BalancerIgnoresDraining,
+        Self::BalancerTakesOperatorMoves,
+        Self::BalancerMovesLeaderless,
         Self::CutWithoutSalvage,
         Self::DeletedWithoutSalvage,
         Self::UnknownLogsDeleted,

@@ -1,7 +1,7 @@
 //! `kuorum brokers`: lists, describes, drains and unregisters brokers.
 //!
 //! Invariant: draining only moves leadership within the ISR, and lasts until the broker is
-//! undrained. A broker is unregistered only on request.
+//! undrained. A broker is unregistered only on request, or after its decommission.
 
 use clap::Subcommand;
 use kuorum_admin_api::{Broker, BrokerState};
@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::Global;
 use crate::admin::Admin;
+use crate::decommission::Decommission;
 use crate::failure::Failure;
 use crate::output::{Output, confirm, counted, json, note, or_dash, print_line, table};
 use crate::time;
@@ -34,6 +35,8 @@ pub(crate) enum Brokers {
         /// The broker id
         id: i32,
     },
+    /// Move all replicas off a broker for good, whether it runs or not
+    Decommission(Decommission),
     /// Unregister a stopped broker that holds no replicas
     Unregister {
         /// The broker id
@@ -64,6 +67,7 @@ impl Brokers {
             }
             Self::Drain { id } => set_draining(&admin, global, id, "drain").await,
             Self::Undrain { id } => set_draining(&admin, global, id, "undrain").await,
+            Self::Decommission(command) => Box::pin(command.run(global)).await,
             Self::Unregister { id, yes } => {
                 confirm(
                     &format!("The cluster will forget broker {id}, until it registers again."),
@@ -146,6 +150,7 @@ fn state(broker: &Broker) -> String {
     };
     match broker.silent_ms {
         Some(ms) => format!("silent for {}", time::span(ms)),
+        None if broker.decommissioning => format!("{state}, decommissioning"),
         None => state.to_owned(),
     }
 }

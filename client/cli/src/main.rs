@@ -7,12 +7,14 @@
 mod acls;
 mod admin;
 mod assignments;
+mod balancer;
 mod bench;
 mod brokers;
 mod command_config;
 mod completion;
 mod configs;
 mod consume;
+mod decommission;
 mod dev;
 mod doctor;
 mod dump_log;
@@ -213,6 +215,8 @@ enum Command {
     /// Move replicas to other brokers: plan, run, list, cancel
     #[command(subcommand)]
     Reassignments(reassignments::Reassignments),
+    /// Show the moves that heal and balance the cluster, and what blocks them
+    Balancer(balancer::Balancer),
     /// List or follow cluster events
     Events(events::Events),
     /// Show, export, replay and delete records truncated after an unclean election
@@ -360,6 +364,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Features(command) => command.run(&global).await,
         Command::ElectLeaders(command) => command.run(&global).await,
         Command::Reassignments(command) => Box::pin(command.run(&global)).await,
+        Command::Balancer(command) => command.run(&global).await,
         Command::Events(command) => Box::pin(command.run(&global)).await,
         Command::Salvage(command) => Box::pin(command.run(&global)).await,
         Command::Status(command) => command.run(&global).await,

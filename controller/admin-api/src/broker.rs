@@ -16,6 +16,9 @@ pub struct Broker {
     /// /brokers/{id}/undrain`.
     #[serde(default)]
     pub draining: bool,
+    /// Whether the broker is being emptied for good (`POST /brokers/{id}/decommission`).
+    #[serde(default)]
+    pub decommissioning: bool,
     /// The metadata log offset of the broker's registration (KIP-631).
     pub broker_epoch: i64,
     /// Identifies this run of the broker process.

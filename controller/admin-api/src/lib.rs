@@ -6,6 +6,7 @@
 
 mod acl;
 mod audit;
+mod balancer;
 mod broker;
 mod cluster;
 mod config;
@@ -31,6 +32,10 @@ pub use acl::{
     Acl, AclChanges, AclCheck, AclDecision, AclFilter, AclQuery, CreateAcls, DeleteAcls,
 };
 pub use audit::{AuditEntry, AuditReport};
+pub use balancer::{
+    Balancer, BalancerBlocker, BalancerBroker, BalancerMode, BalancerMove, BalancerQuery,
+    Decommission, DecommissionState,
+};
 pub use broker::{Broker, BrokerState, ListenerAddress};
 pub use cluster::{Health, HealthNote, HealthReason};
 pub use config::{ConfigEntry, ConfigPatch, ConfigSource};

@@ -23,6 +23,7 @@ mod refusal;
 pub mod rpc;
 pub mod snapshot;
 mod timings;
+pub mod usage;
 
 pub use kuorum_mutations as mutation;
 

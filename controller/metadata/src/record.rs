@@ -124,6 +124,12 @@ pub enum MetadataRecord {
     /// Starts or stops draining leadership from a broker. The state persists across broker
     /// restarts.
     BrokerDrain { broker_id: BrokerId, draining: bool },
+    /// Starts or cancels a broker's decommission, which persists across its restarts. Needs
+    /// `kuorum.version` 3.
+    BrokerDecommission {
+        broker_id: BrokerId,
+        decommissioning: bool,
+    },
     /// A topic is created; its partitions follow in the same batch.
     Topic { name: String, topic_id: TopicId },
     /// Deletes a topic and all its partitions. In a snapshot, this record only preserves the id of
@@ -674,6 +680,10 @@ pub struct PartitionChange {
     pub removing_replicas: Option<Vec<BrokerId>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original_replicas: Option<Vec<BrokerId>>,
+    /// Marks the reassignment that this change starts as the balancer's own. Any other change of
+    /// `adding_replicas` removes the mark. Needs `kuorum.version` 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balancer_goal: Option<BalancerGoal>,
     /// The human-readable reason shown in events, such as `broker fenced` or `preferred election`.
     #[serde(default)]
     pub cause: String,
@@ -704,7 +714,35 @@ impl PartitionChange {
             adding_replicas: None,
             removing_replicas: None,
             original_replicas: None,
+            balancer_goal: None,
             cause: cause.into(),
+        }
+    }
+}
+
+/// Why the balancer moves a replica. The first two are equally urgent, and the others follow in
+/// this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BalancerGoal {
+    Decommission,
+    Heal,
+    Disk,
+    Rack,
+    Replicas,
+    Leaders,
+}
+
+impl BalancerGoal {
+    /// Describes the goal for events.
+    pub fn purpose(self) -> &'static str {
+        match self {
+            Self::Decommission => "emptying a decommissioned broker",
+            Self::Heal => "replacing a lost replica",
+            Self::Disk => "relieving a full disk",
+            Self::Rack => "spreading replicas over racks",
+            Self::Replicas => "evening out replica counts",
+            Self::Leaders => "evening out preferred leaders",
         }
     }
 }

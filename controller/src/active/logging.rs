@@ -32,6 +32,12 @@ pub(super) fn log_records(
                 broker_id,
                 draining,
             } => tracing::info!(%controller_epoch, broker = %broker_id, draining, "broker drained"),
+            MetadataRecord::BrokerDecommission {
+                broker_id,
+                decommissioning,
+            } => tracing::info!(
+                %controller_epoch, broker = %broker_id, decommissioning, "broker's decommission changed"
+            ),
             MetadataRecord::Topic { name, topic_id } => {
                 tracing::info!(%controller_epoch, topic = name, %topic_id, "topic created");
             }

@@ -5,6 +5,7 @@
 //! those not committed yet. Nothing is decided before this controller's own `ControllerEpoch`
 //! record is applied. On loss of leadership, all pending requests fail with NOT_CONTROLLER.
 
+mod balancer;
 mod brokers;
 mod commands;
 mod logging;
@@ -253,6 +254,7 @@ impl Active {
                 projected: MetadataImage::clone(&image),
                 heartbeats,
                 mutation_quotas: Default::default(),
+                standings: Default::default(),
                 in_flight: VecDeque::new(),
                 queued: VecDeque::new(),
                 next_offset: offset + 1,

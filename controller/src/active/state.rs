@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use kuorum_metadata::control::Heartbeats;
+use kuorum_metadata::control::balance::Standings;
 use kuorum_metadata::control::mutation_quota::MutationQuotas;
 use kuorum_metadata::{MetadataDelta, MetadataImage, MetadataRecord};
 use kuorum_protocol::{ControllerEpoch, Monotonic, Timestamp};
@@ -26,6 +27,7 @@ pub(super) struct ActiveState {
     pub projected: MetadataImage,
     pub heartbeats: Heartbeats,
     pub mutation_quotas: MutationQuotas,
+    pub standings: Standings,
     /// Entries that have been proposed, oldest first.
     pub in_flight: VecDeque<PendingEntry>,
     /// Entries waiting to be proposed.

@@ -159,6 +159,7 @@ fn view(
         state: state(broker),
         silent_ms: silence.map(|silence| silence.as_millis() as u64),
         draining: broker.draining,
+        decommissioning: broker.decommissioning,
         broker_epoch: broker.epoch.0,
         incarnation_id: broker.incarnation_id.to_string(),
         rack: broker.rack.clone(),

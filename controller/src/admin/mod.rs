@@ -8,6 +8,7 @@
 mod access;
 mod acls;
 mod audit;
+mod balancer;
 mod brokers;
 mod configs;
 mod context;
@@ -181,6 +182,10 @@ paths! {
     delete "/brokers/{id}" brokers::unregister, Cluster(Alter);
     post "/brokers/{id}/drain" brokers::drain, Cluster(Alter);
     post "/brokers/{id}/undrain" brokers::undrain, Cluster(Alter);
+    get "/brokers/{id}/decommission" balancer::progress, Cluster(Describe);
+    post "/brokers/{id}/decommission" balancer::decommission, Cluster(Alter);
+    delete "/brokers/{id}/decommission" balancer::cancel, Cluster(Alter);
+    get "/balancer" balancer::get, Cluster(Describe);
     get "/topics" topics::list, Filtered("DESCRIBE on the topic");
     post "/topics" topics::create, InBody("CREATE on the cluster or the topic");
     get "/topics/{topic}" topics::get, Topic(Describe);

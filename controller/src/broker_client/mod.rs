@@ -12,6 +12,7 @@ mod salvage;
 mod security;
 mod strays;
 mod transactions;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -76,6 +77,7 @@ pub struct BrokerClient {
     client: Client,
     clock: Clock,
     cache: Arc<Mutex<ReportCache>>,
+    usage: Arc<Mutex<Option<usage::CachedUsage>>>,
 }
 
 impl BrokerClient {
@@ -85,6 +87,7 @@ impl BrokerClient {
             client,
             clock,
             cache: Arc::default(),
+            usage: Arc::default(),
         }
     }
 

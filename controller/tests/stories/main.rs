@@ -4,6 +4,7 @@
 
 mod access;
 mod admin;
+mod balancer;
 mod elections;
 mod events;
 mod failover;

@@ -4,7 +4,7 @@
 //! the table in `topic.rs`. One is declared here only if its unit, range or default differs from
 //! that of its topic setting.
 
-use super::key::Kind::{Boolean, Short};
+use super::key::Kind::{Boolean, Choice, Short};
 use super::key::{ConfigKey, LONG_MAX, int, long};
 use super::table::keys;
 
@@ -31,6 +31,15 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
         "The replication factor of `__transaction_state`.";
     "transaction.state.log.min.isr", int(1), "2", "The `min.insync.replicas` of `__transaction_state`.";
     "transaction.state.log.segment.bytes", int(14), "104857600", "The segment size of `__transaction_state`.";
+
+    "balancer.mode", Choice(&["off", "heal", "balance"]), "heal",
+        "With `heal`, the replicas of lost brokers and log directories are made anew elsewhere. `balance` also \
+         evens out disks, racks, replicas and preferred leaders. Upgraded clusters start with `off`. Kuorum only.";
+    "balancer.replace.after.ms", long(1), "900000",
+        "How long a broker or log directory must be out before its replicas are replaced. Kuorum only.";
+    "balancer.throttled.rate", long(1), "52428800",
+        "The bytes per second that a broker sends, and that it fetches, for the balancer's moves, unless the \
+         `replication.throttled.rate` settings are set. Kuorum only.";
 
     "leader.replication.throttled.rate", long(0), LONG_MAX,
         "The bytes per second that a broker sends to out-of-sync replicas listed in \

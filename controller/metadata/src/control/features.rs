@@ -12,7 +12,7 @@ use super::{Decision, Refusal};
 use crate::image::{
     KUORUM_VERSION, METADATA_VERSION, MetadataImage, OPERATIONS_LEVEL, TRANSACTION_VERSION,
 };
-use crate::record::MetadataRecord;
+use crate::record::{ConfigResource, MetadataRecord};
 
 /// A feature and the range of levels this build supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,11 +135,38 @@ pub fn update(image: &MetadataImage, request: &UpdateFeatures) -> Decision<Outco
     match changes {
         Err(refusal) => Decision::unchanged(refusal.into()),
         Ok(_) if request.validate_only => Decision::unchanged(Outcome::ok()),
-        Ok(changes) => Decision {
-            records: changes.into_iter().flatten().collect(),
-            response: Outcome::ok(),
-        },
+        Ok(changes) => {
+            let mut records: Vec<MetadataRecord> = changes.into_iter().flatten().collect();
+            records.extend(keep_balancer_off(image, &records));
+            Decision {
+                records,
+                response: Outcome::ok(),
+            }
+        }
     }
+}
+
+/// Returns the record that keeps the balancer off if `records` raise the feature level that enables
+/// it, so that an upgrade moves no data by itself. A mode that the operator has set is kept.
+fn keep_balancer_off(image: &MetadataImage, records: &[MetadataRecord]) -> Option<MetadataRecord> {
+    const MODE: &str = "balancer.mode";
+    let enables = records.iter().any(|record| {
+        matches!(record, MetadataRecord::FeatureLevel { name, level }
+            if name == KUORUM_VERSION && *level >= OPERATIONS_LEVEL)
+    });
+    let is_set = [
+        ConfigResource::ClusterDefault,
+        ConfigResource::ControllerFile,
+    ]
+    .iter()
+    .filter_map(|resource| image.configs_of(resource))
+    .any(|values| values.contains_key(MODE));
+    let was_enabled = image.feature(KUORUM_VERSION) >= OPERATIONS_LEVEL;
+    (enables && !was_enabled && !is_set).then(|| MetadataRecord::Config {
+        resource: ConfigResource::ClusterDefault,
+        name: MODE.to_owned(),
+        value: Some("off".to_owned()),
+    })
 }
 
 /// Validates an update and returns its record, or `None` if the feature is already at that level.

@@ -5,6 +5,7 @@
 //! such as the heartbeat tracker. A response may be sent only after its records are applied.
 
 pub mod activation;
+pub mod balance;
 pub mod brokers;
 pub mod configs;
 pub mod election;

@@ -2,8 +2,9 @@
 //!
 //! Invariant: placement is deterministic given the image and the seed. Replicas of a partition
 //! never share a broker, and share a rack only if there are more replicas than racks. Brokers that
-//! are fenced or shutting down are a last resort and never lead. No broker exceeds its reported
-//! replica limit, except for coordinator topics, which consumer groups cannot work without.
+//! are fenced or shutting down are a last resort and never lead, and decommissioned ones are left
+//! out. No broker exceeds its reported replica limit, except for coordinator topics, which consumer
+//! groups cannot work without.
 
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
@@ -69,6 +70,7 @@ impl Placer {
     pub fn new(image: &MetadataImage, random: &mut Random) -> Self {
         let mut brokers: Vec<Candidate> = image
             .brokers()
+            .filter(|broker| !broker.decommissioning)
             .map(|broker| {
                 let load = image.load(broker.id);
                 Candidate {

@@ -138,6 +138,15 @@ fn check_target(
     if let Some(unknown) = target.iter().find(|id| image.broker(**id).is_none()) {
         return refuse(format!("replicas: broker {unknown} is not registered"));
     }
+    let is_leaving = |id: &&BrokerId| {
+        let broker = image.broker(**id);
+        broker.is_some_and(|broker| broker.decommissioning) && !partition.replicas.contains(id)
+    };
+    if let Some(leaving) = target.iter().find(is_leaving) {
+        return refuse(format!(
+            "replicas: broker {leaving} is being decommissioned"
+        ));
+    }
     let factor = originals(partition).len();
     let under_way = partition.is_reassigning() && partition.target_replicas() == target;
     if !allow_replication_factor_change && target.len() != factor && !under_way {
@@ -159,7 +168,7 @@ fn check_target(
 /// If the ongoing reassignment added replicas that the new target omits, they go into
 /// `removing_replicas` instead of being dropped at once. One of them may be the only replica that
 /// has all committed records.
-fn begin(
+pub(super) fn begin(
     image: &MetadataImage,
     topic: &TopicImage,
     index: PartitionIndex,

@@ -189,6 +189,7 @@ impl Derivation {
             MetadataRecord::RegisterBroker(_)
             | MetadataRecord::UnregisterBroker { .. }
             | MetadataRecord::BrokerRegistrationChange { .. }
+            | MetadataRecord::BrokerDecommission { .. }
             | MetadataRecord::BrokerDrain { .. } => self.broker(record),
             MetadataRecord::SalvageReplay {
                 item,
@@ -457,6 +458,19 @@ impl Derivation {
                     let broker_epoch = *broker_epoch;
                     let what = EventKind::BrokerUnregistered { broker_epoch };
                     push(*broker_id, "broker unregistered", what);
+                }
+            }
+            MetadataRecord::BrokerDecommission {
+                broker_id,
+                decommissioning,
+            } => {
+                let known = self.image.broker(*broker_id);
+                if known.is_some_and(|known| known.decommissioning != *decommissioning) {
+                    let what = match decommissioning {
+                        true => EventKind::DecommissionStarted,
+                        false => EventKind::DecommissionCancelled,
+                    };
+                    push(*broker_id, "requested by an operator", what);
                 }
             }
             MetadataRecord::BrokerDrain {

@@ -44,6 +44,8 @@ impl EventKind {
             Self::ControlledShutdownStarted { .. } => write!(f, "hands over its leaderships"),
             Self::DrainStarted => write!(f, "is drained of leadership"),
             Self::DrainEnded => write!(f, "may lead again"),
+            Self::DecommissionStarted => write!(f, "is being decommissioned"),
+            Self::DecommissionCancelled => write!(f, "is no longer being decommissioned"),
             Self::LogDirectoriesOffline {
                 offline, online, ..
             } => write!(

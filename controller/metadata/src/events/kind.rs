@@ -51,6 +51,10 @@ pub enum EventKind {
     DrainStarted,
     /// Draining ended, so the broker may lead again.
     DrainEnded,
+    /// An operator asked for all replicas to be moved off the broker.
+    DecommissionStarted,
+    /// The broker may keep and take replicas again.
+    DecommissionCancelled,
     /// Log directories of a broker have failed.
     LogDirectoriesOffline {
         broker_epoch: BrokerEpoch,
@@ -256,7 +260,7 @@ pub struct IsrChange {
 
 impl EventKind {
     /// The names of all event kinds, as they appear in the JSON field `type`.
-    pub const NAMES: [&str; 41] = [
+    pub const NAMES: [&str; 43] = [
         "controller_changed",
         "feature_finalized",
         "broker_registered",
@@ -266,6 +270,8 @@ impl EventKind {
         "controlled_shutdown_started",
         "drain_started",
         "drain_ended",
+        "decommission_started",
+        "decommission_cancelled",
         "log_directories_offline",
         "topic_created",
         "topic_deleted",
@@ -312,6 +318,8 @@ impl EventKind {
             Self::ControlledShutdownStarted { .. } => "controlled_shutdown_started",
             Self::DrainStarted => "drain_started",
             Self::DrainEnded => "drain_ended",
+            Self::DecommissionStarted => "decommission_started",
+            Self::DecommissionCancelled => "decommission_cancelled",
             Self::LogDirectoriesOffline { .. } => "log_directories_offline",
             Self::TopicCreated { .. } => "topic_created",
             Self::TopicDeleted { .. } => "topic_deleted",

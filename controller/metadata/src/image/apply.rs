@@ -133,6 +133,15 @@ impl MetadataImage {
                     delta.brokers_changed.insert(*broker_id);
                 }
             }
+            MetadataRecord::BrokerDecommission {
+                broker_id,
+                decommissioning,
+            } => {
+                if let Some(broker) = self.brokers.get_mut(broker_id) {
+                    Arc::make_mut(broker).decommissioning = *decommissioning;
+                    delta.brokers_changed.insert(*broker_id);
+                }
+            }
             MetadataRecord::Topic { name, topic_id } => {
                 let topic = TopicImage {
                     name: name.clone(),
@@ -156,8 +165,9 @@ impl MetadataImage {
                 if self.configs.remove(&resource).is_some() {
                     delta.configs_changed.insert(resource);
                 }
-                for partition in topic.partitions.values() {
+                for (index, partition) in &topic.partitions {
                     self.remove_load(&partition.replicas);
+                    self.balancer_moves.remove(&(*topic_id, *index));
                 }
                 self.forget_replays_into(*topic_id);
                 delta.forget_topic(*topic_id, topic);
@@ -172,6 +182,8 @@ impl MetadataImage {
                     .insert(partition.partition, image);
                 if let Some(before) = before {
                     self.remove_load(&before.replicas);
+                    self.balancer_moves
+                        .remove(&(partition.topic_id, partition.partition));
                 }
                 self.add_load(&partition.replicas);
                 let key = (partition.topic_id, partition.partition);
@@ -192,11 +204,17 @@ impl MetadataImage {
                 let partition = Arc::make_mut(partition);
                 let before = (change.replicas.as_ref()).map(|_| partition.replicas.clone());
                 partition.change(change);
+                let goal = change.balancer_goal.filter(|_| partition.is_reassigning());
                 if let (Some(before), Some(replicas)) = (before, &change.replicas) {
                     self.remove_load(&before);
                     self.add_load(replicas);
                 }
                 let key = (change.topic_id, change.partition);
+                if let Some(goal) = goal {
+                    self.balancer_moves.insert(key, goal);
+                } else if change.adding_replicas.is_some() {
+                    self.balancer_moves.remove(&key);
+                }
                 delta.partitions_changed.insert(key);
                 if change.leader.is_some() || change.leader_epoch.is_some() {
                     delta.leader_causes.insert(key, change.cause.clone());
@@ -373,6 +391,10 @@ impl MetadataImage {
                 .brokers
                 .get(&register.broker_id)
                 .is_some_and(|before| before.draining),
+            decommissioning: self
+                .brokers
+                .get(&register.broker_id)
+                .is_some_and(|before| before.decommissioning),
             version: register.version.clone(),
             last_report: register.last_report,
             replica_limit: register.replica_limit,

@@ -28,7 +28,8 @@ pub use quotas::{ClientQuota, Quotas};
 
 use crate::log_state::LogState;
 use crate::record::{
-    CLUSTER_METADATA, ConfigResource, LeaderRecoveryState, Listener, QUORUM_ID, SalvageHistory,
+    BalancerGoal, CLUSTER_METADATA, ConfigResource, LeaderRecoveryState, Listener, QUORUM_ID,
+    SalvageHistory,
 };
 
 /// The feature whose level says which record types may be written.
@@ -57,6 +58,8 @@ pub struct MetadataImage {
     /// Replica counts per broker, derived from `topics`. Brokers without replicas have no entry.
     pub(crate) loads: OrdMap<BrokerId, BrokerLoad>,
     pub(crate) topic_ids: OrdMap<String, TopicId>,
+    /// The running reassignments that the balancer started.
+    pub(crate) balancer_moves: OrdMap<(TopicId, PartitionIndex), BalancerGoal>,
     /// The most recently deleted topics, oldest first.
     pub(crate) deleted_topics: Vector<TopicId>,
     pub(crate) configs: OrdMap<ConfigResource, OrdMap<String, String>>,
@@ -90,6 +93,8 @@ pub struct BrokerImage {
     /// Whether leadership is being drained from this broker. Persists across restarts until the
     /// broker is undrained.
     pub draining: bool,
+    /// Whether the broker is being emptied for good. It gets no new replicas, also after a restart.
+    pub decommissioning: bool,
     pub version: String,
     /// The sequence number of the last [`crate::record::BrokerEvent`] that this broker process
     /// reported, or 0 if it has reported none.
@@ -192,6 +197,7 @@ impl Default for MetadataImage {
             topics: OrdMap::new(),
             loads: OrdMap::new(),
             topic_ids: OrdMap::new(),
+            balancer_moves: OrdMap::new(),
             deleted_topics: Vector::new(),
             configs: OrdMap::new(),
             producer_ids: None,
@@ -312,6 +318,17 @@ impl MetadataImage {
                 .iter()
                 .map(move |(index, partition)| (topic, *index, partition))
         })
+    }
+
+    /// The running reassignments that the balancer started, with their goals.
+    pub fn balancer_moves(&self) -> impl Iterator<Item = (TopicId, PartitionIndex, BalancerGoal)> {
+        let moves = self.balancer_moves.iter();
+        moves.map(|((topic_id, index), goal)| (*topic_id, *index, *goal))
+    }
+
+    /// The goal of a partition's running reassignment, if the balancer started it.
+    pub fn balancer_goal(&self, id: TopicId, index: PartitionIndex) -> Option<BalancerGoal> {
+        self.balancer_moves.get(&(id, index)).copied()
     }
 
     /// Returns a replica's log state according to the metadata, including offline directories.

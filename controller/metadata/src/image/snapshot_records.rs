@@ -11,7 +11,9 @@ use kuorum_security::ScramMechanism;
 
 use super::{BrokerImage, MetadataImage, PartitionImage};
 use crate::delta::MetadataDelta;
-use crate::record::{MetadataRecord, PartitionRecord, RegisterBroker, UserCredential};
+use crate::record::{
+    MetadataRecord, PartitionChange, PartitionRecord, RegisterBroker, UserCredential,
+};
 
 impl MetadataImage {
     /// Returns the records that rebuild this image from an empty one.
@@ -37,6 +39,12 @@ impl MetadataImage {
                     draining: true,
                 });
             }
+            if broker.decommissioning {
+                records.push(MetadataRecord::BrokerDecommission {
+                    broker_id: broker.id,
+                    decommissioning: true,
+                });
+            }
         }
         for topic_id in self.deleted_topics.iter().copied() {
             records.push(MetadataRecord::RemoveTopic { topic_id });
@@ -50,6 +58,12 @@ impl MetadataImage {
                 records.push(MetadataRecord::Partition(
                     partition.to_record(*topic_id, *index),
                 ));
+                if let Some(goal) = self.balancer_goal(*topic_id, *index) {
+                    records.push(MetadataRecord::PartitionChange(PartitionChange {
+                        balancer_goal: Some(goal),
+                        ..PartitionChange::of(*topic_id, *index, partition.partition_epoch, "")
+                    }));
+                }
             }
         }
         for (resource, values) in &self.configs {

@@ -5,6 +5,8 @@
 //! a new field needs a default. Groups, transactions, producers and salvaged items are returned in
 //! the JSON of the admin API.
 
+use std::collections::BTreeMap;
+
 use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +20,8 @@ pub const PATH_LISTENERS: &str = "/internal/v1/listeners";
 pub const PATH_SECURITY: &str = "/internal/v1/security";
 /// GET → an array of [`StrayLog`]: logs that the broker no longer uses but has kept on disk.
 pub const PATH_STRAYS: &str = "/internal/v1/strays";
+/// GET → [`UsageReport`].
+pub const PATH_USAGE: &str = "/internal/v1/usage";
 /// `GET`: the recent failed logins and denied requests, as a list of audit records.
 pub const PATH_AUDIT: &str = "/internal/v1/audit";
 /// POST, from group coordinators: looks up offsets and unread records in partitions.
@@ -181,6 +185,54 @@ pub struct StrayLog {
     pub path: String,
     /// `None` if the log does not say which topic it belongs to.
     pub topic_id: Option<TopicId>,
+}
+
+/// The sizes of a broker's replicas, and the space on its disks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageReport {
+    /// `None` if no file system reports its size.
+    pub disk: Option<DiskUsage>,
+    /// Whether one of the configured log directories is offline.
+    pub some_offline: bool,
+    /// The bytes of each replica, by topic.
+    pub replicas: BTreeMap<TopicId, Vec<(PartitionIndex, u64)>>,
+}
+
+/// The space on the file systems that hold a broker's online log directories, added up. It includes
+/// other programs' files, and leaves out blocks that are reserved for root.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskUsage {
+    pub used_bytes: u64,
+    pub available_bytes: u64,
+}
+
+impl DiskUsage {
+    /// Whether more than `percent` of the space is used.
+    pub fn exceeds(self, percent: u64) -> bool {
+        let (used, available) = (
+            u128::from(self.used_bytes),
+            u128::from(self.available_bytes),
+        );
+        used * 100 > (used + available) * u128::from(percent)
+    }
+
+    /// The usage after `bytes` more are written.
+    #[must_use]
+    pub fn plus(self, bytes: u64) -> Self {
+        Self {
+            used_bytes: self.used_bytes.saturating_add(bytes),
+            available_bytes: self.available_bytes.saturating_sub(bytes),
+        }
+    }
+
+    /// The usage after `bytes` are deleted.
+    #[must_use]
+    pub fn minus(self, bytes: u64) -> Self {
+        Self {
+            used_bytes: self.used_bytes.saturating_sub(bytes),
+            available_bytes: self.available_bytes.saturating_add(bytes),
+        }
+    }
 }
 
 /// Selects a page of groups or transactional ids, sorted by name.

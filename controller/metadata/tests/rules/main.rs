@@ -51,6 +51,7 @@
 )]
 
 mod acls;
+mod balance;
 mod brokers;
 mod committed;
 mod config_security;

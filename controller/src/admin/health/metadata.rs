@@ -21,13 +21,16 @@ pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
             "start a broker; if one runs, its log says why it is not admitted",
         ));
     }
-    let fenced = image.brokers().filter(|broker| broker.fenced);
+    // A broker that has been decommissioned and emptied is meant to be switched off.
+    let fenced = image.brokers().filter(|broker| {
+        broker.fenced && !(broker.decommissioning && image.load(broker.id).replicas == 0)
+    });
     reasons.push(reason(
         "FENCED_BROKERS",
         fenced.map(|broker| format!("broker-{}", broker.id)),
         "a broker is stopped, cut off, or not caught up yet",
         "start it again, or restore its network; its log says why it is not admitted. If it is \
-         gone for good, move its replicas to other brokers, then `kuorum brokers unregister`",
+         gone for good, `kuorum brokers decommission` moves its replicas away and unregisters it",
     ));
     reasons.push(reason(
         "OFFLINE_LOG_DIRECTORIES",

@@ -4,6 +4,7 @@
 //! make the cluster unhealthy. A standby controller that cannot reach the active one reports that
 //! itself.
 
+mod balancer;
 mod metadata;
 mod notes;
 mod orphans;
@@ -36,13 +37,14 @@ use super::extract::{NoParameters, Query};
 pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> Json<Health> {
     let mut reasons = Vec::new();
     let image = admin.quorum.image();
-    let (voters, (orphaned, unidentified), stuck, hanging, full_listeners, security) = tokio::join!(
+    let (voters, (orphaned, unidentified), stuck, hanging, full_listeners, security, balancer) = tokio::join!(
         voters::check(&admin),
         orphans::check(&admin, &image),
         stuck_groups(&admin, &image),
         hanging(&admin, &image),
         admin.broker_client.full_listeners(&image, SAMPLE),
-        security::check(&admin, &image)
+        security::check(&admin, &image),
+        balancer::notes(&admin, &image)
     );
     let silent = voters.iter().filter(|voter| !voter.responds());
     reasons.extend(quorum_reasons(
@@ -67,6 +69,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
     ));
     notes.extend(voters::notes(&admin.quorum.status()));
     notes.extend(security);
+    notes.extend(balancer);
     notes.extend(unidentified);
     notes.extend(stuck_groups_note(stuck));
     Json(Health {

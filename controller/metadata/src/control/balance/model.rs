@@ -1,0 +1,384 @@
+//! The cluster as the planner sees it: as if all running and planned moves had finished.
+//!
+//! Brokers and partitions are known by their positions in [`Model::nodes`] and [`Model::parts`].
+//! This module enforces the limits on disk space, replicas and concurrent moves for every goal.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
+
+use super::blocker::{Blocker, Obstacle};
+use super::settings::Settings;
+use super::standings::{Pressure, Standing, Standings};
+use super::{
+    BalancerGoal, HEALING_LIMIT, MAX_MOVES, MAX_MOVES_PER_BROKER, Move, Plan, RELIEVED,
+    TARGET_LIMIT,
+};
+use crate::image::{BrokerImage, MetadataImage, PartitionImage};
+use crate::usage::{DiskUsage, Usage};
+
+type PartitionKey = (TopicId, PartitionIndex);
+
+pub(super) struct Model<'a> {
+    pub settings: Settings,
+    pub standings: &'a Standings,
+    /// The brokers, by id.
+    pub nodes: Vec<Node<'a>>,
+    /// The partitions, topic by topic.
+    pub parts: Vec<Part<'a>>,
+    pub topics: Vec<Topic>,
+    pub moves: Vec<Move>,
+    pub queued: usize,
+    /// The number of the balancer's moves that copy records.
+    pub copying: usize,
+    blockers: BTreeMap<(Option<BrokerId>, Obstacle), Vec<PartitionKey>>,
+}
+
+pub(super) struct Node<'a> {
+    pub broker: &'a BrokerImage,
+    pub standing: Standing,
+    pub is_up: bool,
+    /// How much longer the broker must be out before it counts as lost.
+    pub broker_wait: Duration,
+    pub directory_wait: Duration,
+    pub pressure: Pressure,
+    /// The position of the first broker in the same rack.
+    rack: Option<usize>,
+    pub has_reported: bool,
+    is_degraded: bool,
+    disk: Option<DiskUsage>,
+    /// The bytes that replicas have yet to copy to this broker, and that its report therefore lacks.
+    arriving_bytes: u64,
+    /// The reported bytes of replicas that are leaving this broker or have left.
+    leaving_bytes: u64,
+    /// The number of replicas, including those that are leaving.
+    hosted: usize,
+    pub replicas: usize,
+    pub preferred: usize,
+    /// The number of the balancer's moves that copy records to or from this broker.
+    copying: usize,
+}
+
+pub(super) struct Part<'a> {
+    pub topic_id: TopicId,
+    /// The topic's position in [`Model::topics`].
+    pub topic: usize,
+    pub index: PartitionIndex,
+    pub image: &'a PartitionImage,
+    /// The target replicas, preferred leader first.
+    pub replicas: Vec<usize>,
+    pub size: Option<u64>,
+    /// The goal of the balancer's move that is running, if there is one.
+    pub running: Option<BalancerGoal>,
+    /// Whether this plan has already given the partition other replicas.
+    pub is_planned: bool,
+}
+
+pub(super) struct Topic {
+    pub parts: Range<usize>,
+    /// The number of the topic's replicas on each broker. Most plans need it for few topics.
+    counts: OnceCell<Vec<u32>>,
+}
+
+impl Node<'_> {
+    /// Whether the broker can take one more replica of this size.
+    pub(super) fn has_room(&self, size: u64, goal: BalancerGoal) -> bool {
+        let percent = match (goal, self.pressure) {
+            (BalancerGoal::Decommission | BalancerGoal::Heal, _) => HEALING_LIMIT,
+            // A replica that was healed away from a failed directory must not come back to another
+            // one: the broker would not start with both logs once the directory is repaired.
+            _ if self.is_degraded => return false,
+            (_, Pressure::Normal) => TARGET_LIMIT,
+            (_, Pressure::Relieved) => RELIEVED,
+            (_, Pressure::Overfull) => return false,
+        };
+        let limit = self.broker.replica_limit;
+        let arriving = self.arriving_bytes.saturating_add(size);
+        self.has_reported
+            && limit.is_none_or(|limit| self.hosted < limit as usize)
+            && self
+                .disk
+                .is_none_or(|disk| !disk.plus(arriving).exceeds(percent))
+    }
+
+    /// Whether the disk stays fuller than `percent` once its leaving replicas are gone.
+    pub(super) fn stays_above(&self, percent: u64) -> bool {
+        self.disk
+            .is_some_and(|disk| disk.minus(self.leaving_bytes).exceeds(percent))
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.copying >= MAX_MOVES_PER_BROKER
+    }
+}
+
+impl<'a> Model<'a> {
+    pub(super) fn new(
+        image: &'a MetadataImage,
+        standings: &'a Standings,
+        usage: &Usage,
+        settings: Settings,
+    ) -> Self {
+        let delay = settings.replace_after;
+        let node = |broker: &'a BrokerImage| Node {
+            broker,
+            standing: standings.standing(broker, delay),
+            is_up: standings.is_up(broker.id),
+            broker_wait: standings.broker_wait(broker.id, delay),
+            directory_wait: standings.directory_wait(broker.id, delay),
+            pressure: standings.pressure(broker.id),
+            rack: image
+                .brokers()
+                .position(|other| other.rack.is_some() && other.rack == broker.rack),
+            has_reported: usage.brokers.contains_key(&broker.id),
+            is_degraded: usage.degraded.contains(&broker.id),
+            disk: usage.brokers.get(&broker.id).copied().flatten(),
+            arriving_bytes: 0,
+            leaving_bytes: 0,
+            hosted: image.load(broker.id).replicas,
+            replicas: 0,
+            preferred: 0,
+            copying: 0,
+        };
+        let mut model = Self {
+            settings,
+            standings,
+            nodes: image.brokers().map(|broker| node(broker)).collect(),
+            parts: Vec::new(),
+            topics: Vec::new(),
+            moves: Vec::new(),
+            queued: 0,
+            copying: 0,
+            blockers: BTreeMap::new(),
+        };
+        for topic in image.topics() {
+            let first = model.parts.len();
+            for (index, partition) in &topic.partitions {
+                let running = image.balancer_goal(topic.id, *index);
+                model.add(topic.id, *index, partition, running, usage);
+            }
+            model.topics.push(Topic {
+                parts: first..model.parts.len(),
+                counts: OnceCell::new(),
+            });
+        }
+        model
+    }
+
+    fn add(
+        &mut self,
+        topic_id: TopicId,
+        index: PartitionIndex,
+        image: &'a PartitionImage,
+        running: Option<BalancerGoal>,
+        usage: &Usage,
+    ) {
+        let target = image.target_replicas();
+        let replicas: Option<Vec<usize>> = target.iter().map(|id| self.position(*id)).collect();
+        let Some(replicas) = replicas else {
+            return;
+        };
+        let sizes = usage.of(topic_id, index);
+        for (rank, node) in replicas.iter().enumerate() {
+            let node = &mut self.nodes[*node];
+            node.replicas += 1;
+            node.preferred += usize::from(rank == 0);
+            // This also counts moves that started or finished after the report was made.
+            let missing = sizes.missing(&[node.broker.id]).unwrap_or(0);
+            node.arriving_bytes = node.arriving_bytes.saturating_add(missing);
+        }
+        for left in sizes.0.iter().filter(|it| !target.contains(&it.broker)) {
+            if let Some(node) = self.position(left.broker) {
+                let node = &mut self.nodes[node];
+                node.leaving_bytes = node.leaving_bytes.saturating_add(left.bytes);
+            }
+        }
+        self.parts.push(Part {
+            topic_id,
+            topic: self.topics.len(),
+            index,
+            image,
+            replicas,
+            size: sizes.size(),
+            running,
+            is_planned: false,
+        });
+        let copiers = self.running_copiers(self.parts.len() - 1);
+        self.exchange_copiers(&[], &copiers);
+    }
+
+    fn position(&self, id: BrokerId) -> Option<usize> {
+        self.nodes
+            .binary_search_by_key(&id, |node| node.broker.id)
+            .ok()
+    }
+
+    /// The number of replicas of the partition's topic on a broker.
+    pub(super) fn topic_count(&self, topic: usize, node: usize) -> usize {
+        let topic = &self.topics[topic];
+        let parts = &self.parts[topic.parts.clone()];
+        if let [only] = parts {
+            return usize::from(only.replicas.contains(&node));
+        }
+        let counts = topic.counts.get_or_init(|| {
+            let mut counts = vec![0; self.nodes.len()];
+            for replica in parts.iter().flat_map(|part| &part.replicas) {
+                counts[*replica] += 1;
+            }
+            counts
+        });
+        counts[node] as usize
+    }
+
+    /// How many of `replicas`, apart from `except`, are in the rack of `node`.
+    pub(super) fn rack_mates(&self, node: usize, replicas: &[usize], except: usize) -> usize {
+        let Some(rack) = self.nodes[node].rack else {
+            return 0;
+        };
+        let is_mate = |other: &&usize| **other != except && self.nodes[**other].rack == Some(rack);
+        replicas.iter().filter(is_mate).count()
+    }
+
+    /// The brokers that take part in the copying if the partition moves to `target`: the new
+    /// replicas that are not in sync, and the leader. Empty if there is nothing to copy.
+    fn copiers(&self, part: usize, target: &[usize]) -> Vec<usize> {
+        let image = self.parts[part].image;
+        let copies = |node: &usize| {
+            let id = self.nodes[*node].broker.id;
+            let is_new = image.adding_replicas.contains(&id) || !image.replicas.contains(&id);
+            is_new && !image.isr.contains(&id)
+        };
+        let mut copiers: Vec<usize> = target.iter().copied().filter(copies).collect();
+        if !copiers.is_empty() {
+            copiers.extend(image.leader.and_then(|leader| self.position(leader)));
+        }
+        copiers
+    }
+
+    fn running_copiers(&self, part: usize) -> Vec<usize> {
+        match self.parts[part].running {
+            Some(_) => self.copiers(part, &self.parts[part].replicas),
+            None => Vec::new(),
+        }
+    }
+
+    fn exchange_copiers(&mut self, before: &[usize], after: &[usize]) {
+        self.copying += usize::from(!after.is_empty());
+        self.copying -= usize::from(!before.is_empty());
+        for node in after {
+            self.nodes[*node].copying += 1;
+        }
+        for node in before {
+            self.nodes[*node].copying -= 1;
+        }
+    }
+
+    /// Whether no further move that copies records can start.
+    pub(super) fn is_saturated(&self) -> bool {
+        self.standings.mass_outage().is_some() || self.copying.max(self.moves.len()) >= MAX_MOVES
+    }
+
+    /// Whether a move of the partition to `target` can start now. If it replaces a running move, it
+    /// takes over that move's share of the limits.
+    pub(super) fn can_start(&self, part: usize, target: &[usize]) -> bool {
+        if self.standings.mass_outage().is_some() || self.moves.len() >= MAX_MOVES {
+            return false;
+        }
+        let (before, after) = (self.running_copiers(part), self.copiers(part, target));
+        let is_free = |node: &usize| before.contains(node) || !self.nodes[*node].is_busy();
+        let fits = after.is_empty() || !before.is_empty() || self.copying < MAX_MOVES;
+        fits && after.iter().all(is_free)
+    }
+
+    /// Moves the partition to `target` in the model. The move goes into the plan if it can start
+    /// now. Otherwise it is queued, and only reserves its space.
+    pub(super) fn propose(&mut self, part: usize, target: Vec<usize>, goal: BalancerGoal) {
+        if self.can_start(part, &target) {
+            let (before, after) = (self.running_copiers(part), self.copiers(part, &target));
+            self.exchange_copiers(&before, &after);
+            self.moves.push(Move {
+                topic_id: self.parts[part].topic_id,
+                partition: self.parts[part].index,
+                goal,
+                replicas: target
+                    .iter()
+                    .map(|node| self.nodes[*node].broker.id)
+                    .collect(),
+            });
+        } else {
+            self.queued += 1;
+        }
+        let part = &mut self.parts[part];
+        let size = part.size.unwrap_or(0);
+        let mut counts = self.topics[part.topic].counts.get_mut();
+        self.nodes[part.replicas[0]].preferred -= 1;
+        self.nodes[target[0]].preferred += 1;
+        for position in part.replicas.iter().filter(|node| !target.contains(node)) {
+            let node = &mut self.nodes[*position];
+            node.replicas -= 1;
+            node.leaving_bytes = node.leaving_bytes.saturating_add(size);
+            if let Some(counts) = &mut counts {
+                counts[*position] -= 1;
+            }
+        }
+        for position in target.iter().filter(|node| !part.replicas.contains(node)) {
+            let node = &mut self.nodes[*position];
+            node.replicas += 1;
+            if !part.image.replicas.contains(&node.broker.id) {
+                node.hosted += 1;
+                node.arriving_bytes = node.arriving_bytes.saturating_add(size);
+            }
+            if let Some(counts) = &mut counts {
+                counts[*position] += 1;
+            }
+        }
+        part.replicas = target;
+        part.is_planned = true;
+    }
+
+    /// Notes that an obstacle holds back a broker, or one of its partitions.
+    pub(super) fn block(&mut self, broker: BrokerId, obstacle: Obstacle, part: Option<usize>) {
+        let partitions = self.blockers.entry((Some(broker), obstacle)).or_default();
+        partitions.extend(part.map(|part| (self.parts[part].topic_id, self.parts[part].index)));
+    }
+
+    pub(super) fn into_plan(mut self) -> Plan {
+        if let Some((out, total)) = self.standings.mass_outage()
+            && (self.queued > 0 || !self.blockers.is_empty())
+        {
+            // The clocks stand still, so the waits would promise a time that is not kept.
+            self.blockers
+                .retain(|(_, obstacle), _| !matches!(obstacle, Obstacle::Waiting(_)));
+            self.blockers.insert(
+                (None, Obstacle::TooManyBrokersOut { out, total }),
+                Vec::new(),
+            );
+        }
+        let blockers = self.blockers.into_iter();
+        let is_gone = |node: &&Node<'_>| {
+            node.standing == Standing::Decommissioning
+                && node.hosted == 0
+                && node.broker_wait.is_zero()
+        };
+        Plan {
+            moves: self.moves,
+            queued: self.queued,
+            blockers: blockers
+                .map(|((broker, obstacle), partitions)| Blocker {
+                    obstacle,
+                    broker,
+                    partitions,
+                })
+                .collect(),
+            unregister: self
+                .nodes
+                .iter()
+                .filter(is_gone)
+                .map(|node| node.broker.id)
+                .collect(),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The balancer's cluster-wide settings.
+
+use std::time::Duration;
+
+use kuorum_protocol::BrokerId;
+
+use crate::image::{KUORUM_VERSION, MetadataImage, OPERATIONS_LEVEL};
+
+pub const MODE: &str = "balancer.mode";
+pub const REPLACE_AFTER: &str = "balancer.replace.after.ms";
+pub const RATE: &str = "balancer.throttled.rate";
+
+/// The values of `balancer.mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Replicas move only for a decommission.
+    Off,
+    /// The replicas of lost brokers and log directories are replaced too.
+    Heal,
+    /// Disks, racks, replica counts and preferred leaders are evened out too.
+    Balance,
+}
+
+/// The settings that planning depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    pub mode: Mode,
+    pub replace_after: Duration,
+}
+
+impl Settings {
+    /// Returns the settings in force. The balancer is off until every node can read its records.
+    pub fn of(image: &MetadataImage) -> Self {
+        let mode = match image.cluster_value(MODE).as_deref() {
+            _ if image.feature(KUORUM_VERSION) < OPERATIONS_LEVEL => Mode::Off,
+            Some("heal") => Mode::Heal,
+            Some("balance") => Mode::Balance,
+            _ => Mode::Off,
+        };
+        let millis = image.cluster_number(REPLACE_AFTER).unsigned_abs();
+        Self {
+            mode,
+            replace_after: Duration::from_millis(millis),
+        }
+    }
+}
+
+/// Returns a broker's replication throttle. `name` is the setting for the leader's or the
+/// follower's side. An operator's rate wins; without one, the balancer's applies during its moves.
+pub fn throttle(image: &MetadataImage, broker: BrokerId, name: &str) -> i64 {
+    match image.broker_number(broker, name) {
+        i64::MAX if image.balancer_moves().next().is_some() => image.cluster_number(RATE),
+        rate => rate,
+    }
+}

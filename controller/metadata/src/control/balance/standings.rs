@@ -1,0 +1,228 @@
+//! What the active controller remembers for the balancer: how long brokers have been out, which
+//! disks are giving up replicas, and whether moves make progress.
+//!
+//! Invariant: nothing here is persisted, so a new active controller starts every wait again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kuorum_protocol::{BrokerId, DirectoryId, Monotonic, PartitionIndex, TopicId};
+
+use super::{OVERFULL, RELIEVED};
+use crate::control::Heartbeats;
+use crate::control::election::Eligibility;
+use crate::image::{BrokerImage, MetadataImage};
+use crate::usage::Usage;
+
+/// A move counts as stalled if the bytes left to copy have not reached a new low for this long.
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
+
+/// How the balancer treats a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// The broker may give and take replicas.
+    Serving,
+    /// The broker is in maintenance. It keeps its replicas even if it is out, and gets no more.
+    Draining,
+    /// The broker is not serving, but may still return.
+    Out,
+    /// The broker has been out for `balancer.replace.after.ms`.
+    Lost,
+    /// All replicas must leave the broker, whether it runs or not.
+    Decommissioning,
+}
+
+/// The balancer's memory. Call [`Standings::observe`] regularly, and [`Standings::measure`] before
+/// planning.
+#[derive(Clone, Debug, Default)]
+pub struct Standings {
+    brokers: BTreeMap<BrokerId, BrokerHistory>,
+    moves: BTreeMap<(TopicId, PartitionIndex), Progress>,
+    /// How many brokers are out and how many there are, if too many are out.
+    mass_outage: Option<(usize, usize)>,
+    observed_at: Monotonic,
+}
+
+#[derive(Clone, Debug, Default)]
+struct BrokerHistory {
+    /// Whether the broker is active and in contact with this controller.
+    is_up: bool,
+    /// `None` while the broker is active.
+    out_for: Option<Duration>,
+    directories: Vec<DirectoryId>,
+    /// How long `directories` has been unchanged. A directory that is not among them has been
+    /// offline for at least this long.
+    directories_for: Duration,
+    pressure: Pressure,
+}
+
+/// Where a broker's disk is between the limit at which it gives up replicas and the one at which it
+/// stops doing so.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Pressure {
+    #[default]
+    Normal,
+    Overfull,
+    /// The disk was overfull before. It is not filled beyond [`RELIEVED`] again, because that would
+    /// bring back the replicas that it gave up.
+    Relieved,
+}
+
+#[derive(Clone, Debug)]
+struct Progress {
+    adding: Vec<BrokerId>,
+    least_missing: u64,
+    since: Monotonic,
+}
+
+impl Standings {
+    /// Advances the clocks of the brokers that are out.
+    ///
+    /// The clocks stand still while a third or more of the brokers are out. Otherwise, when a
+    /// network or a rack came back, the brokers that were slowest to return would lose their
+    /// replicas at once.
+    pub fn observe(&mut self, image: &MetadataImage, soft: &Heartbeats, now: Monotonic) {
+        let is_up = |broker: &BrokerImage| {
+            let eligibility = soft.eligibility(image, broker.id);
+            matches!(eligibility, Eligibility::Active | Eligibility::Draining)
+        };
+        let before = std::mem::replace(&mut self.mass_outage, mass_outage(image, is_up));
+        let elapsed = match before.or(self.mass_outage) {
+            None => now.since(self.observed_at),
+            Some(_) => Duration::ZERO,
+        };
+        self.observed_at = now;
+        self.brokers.retain(|id, _| image.broker(*id).is_some());
+        for broker in image.brokers() {
+            let history = self.brokers.entry(broker.id).or_default();
+            history.is_up = is_up(broker);
+            let out_for = history.out_for.map_or(Duration::ZERO, |out| out + elapsed);
+            history.out_for = (!broker.is_active()).then_some(out_for);
+            if history.directories == broker.directories {
+                history.directories_for += elapsed;
+            } else {
+                history.directories.clone_from(&broker.directories);
+                history.directories_for = Duration::ZERO;
+            }
+        }
+    }
+
+    /// Leaves the time since the last observation uncounted. Call this while the controller cannot
+    /// decide, because a broker that has returned cannot be unfenced then.
+    pub fn skip_to(&mut self, now: Monotonic) {
+        self.observed_at = now;
+    }
+
+    /// Notes which disks are overfull, and how far the balancer's moves have come.
+    pub fn measure(&mut self, image: &MetadataImage, usage: &Usage, now: Monotonic) {
+        for (id, history) in &mut self.brokers {
+            let Some(Some(disk)) = usage.brokers.get(id) else {
+                continue;
+            };
+            if disk.exceeds(OVERFULL) {
+                history.pressure = Pressure::Overfull;
+            } else if history.pressure == Pressure::Overfull && !disk.exceeds(RELIEVED) {
+                history.pressure = Pressure::Relieved;
+            }
+        }
+        let mut earlier = std::mem::take(&mut self.moves);
+        for (topic_id, index, _) in image.balancer_moves() {
+            let Some(partition) = image.partition(topic_id, index) else {
+                continue;
+            };
+            let adding = &partition.adding_replicas;
+            let missing = usage.of(topic_id, index).missing(adding);
+            let missing = missing.unwrap_or(u64::MAX);
+            let unimproved = earlier
+                .remove(&(topic_id, index))
+                .filter(|known| known.adding == *adding && known.least_missing <= missing);
+            let progress = unimproved.unwrap_or_else(|| Progress {
+                adding: adding.clone(),
+                least_missing: missing,
+                since: now,
+            });
+            self.moves.insert((topic_id, index), progress);
+        }
+    }
+
+    /// Returns how the balancer treats a broker. `delay` is `balancer.replace.after.ms`.
+    pub fn standing(&self, broker: &BrokerImage, delay: Duration) -> Standing {
+        if broker.decommissioning {
+            Standing::Decommissioning
+        } else if is_in_maintenance(broker) {
+            Standing::Draining
+        } else if self.is_up(broker.id) {
+            Standing::Serving
+        } else if self.broker_wait(broker.id, delay).is_zero() {
+            Standing::Lost
+        } else {
+            Standing::Out
+        }
+    }
+
+    /// How long the broker has been out, as far as that counts towards replacing its replicas.
+    pub fn out_for(&self, broker: BrokerId) -> Option<Duration> {
+        self.brokers.get(&broker)?.out_for
+    }
+
+    /// How much longer the broker must be out before its replicas are replaced.
+    pub fn broker_wait(&self, broker: BrokerId, delay: Duration) -> Duration {
+        self.out_for(broker)
+            .map_or(delay, |out| remaining(delay, out))
+    }
+
+    /// How much longer the broker's offline directories must stay so before their replicas are
+    /// replaced.
+    pub fn directory_wait(&self, broker: BrokerId, delay: Duration) -> Duration {
+        let history = self.brokers.get(&broker);
+        history.map_or(delay, |history| remaining(delay, history.directories_for))
+    }
+
+    pub(super) fn is_up(&self, broker: BrokerId) -> bool {
+        self.brokers
+            .get(&broker)
+            .is_some_and(|history| history.is_up)
+    }
+
+    pub(super) fn pressure(&self, broker: BrokerId) -> Pressure {
+        let history = self.brokers.get(&broker);
+        history.map_or(Pressure::Normal, |history| history.pressure)
+    }
+
+    pub(super) fn mass_outage(&self) -> Option<(usize, usize)> {
+        self.mass_outage
+    }
+
+    pub(super) fn is_stalled(&self, topic_id: TopicId, index: PartitionIndex) -> bool {
+        let progress = self.moves.get(&(topic_id, index));
+        progress.is_some_and(|progress| self.observed_at.since(progress.since) >= STALLED_AFTER)
+    }
+}
+
+#[cfg_attr(feature = "mutations", without(BalancerDoesNotWait => Duration::ZERO))]
+fn remaining(delay: Duration, out_for: Duration) -> Duration {
+    delay.saturating_sub(out_for)
+}
+
+#[cfg_attr(feature = "mutations", without(BalancerIgnoresDraining => false))]
+fn is_in_maintenance(broker: &BrokerImage) -> bool {
+    broker.draining
+}
+
+/// Returns how many brokers are out and how many there are, if a third or more are out. A broker
+/// that is gone for good (it is out, and is empty or decommissioned) is not counted at all.
+#[cfg_attr(feature = "mutations", without(BalancerIgnoresMassOutage => None))]
+fn mass_outage(
+    image: &MetadataImage,
+    is_up: impl Fn(&BrokerImage) -> bool,
+) -> Option<(usize, usize)> {
+    let (mut out, mut up) = (0, 0);
+    for broker in image.brokers() {
+        if is_up(broker) {
+            up += 1;
+        } else if !broker.decommissioning && image.load(broker.id).replicas > 0 {
+            out += 1;
+        }
+    }
+    (out > 0 && 3 * out >= out + up).then_some((out, out + up))
+}

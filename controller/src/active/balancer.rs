@@ -1,0 +1,68 @@
+//! The active controller's side of the balancer: its inputs, its moves, and decommission requests.
+
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::control::balance::{self, Plan, Standings};
+use kuorum_metadata::record::Actor;
+use kuorum_metadata::rpc::RpcError;
+use kuorum_metadata::usage::Usage;
+use kuorum_protocol::BrokerId;
+
+use super::Active;
+
+impl Active {
+    /// Updates the brokers' standings, with `usage` if given. Returns them with the image that they
+    /// belong to, or `None` unless this controller is active.
+    pub(crate) fn standings(&self, usage: Option<&Usage>) -> Option<(MetadataImage, Standings)> {
+        let has_majority = self.inner.quorum.has_recent_majority();
+        let mut state = self.inner.state.lock();
+        let (state, now) = (state.as_mut()?, self.now().monotonic);
+        let (image, standings) = (&state.projected, &mut state.standings);
+        if !has_majority {
+            standings.skip_to(now);
+            return None;
+        }
+        standings.observe(image, &state.heartbeats, now);
+        if let Some(usage) = usage {
+            standings.measure(image, usage, now);
+        }
+        Some((image.clone(), standings.clone()))
+    }
+
+    /// Starts the moves of a plan that was made for `planned`, and returns how many started.
+    pub(crate) async fn start_moves(
+        &self,
+        planned: &MetadataImage,
+        plan: &Plan,
+    ) -> Result<usize, RpcError> {
+        let decided = self.decide(|image, heartbeats, now, _| {
+            Ok(balance::start(image, heartbeats, planned, plan, now))
+        });
+        Ok(decided.await?.response)
+    }
+
+    /// Starts a broker's decommission, unless its replicas have nowhere to go.
+    pub(crate) async fn decommission(
+        &self,
+        broker: BrokerId,
+        usage: &Usage,
+        actor: Actor,
+    ) -> Result<(), RpcError> {
+        let decided = self.decide_with(|state, now, _| {
+            let (image, standings) = (&state.projected, &mut state.standings);
+            standings.observe(image, &state.heartbeats, now.monotonic);
+            Ok(balance::decommission(image, standings, usage, broker)?.by(Some(actor)))
+        });
+        decided.await.map(drop)
+    }
+
+    pub(crate) async fn cancel_decommission(
+        &self,
+        broker: BrokerId,
+        actor: Actor,
+    ) -> Result<(), RpcError> {
+        let decided = self.decide(|image, _, _, _| {
+            Ok(balance::cancel_decommission(image, broker)?.by(Some(actor)))
+        });
+        decided.await.map(drop)
+    }
+}

@@ -1,0 +1,110 @@
+//! Runs the balancer's planner and starts its moves. The task runs on every controller, and does
+//! nothing on standbys.
+//!
+//! The planner works on a copy of the image, so that it does not hold up heartbeats.
+
+use std::time::Duration;
+
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::control::balance::{self, BalancerGoal, Settings, Standing, Standings};
+use kuorum_protocol::{BrokerId, Monotonic, PartitionIndex, TopicId};
+use kuorum_transport::Clock;
+
+use crate::active::Active;
+use crate::broker_client::BrokerClient;
+
+/// How often to look for a reason to plan.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often to plan while there is nothing to do.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+/// How often to plan while moves run, wait or are blocked.
+const BUSY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The inputs whose change makes the planner run at once.
+#[derive(PartialEq)]
+struct Trigger {
+    settings: Settings,
+    /// Each broker's standing, and whether the waits for it and for its directories are over.
+    brokers: Vec<(BrokerId, Standing, bool, bool)>,
+    moves: Vec<(TopicId, PartitionIndex, BalancerGoal)>,
+}
+
+impl Trigger {
+    fn of(image: &MetadataImage, standings: &Standings) -> Self {
+        let settings = Settings::of(image);
+        let delay = settings.replace_after;
+        let brokers = image.brokers().map(|broker| {
+            (
+                broker.id,
+                standings.standing(broker, delay),
+                standings.broker_wait(broker.id, delay).is_zero(),
+                standings.directory_wait(broker.id, delay).is_zero(),
+            )
+        });
+        Self {
+            settings,
+            brokers: brokers.collect(),
+            moves: image.balancer_moves().collect(),
+        }
+    }
+}
+
+/// Runs until dropped.
+pub async fn run(active: Active, broker_client: BrokerClient, clock: Clock) {
+    let mut last: Option<(Trigger, Monotonic)> = None;
+    loop {
+        clock.sleep(POLL_INTERVAL).await;
+        let Some((image, standings)) = active.standings(None) else {
+            last = None;
+            continue;
+        };
+        let trigger = Trigger::of(&image, &standings);
+        let now = clock.now().monotonic;
+        if last
+            .as_ref()
+            .is_none_or(|(known, due)| *known != trigger || now >= *due)
+        {
+            let pause = plan_and_start(&active, &broker_client, &image).await;
+            last = Some((trigger, now + pause));
+        }
+    }
+}
+
+/// Plans once. Returns how long the next plan can wait if nothing changes.
+async fn plan_and_start(
+    active: &Active,
+    broker_client: &BrokerClient,
+    image: &MetadataImage,
+) -> Duration {
+    let usage = broker_client.usage(image).await;
+    let Some((image, standings)) = active.standings(Some(&usage)) else {
+        return Duration::ZERO;
+    };
+    let plan = balance::plan(&image, &standings, &usage, Settings::of(&image));
+    if plan.moves.is_empty() && plan.unregister.is_empty() {
+        let lacks_sizes = image
+            .brokers()
+            .any(|it| !it.fenced && !usage.brokers.contains_key(&it.id));
+        let is_busy = image.balancer_moves().next().is_some()
+            || !plan.blockers.is_empty()
+            || lacks_sizes && Settings::of(&image).mode == balance::Mode::Balance;
+        return if is_busy {
+            BUSY_INTERVAL
+        } else {
+            IDLE_INTERVAL
+        };
+    }
+    match active.start_moves(&image, &plan).await {
+        Ok(0) => {}
+        Ok(moves) => tracing::info!(
+            moves,
+            queued = plan.queued,
+            "the balancer has started moves"
+        ),
+        Err(error) => {
+            tracing::debug!(%error, "the balancer could not start its moves");
+            return BUSY_INTERVAL;
+        }
+    }
+    Duration::ZERO
+}
