@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints the Python, shell and JavaScript files that exempt.txt does not list, and type-checks the
-# Python. ruff, mypy and ESLint are installed into .lint on first use; shellcheck must be in PATH.
+# Python and the web page. The tools are installed into .lint on first use; shellcheck must be in PATH.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 config=deploy/lint
@@ -28,3 +28,6 @@ for directory in $(files '*.py' | xargs dirname | sort -u); do
 done
 files '*.js' | NODE_PATH=$tools/node_modules xargs $tools/node_modules/.bin/eslint \
     --config $config/eslint.config.js
+$tools/node_modules/.bin/tsc --project $config
+files {controller,chaos-tests}/page/'*'.{js,ts,css} |
+    xargs $tools/node_modules/.bin/prettier --config $config/prettier.json --log-level warn --check

@@ -1,0 +1,117 @@
+// Which broker holds which partition, and in what state. Brokers are rows, and partitions are columns that wrap.
+
+import { h } from '../lib/dom.js'
+import { CHARACTER_WIDTH, box, canvas, fitted, legend, text } from './canvas.js'
+
+/** @typedef {{topic: Api.MatrixTopic, first: number, count: number, x: number, width: number}} Block */
+
+const [CELL, LEFT, HEAD, GAP, WIDEST_LABEL] = [22, 64, 38, 18, 220]
+
+/** Each state has its own shape, so that colour is never the only signal. */
+const SYMBOLS = {
+  leader: box('leader', -8, -8, 16, 16, 4),
+  'in sync': box('in-sync', -7.5, -7.5, 15, 15, 4),
+  'out of sync': h('path.out-of-sync', { d: 'M0-8l8 14.5H-8z' }),
+  offline: h('path.offline', { d: 'M-5.5-5.5l11 11m0-11l-11 11' }),
+}
+
+/** @param {Api.Matrix} matrix @param {Api.MatrixTopic} topic @param {number} index @param {number} broker */
+function stateOf(matrix, topic, index, broker) {
+  if (topic.leaders[index] === broker) return 'leader'
+  if (matrix.offline_brokers.includes(broker)) return 'offline'
+  return topic.isr[index].includes(broker) ? 'in sync' : 'out of sync'
+}
+
+/**
+ * Breaks topics into blocks, and those into bands that fit the width.
+ * @param {Api.MatrixTopic[]} topics
+ * @param {number} width
+ */
+function bandsOf(topics, width) {
+  /** @type {Block[][]} */
+  const bands = []
+  const columns = Math.max(1, Math.floor((width - LEFT) / CELL))
+  let x = Infinity
+  for (const topic of topics) {
+    const label = Math.min(WIDEST_LABEL, width - LEFT, topic.name.length * CHARACTER_WIDTH + 8)
+    for (let first = 0; first < topic.partitions.length; first += columns) {
+      const count = Math.min(columns, topic.partitions.length - first)
+      const blockWidth = Math.max(label, count * CELL)
+      if (x + blockWidth > width) {
+        bands.push([])
+        x = LEFT
+      }
+      bands[bands.length - 1].push({ topic, first, count, x, width: blockWidth })
+      x += blockWidth + GAP
+    }
+  }
+  return bands
+}
+
+/** @param {Api.Matrix} matrix @param {Block} block */
+function drawBlock(matrix, { topic, first, count, x, width }) {
+  const href = `#/topics/${topic.name}`
+  const columns = topic.partitions.slice(first, first + count).map((partition, column) => {
+    const index = first + column
+    const [leader, replicas] = [topic.leaders[index], topic.replicas[index]]
+    const states = replicas.map(broker => stateOf(matrix, topic, index, broker))
+    const title = [
+      `${topic.name}-${partition}, ${leader === null ? 'no leader in ' : ''}epoch ${topic.leader_epochs[index]}`,
+      ...replicas.map((broker, place) => `broker ${broker}: ${states[place]}${place ? '' : ', preferred'}`),
+    ].join('\n')
+    // The topic's link leads to the same places, and spares keyboard users a stop at every partition.
+    return h(
+      'a',
+      { href: `${href}/partitions/${partition}`, tabindex: -1 },
+      h('title', title),
+      h(
+        'g',
+        { transform: `translate(${x + (column + 0.5) * CELL} ${HEAD})` },
+        box(leader === null ? 'column leaderless' : 'column', -CELL / 2, 0, CELL, matrix.brokers.length * CELL),
+        (partition < 100 || column % 2 === 0) && text('small middle', 0, -5, String(partition)),
+        replicas.map((broker, place) =>
+          h(
+            'g',
+            { transform: `translate(0 ${(matrix.brokers.indexOf(broker) + 0.5) * CELL})` },
+            SYMBOLS[states[place]],
+            place === 0 &&
+              h('circle', { class: states[place] === 'leader' ? 'preferred-leader' : 'preferred', r: 2.5 }),
+          ),
+        ),
+      ),
+    )
+  })
+  return h('g', h('a', { href }, text('ink strong', x + 3, 14, fitted(topic.name, width))), columns)
+}
+
+/** @param {Api.Matrix} matrix @param {number} width @param {{top: number, bottom: number}} sight */
+export function drawMatrix(matrix, width, sight) {
+  /** @type {[import('../lib/dom.js').Child, string][]} */
+  const symbols = Object.entries(SYMBOLS).map(([state, symbol]) => [symbol, state])
+  symbols.push(
+    [h('circle.preferred', { r: 2.5 }), 'preferred leader'],
+    [box('leaderless', -8, -8, 16, 16), 'no leader'],
+  )
+  const key = legend(symbols, { left: 2, top: 0, right: width })
+  const bands = bandsOf(matrix.topics, width)
+  const [top, pitch] = [key.bottom + 12, HEAD + matrix.brokers.length * CELL + 14]
+  const [first, last] = [sight.top, sight.bottom].map(y => Math.floor((y - top) / pitch))
+  return canvas(
+    'Partitions by broker',
+    width,
+    top + bands.length * pitch - 10,
+    h('g', key.shapes),
+    bands.flatMap((band, index) =>
+      index < first - 1 || index > last + 1
+        ? []
+        : [
+            h(
+              'g',
+              { transform: `translate(0 ${top + index * pitch})` },
+              matrix.brokers.map((broker, row) => text('', 0, HEAD + row * CELL + 15, `broker ${broker}`)),
+              band.map(block => drawBlock(matrix, block)),
+            ),
+          ],
+    ),
+  )
+}

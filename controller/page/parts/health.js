@@ -1,0 +1,64 @@
+// The cluster's health in words, with the cause and the fix of each problem.
+
+import { h } from '../lib/dom.js'
+import { counted, number, words } from '../lib/format.js'
+import { icon } from './icons.js'
+import { loaded, prose } from './panel.js'
+
+const SAMPLES = 5
+
+/** @param {{count: number, sample: string[]}} affected */
+const sample = ({ count, sample }) =>
+  sample.length > 0 &&
+  h(
+    'p.sample',
+    sample.slice(0, SAMPLES).map(name => h('code', name)),
+    count > SAMPLES && sample.length >= SAMPLES && ` and ${number(count - SAMPLES)} more`,
+  )
+
+/** @param {Api.Reason[]} reasons */
+export const reasonList = reasons =>
+  h(
+    'ul.reasons',
+    reasons.map(reason =>
+      h(
+        'li',
+        h('div', h('h3', words(reason.code), h('span.count', number(reason.count))), sample(reason)),
+        h('p', h('b', 'Cause'), prose(reason.cause)),
+        h('p', h('b', 'Fix'), prose(reason.cure)),
+      ),
+    ),
+  )
+
+/** @param {import('../lib/source.js').Source<Api.Health>} source */
+export const healthCard = source =>
+  h(
+    'section.card.health',
+    loaded(source, ({ healthy, reasons, notes }) => {
+      const verdict = healthy ? 'The cluster is healthy' : `The cluster has ${counted(reasons.length, 'problem')}`
+      // An old answer must not pass for the present state.
+      const tone = source.isStale ? 'warn' : healthy ? 'good' : 'bad'
+      return [
+        h(
+          'div.verdict',
+          { class: tone },
+          icon(tone),
+          h(
+            'div',
+            h('h2', source.isStale ? 'Health is unknown' : verdict),
+            source.isStale
+              ? h('p.quiet', `Last known: ${verdict.toLowerCase()}.`)
+              : healthy &&
+                  h('p.quiet', 'Every node responds, and every partition has a leader and all its replicas in sync.'),
+          ),
+        ),
+        reasons.length > 0 && reasonList(reasons),
+        notes.length > 0 &&
+          h(
+            'details.notes',
+            h('summary', `${counted(notes.length, 'note')}: ${notes.map(({ code }) => words(code)).join(', ')}`),
+            notes.map(note => h('div', h('h3', words(note.code)), h('p', prose(note.meaning)), sample(note))),
+          ),
+      ]
+    }),
+  )

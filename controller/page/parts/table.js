@@ -1,0 +1,119 @@
+// A sortable table. A long one draws only the rows in sight, so that thousands of rows scroll smoothly.
+
+import { h, patch } from '../lib/dom.js'
+import { choose, chosen } from '../lib/route.js'
+
+/** @import { Child } from '../lib/dom.js' */
+
+/**
+ * @template T
+ * @typedef {object} Column
+ * @property {string} name
+ * @property {(row: T) => Child} cell
+ * @property {(row: T) => string | number | null | undefined} [sort] Makes the column sortable by this value.
+ * @property {'number' | 'wide' | 'actions'} [kind] A `wide` column takes the spare width.
+ */
+
+const LONG_ROWS = 100
+/** These two match `.long` in page.css. */
+const [ROW_HEIGHT, LONG_HEIGHT] = [40, 640]
+const SPARE_ROWS = 8
+const collator = new Intl.Collator('en', { numeric: true })
+
+/**
+ * @template T
+ * @param {string} label
+ * @param {T[]} rows
+ * @param {Column<T>[]} columns
+ */
+export const table = (label, rows, columns) =>
+  h('data-table', { role: 'group', 'aria-label': label, tabindex: 0, props: { rows, columns } })
+
+/**
+ * Sorts names up and numbers down, with unknown values last.
+ * @template T
+ * @param {T[]} rows
+ * @param {Column<T>} column
+ */
+function sorted(rows, { sort }, isReversed = false) {
+  const keyed = rows.map(row => ({ row, key: sort?.(row) }))
+  keyed.sort(({ key: a }, { key: b }) => {
+    if (a == null || b == null) return Number(a == null) - Number(b == null)
+    const order = typeof a === 'number' ? Number(b) - a : collator.compare(a, String(b))
+    return isReversed ? -order : order
+  })
+  return keyed.map(({ row }) => row)
+}
+
+class DataTable extends HTMLElement {
+  /** @type {unknown[]} */
+  #rows = []
+  /** @type {Column<unknown>[]} */
+  #columns = []
+
+  /** @param {{rows: unknown[], columns: Column<unknown>[]}} props */
+  set props({ rows, columns }) {
+    const column = columns.find(({ name, sort }) => sort && name === chosen('sort'))
+    this.#rows = column ? sorted(rows, column, Boolean(chosen('reverse'))) : rows
+    this.#columns = columns
+    this.onscroll = this.#draw
+    this.#draw()
+  }
+
+  /** @param {Column<unknown>} column */
+  #header({ name, sort, kind }) {
+    if (!sort) return h('th', { class: kind, scope: 'col' }, kind === 'actions' ? h('span.unseen', name) : name)
+    const [isSorted, isReversed] = [chosen('sort') === name, Boolean(chosen('reverse'))]
+    const order = (kind === 'number') === isReversed ? 'ascending' : 'descending'
+    const onclick = () => choose({ sort: name, reverse: isSorted && !isReversed ? 1 : null })
+    return h('th', { class: kind, scope: 'col', 'aria-sort': isSorted && order }, h('button', { onclick }, name))
+  }
+
+  #draw() {
+    const [rows, columns] = [this.#rows, this.#columns]
+    const isLong = rows.length > LONG_ROWS
+    const count = isLong ? LONG_HEIGHT / ROW_HEIGHT + 2 * SPARE_ROWS : rows.length
+    const first = isLong ? Math.min(Math.floor(this.scrollTop / ROW_HEIGHT) - SPARE_ROWS, rows.length - count) : 0
+    const [start, end] = [Math.max(0, first), Math.max(0, first) + count]
+    const spacer = (/** @type {number} */ skipped) =>
+      isLong && h('tr', { 'aria-hidden': 'true', style: { height: `${skipped * ROW_HEIGHT}px` } })
+    const focused = document.activeElement
+    const focusedRow = this.contains(focused) && focused?.closest('tbody tr')?.ariaRowIndex
+    this.classList.toggle('long', isLong)
+    patch(
+      this,
+      h(
+        'table',
+        { 'aria-rowcount': rows.length + 1 },
+        h(
+          'thead',
+          h(
+            'tr',
+            { 'aria-rowindex': 1 },
+            columns.map(column => this.#header(column)),
+          ),
+        ),
+        h(
+          'tbody',
+          spacer(start),
+          rows.slice(start, end).map((row, index) =>
+            h(
+              'tr',
+              { 'aria-rowindex': start + index + 2 },
+              columns.map(({ cell, kind }) => h('td', { class: kind }, cell(row))),
+            ),
+          ),
+          spacer(rows.length - end),
+        ),
+      ),
+    )
+    // Scrolling reuses each element for another row, so the focus has to follow its own row.
+    if (focusedRow && focused?.closest('tr')?.ariaRowIndex !== focusedRow) {
+      const control = this.querySelector(`[aria-rowindex="${focusedRow}"] :is(a, button)`)
+      const target = control instanceof HTMLElement ? control : this
+      target.focus({ preventScroll: true })
+    }
+  }
+}
+
+customElements.define('data-table', DataTable)

@@ -1,0 +1,161 @@
+// `#/groups/NAME`: a group's lag by partition, its members, and resetting its offsets.
+
+import { get, path, send } from '../lib/api.js'
+import { h } from '../lib/dom.js'
+import { UNKNOWN, counted, duration, moment, number } from '../lib/format.js'
+import { watch } from '../lib/screen.js'
+import { groupState, lagRecords, largest, meter, partitionLink } from '../parts/cells.js'
+import { action } from '../parts/dialog.js'
+import { field, selectField } from '../parts/fields.js'
+import { badge, card, empty, gaps, heading, loaded, notice, prose, tiles } from '../parts/panel.js'
+import { table } from '../parts/table.js'
+
+/** @import { Change, Values } from '../parts/dialog.js' */
+
+/** @type {import('../parts/fields.js').Options} */
+const TARGETS = [
+  ['earliest', 'The earliest record'],
+  ['latest', 'The end'],
+  ['timestamp', 'A time'],
+  ['offset', 'An offset'],
+  ['shift', 'A number of records from here'],
+]
+
+/** @param {Api.GroupDetail} group @returns {Change} */
+function reset({ name, partitions }) {
+  /** @param {Values} values @param {boolean} dry_run @returns {Promise<Api.List<Api.OffsetReset>>} */
+  const request = ({ to, topic, time, amount }, dry_run) =>
+    send('PUT', path`/groups/${name}/offsets`, {
+      to,
+      value: time ? new Date(time).getTime() : amount ? Number(amount) : undefined,
+      topics: topic ? [{ topic }] : undefined,
+      dry_run,
+    })
+  return {
+    title: `Reset the offsets of ${name}`,
+    verb: 'Reset offsets',
+    about: 'The group will read records again, or skip them. Its consumers must be stopped.',
+    typed: name,
+    fields: ({ to }) => [
+      selectField('Topic', 'topic', [['', 'All topics'], ...new Set(partitions.map(({ topic }) => topic))]),
+      selectField('Move to', 'to', TARGETS),
+      to === 'timestamp' && field('Time', 'time', { type: 'datetime-local', step: 1, required: true }),
+      to === 'offset' && field('Offset', 'amount', { type: 'number', min: 0, required: true }),
+      to === 'shift' && field('Records', 'amount', { type: 'number', required: true }, 'A negative number moves back.'),
+    ],
+    preview: async values =>
+      table('Preview', (await request(values, true)).items, [
+        {
+          name: 'Partition',
+          kind: 'wide',
+          cell: ({ topic, partition, remark }) => [`${topic}-${partition} `, h('span.quiet', remark)],
+        },
+        { name: 'Now', kind: 'number', cell: ({ committed_offset }) => number(committed_offset) },
+        { name: 'After', kind: 'number', cell: ({ new_offset }) => h('strong', number(new_offset)) },
+        { name: 'Left to read', kind: 'number', cell: ({ lag }) => number(lag) },
+      ]),
+    async run(values) {
+      const { items } = await request(values, false)
+      return `Reset ${counted(items.filter(({ new_offset }) => new_offset !== null).length, 'partition')}`
+    },
+  }
+}
+
+/** @param {string} name @returns {Change} */
+const deleteGroup = name => ({
+  title: `Delete ${name}`,
+  verb: 'Delete group',
+  about: 'Its committed offsets are deleted. A consumer that joins later starts where its auto.offset.reset says.',
+  typed: name,
+  async run() {
+    await send('DELETE', path`/groups/${name}`)
+    location.hash = '#/groups'
+    return `${name} was deleted`
+  },
+})
+
+/** @param {Api.GroupDetail} group */
+function partitionTable({ partitions, member_details }) {
+  const most = largest(partitions, ({ lag }) => lag)
+  const clients = new Map(member_details.map(({ member_id, client_id }) => [member_id, client_id]))
+  return table('Partitions', partitions, [
+    { name: 'Partition', kind: 'wide', sort: ({ topic, partition }) => `${topic} ${partition}`, cell: partitionLink },
+    {
+      name: 'Behind by',
+      kind: 'number',
+      sort: ({ lag_ms }) => lag_ms,
+      cell: ({ lag, lag_ms }) => (lag === 0 ? UNKNOWN : duration(lag_ms)),
+    },
+    {
+      name: 'Unread records',
+      kind: 'number',
+      sort: ({ lag }) => lag,
+      cell: ({ lag, past_end }) => (past_end ? badge('warn', 'Past the end') : meter(lag, most, number(lag))),
+    },
+    { name: 'Committed', kind: 'number', cell: ({ committed_offset }) => number(committed_offset) },
+    { name: 'End', kind: 'number', cell: ({ end_offset }) => number(end_offset) },
+    { name: 'Consumer', cell: ({ member_id }) => clients.get(member_id ?? '') ?? UNKNOWN },
+  ])
+}
+
+/** @param {Api.GroupDetail} group */
+const memberTable = ({ member_details }) =>
+  table('Members', member_details, [
+    { name: 'Client', cell: ({ client_id }) => client_id },
+    { name: 'Host', cell: ({ client_host }) => client_host },
+    { name: 'Member', cell: ({ instance_id, member_id }) => h('span.quiet', instance_id ?? member_id) },
+    {
+      name: 'Assignment',
+      kind: 'wide',
+      cell: ({ assignment }) =>
+        assignment?.map(({ topic, partitions }) => `${topic} ${partitions.join(', ')}`).join('; ') || UNKNOWN,
+    },
+  ])
+
+/** @param {string} name */
+export default function group(name) {
+  /** @type {import('../lib/source.js').Source<Api.GroupDetail>} */
+  const detail = watch(() => get(path`/groups/${name}`))
+
+  return () => {
+    const { data } = detail
+    const top = heading(name, {
+      parent: ['Groups', '#/groups'],
+      about: data && `Generation ${data.generation}, ${data.type} protocol, coordinated by broker ${data.coordinator}`,
+      actions: data && [
+        action('Reset offsets', () => reset(data)),
+        action('Delete group', () => deleteGroup(name), 'danger'),
+      ],
+    })
+    if (!data)
+      return [
+        top,
+        h(
+          'div.card',
+          loaded(detail, () => null),
+        ),
+      ]
+    return [
+      top,
+      data.stuck && notice('warn', prose(data.stuck)),
+      tiles([
+        ['State', groupState(data)],
+        ['Behind by', data.lag === 0 ? UNKNOWN : duration(data.lag_ms)],
+        ['Unread records', lagRecords(data)],
+        ['Members', number(data.members)],
+        ['Last commit', moment(data.last_commit_ms)],
+      ]),
+      card(
+        'Partitions',
+        data.partitions.length ? partitionTable(data) : empty('No committed offsets to show'),
+        gaps(data),
+      ),
+      card(
+        'Members',
+        data.member_details.length
+          ? memberTable(data)
+          : empty('No consumer is running', 'The offsets can be reset now.'),
+      ),
+    ]
+  }
+}

@@ -1,0 +1,141 @@
+// `#/topics/NAME`: the guarantee, sizes, partitions and settings of one topic.
+
+import { get, list, path } from '../lib/api.js'
+import { h } from '../lib/dom.js'
+import { UNKNOWN, bytes, compact, moment, number, words } from '../lib/format.js'
+import { watch } from '../lib/screen.js'
+import { brokerLink, largest, meter, topicState } from '../parts/cells.js'
+import { badge, card, empty, gaps, loaded, notice, tiles } from '../parts/panel.js'
+import { watchSettings } from '../parts/settings.js'
+import { table } from '../parts/table.js'
+import { watchThroughput } from '../parts/throughput.js'
+import { topicHeading } from '../parts/topic-heading.js'
+
+/** @import { Source } from '../lib/source.js' */
+
+/** @param {Api.Partition} partition */
+const replicaStates = ({ replica_states }) =>
+  h(
+    'span.row',
+    replica_states.map(({ broker, state }) =>
+      h(
+        'span',
+        { title: words(state) },
+        state === 'offline'
+          ? badge('bad', `${broker} offline`)
+          : state === 'out_of_sync'
+            ? badge('warn', `${broker} behind`)
+            : badge(null, broker),
+      ),
+    ),
+  )
+
+/** @param {string} name @param {Api.Partition[]} partitions @param {Api.Event[]} events Newest first. */
+function partitionTable(name, partitions, events) {
+  const elections = new Map(events.toReversed().map(event => [event.partition, event]))
+  const births = events.filter(({ partition }) => partition === null)
+  /**
+   * The event that began the current epoch, if it is still kept.
+   * @param {Api.Partition} partition
+   */
+  function origin({ partition, leader_epoch }) {
+    if (leader_epoch === 0) return births.find(({ details }) => partition >= (details.previous_partitions ?? 0))
+    const election = elections.get(partition)
+    return election?.details.leader_epoch === leader_epoch ? election : undefined
+  }
+  /** @param {Api.Partition} partition */
+  function reason(partition) {
+    const event = origin(partition)
+    const previous = event?.details.previous_leader
+    const after = previous == null ? '' : `after broker ${previous}: `
+    const cause = partition.leader_epoch === 0 ? 'first leader of the partition' : event && after + event.cause
+    return h('span.quiet', { title: cause }, cause ?? UNKNOWN)
+  }
+  return table('Partitions', partitions, [
+    {
+      name: 'Partition',
+      cell: ({ partition }) =>
+        h('a', { href: path`#/topics/${name}/partitions/${partition}` }, `Partition ${partition}`),
+    },
+    { name: 'Leader', cell: ({ leader }) => (leader === null ? badge('bad', 'None') : `Broker ${leader}`) },
+    { name: 'Since', cell: partition => moment(origin(partition)?.at_ms) },
+    { name: 'Why', kind: 'wide', cell: reason },
+    { name: 'Epoch', kind: 'number', cell: ({ leader_epoch }) => leader_epoch },
+    { name: 'Replicas', cell: replicaStates },
+    { name: 'Start offset', kind: 'number', cell: ({ log_start_offset }) => number(log_start_offset) },
+    { name: 'End offset', kind: 'number', cell: ({ high_watermark }) => number(high_watermark) },
+  ])
+}
+
+/** @param {Source<Api.Sizes>} source */
+const sizesCard = source =>
+  card(
+    'Size by broker',
+    loaded(source, sizes => {
+      const brokers = sizes.topics[0]?.brokers ?? []
+      const most = largest(brokers, size => size.bytes)
+      return [
+        brokers.length
+          ? table('Size by broker', brokers, [
+              { name: 'Broker', kind: 'wide', cell: ({ id }) => brokerLink(id) },
+              { name: 'On disk', kind: 'number', cell: size => meter(size.bytes, most, bytes(size.bytes)) },
+            ])
+          : empty('No sizes yet', 'Brokers report them every few seconds.'),
+        gaps({ unreachable_brokers: sizes.unreachable_brokers }),
+      ]
+    }),
+  )
+
+/** @param {string} name */
+export default function topic(name) {
+  const route = path`/topics/${name}`
+  /** @type {Source<Api.Topic>} */
+  const summary = watch(() => get(route))
+  /** @type {Source<Api.List<Api.Partition>>} */
+  const partitions = watch(() => list(`${route}/partitions`))
+  /** @type {Source<Api.Events>} */
+  const events = watch(
+    () => get('/events', { topic: name, type: 'leader_changed,topic_created,partitions_added', order: 'desc' }),
+    { everyMs: 60_000 },
+  )
+  /** @type {Source<Api.Sizes>} */
+  const sizes = watch(() => get('/sizes', { topic: name }), { everyMs: 15_000, onEvents: false })
+  const throughput = watchThroughput(name)
+  const settings = watchSettings(`${route}/configs`, name)
+
+  return () => {
+    const { data } = summary
+    if (!data)
+      return [
+        topicHeading(name, 'overview', false),
+        h(
+          'div.card',
+          loaded(summary, () => null),
+        ),
+      ]
+    const size = sizes.data?.topics[0]
+    return [
+      topicHeading(name, 'overview', true),
+      data.survives &&
+        notice(
+          'info',
+          h('strong', 'Guarantee. '),
+          'A record that was acknowledged with ',
+          h('code', 'acks=all'),
+          ` survives ${data.survives}.`,
+        ),
+      tiles([
+        ['State', topicState(data)],
+        ['Partitions', number(data.partitions), `× ${data.replication_factor} replicas`],
+        ['Size', bytes(size?.log_bytes), size && `${bytes(size.bytes)} with replicas`],
+        ['Writes', compact(throughput.latest('records_in')), 'records/s'],
+      ]),
+      card(
+        'Partitions',
+        loaded(partitions, answer => [partitionTable(name, answer.items, events.data?.items ?? []), gaps(answer)]),
+      ),
+      h('div.columns', throughput.draw(), sizesCard(sizes)),
+      settings(),
+    ]
+  }
+}
