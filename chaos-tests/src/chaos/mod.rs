@@ -14,4 +14,5 @@ pub mod report;
 pub mod sandbox;
 pub mod scenarios;
 pub mod stock;
+mod timeline;
 pub mod watch;

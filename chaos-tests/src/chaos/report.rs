@@ -1,22 +1,18 @@
 //! Renders a run as one self-contained HTML page: faults, leaders, ISR, acknowledgements and
 //! verdicts.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use super::lab::Ended;
 use super::scenarios::Scenario;
+use super::timeline;
 use kuorum_checks::checkers::Verdict;
-use kuorum_checks::history::{Entry, Event, Outcome};
+use kuorum_checks::history::{Entry, Event};
 
-const STYLE: &str = include_str!("report.css");
-/// The drawing's width, and where its lanes begin.
-const WIDTH: f64 = 1_080.0;
-const LEFT: f64 = 130.0;
-const LANE: f64 = 20.0;
-const CHART: f64 = 110.0;
-/// Partitions with lanes of their own.
-const SHOWN_PARTITIONS: usize = 6;
+const STYLE: &str = concat!(
+    include_str!("../../../controller/page/theme.css"),
+    include_str!("report.css")
+);
 /// Complaints shown of one property.
 const SHOWN_COMPLAINTS: usize = 20;
 
@@ -148,9 +144,7 @@ pub fn render(scenario: &Scenario, ended: &Ended, failure: Option<&str>) -> Stri
             escape(&began.unwrap_or_default())
         ),
     );
-    body.push_str("<figure>");
-    body.push_str(&timeline(entries, end));
-    body.push_str("<figcaption class=\"legend\"><span class=\"key b1\">broker 1</span><span class=\"key b2\">broker 2</span><span class=\"key b3\">broker 3</span><span class=\"key nobody\">nobody leads</span><span class=\"key fault\">something is broken</span></figcaption></figure>");
+    body.push_str(&timeline::figure(entries, end));
     body.push_str("<h2>The story</h2><ol>");
     for entry in entries {
         if let Event::Step { text } = &entry.event {
@@ -228,280 +222,6 @@ fn decisions(entries: &[Entry]) -> String {
     )
 }
 
-/// Draws lanes from top to bottom.
-struct Drawing {
-    svg: String,
-    y: f64,
-    end: f64,
-}
-
-impl Drawing {
-    fn x(&self, at: f64) -> f64 {
-        LEFT + (WIDTH - LEFT - 10.0) * (at / self.end).clamp(0.0, 1.0)
-    }
-
-    fn label(&mut self, text: &str) {
-        put(
-            &mut self.svg,
-            format_args!(
-                "<text class=\"label\" x=\"{:.0}\" y=\"{:.1}\">{}</text>",
-                LEFT - 8.0,
-                self.y + LANE * 0.68,
-                escape(text)
-            ),
-        );
-    }
-
-    fn bar(&mut self, from: f64, until: f64, class: &str, inner: &str, title: &str) {
-        let (x, width) = (self.x(from), (self.x(until) - self.x(from)).max(1.5));
-        put(
-            &mut self.svg,
-            format_args!(
-                "<g><title>{}</title><rect class=\"{class}\" x=\"{x:.1}\" y=\"{:.1}\" width=\"{width:.1}\" height=\"{:.1}\" rx=\"2\"/>",
-                escape(title),
-                self.y + 3.0,
-                LANE - 6.0
-            ),
-        );
-        if width > 9.0 * inner.len() as f64 {
-            put(
-                &mut self.svg,
-                format_args!(
-                    "<text class=\"inner\" x=\"{:.1}\" y=\"{:.1}\">{}</text>",
-                    x + 4.0,
-                    self.y + LANE * 0.68,
-                    escape(inner)
-                ),
-            );
-        }
-        self.svg.push_str("</g>");
-    }
-}
-
-type Place = (String, i32);
-/// From when on it is led by whom, under which epoch, with whom in sync.
-type Seen = Vec<(f64, Option<i32>, i32, Vec<i32>)>;
-
-fn timeline(entries: &[Entry], end: f64) -> String {
-    let mut drawing = Drawing {
-        svg: String::new(),
-        y: 10.0,
-        end,
-    };
-    throughput(&mut drawing, entries);
-    let partitions = seen_partitions(entries);
-    for ((topic, partition), seen) in partitions.iter().take(SHOWN_PARTITIONS) {
-        drawing.label(&format!("{topic}-{partition}"));
-        for (index, (from, leader, epoch, _)) in seen.iter().enumerate() {
-            let until = seen.get(index + 1).map_or(end, |next| next.0);
-            match leader {
-                Some(leader) => drawing.bar(
-                    *from,
-                    until,
-                    &format!("b{leader}"),
-                    &format!("{leader} · {epoch}"),
-                    &format!(
-                        "broker {leader} leads under epoch {epoch}, from {:.2} s",
-                        from / 1e3
-                    ),
-                ),
-                None => drawing.bar(
-                    *from,
-                    until,
-                    "nobody",
-                    "",
-                    &format!(
-                        "nobody leads, from {:.2} s to {:.2} s",
-                        from / 1e3,
-                        until / 1e3
-                    ),
-                ),
-            }
-        }
-        drawing.y += LANE;
-    }
-    if let Some(((topic, partition), seen)) = partitions.iter().next() {
-        for broker in 1..=3 {
-            drawing.label(&format!("in sync: {broker}"));
-            for (index, (from, .., isr)) in seen.iter().enumerate() {
-                let until = seen.get(index + 1).map_or(end, |next| next.0);
-                if isr.contains(&broker) {
-                    let title = format!(
-                        "broker {broker} is in sync with {topic}-{partition}, from {:.2} s",
-                        from / 1e3
-                    );
-                    drawing.bar(*from, until, &format!("b{broker} thin"), "", &title);
-                }
-            }
-            drawing.y += LANE;
-        }
-    }
-    for (target, spans) in fault_spans(entries, end) {
-        drawing.label(&target);
-        for (from, until, fault) in spans {
-            let title = format!(
-                "{target}: {fault}, {:.2} s to {:.2} s",
-                from / 1e3,
-                until / 1e3
-            );
-            drawing.bar(from, until, "fault", &fault, &title);
-        }
-        drawing.y += LANE;
-    }
-    steps(&mut drawing, entries);
-    axis(&mut drawing);
-    let height = drawing.y + 34.0;
-    format!(
-        "<svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" aria-label=\"timeline of the run\"><defs><pattern id=\"hatch\" width=\"6\" height=\"6\" patternUnits=\"userSpaceOnUse\" patternTransform=\"rotate(45)\"><rect class=\"hatch\" width=\"3\" height=\"6\"/></pattern></defs>{}</svg>",
-        drawing.svg
-    )
-}
-
-/// Acknowledgements a second, as an area.
-fn throughput(drawing: &mut Drawing, entries: &[Entry]) {
-    let buckets = 200;
-    let mut counts = vec![0.0_f64; buckets];
-    let width = drawing.end / buckets as f64;
-    for entry in entries {
-        if let Event::Wrote {
-            outcome: Outcome::Acked,
-            ..
-        } = entry.event
-        {
-            counts[((entry.at / width) as usize).min(buckets - 1)] += 1e3 / width;
-        }
-    }
-    // A single burst must not flatten everything else.
-    let mut sorted = counts.clone();
-    sorted.sort_by(f64::total_cmp);
-    let top = sorted[buckets * 90 / 100].max(1.0) * 1.5;
-    let base = drawing.y + CHART;
-    let mut path = format!("M{LEFT:.1} {base:.1}");
-    for (index, count) in counts.iter().enumerate() {
-        let (from, until) = (index as f64 * width, (index as f64 + 1.0) * width);
-        let y = base - (CHART - 6.0) * (count / top).min(1.0);
-        let (from, until) = (drawing.x(from), drawing.x(until));
-        put(
-            &mut path,
-            format_args!("L{from:.1} {y:.1}L{until:.1} {y:.1}"),
-        );
-    }
-    let right = drawing.x(drawing.end);
-    put(
-        &mut drawing.svg,
-        format_args!(
-            "<path class=\"area\" d=\"{path}L{right:.1} {base:.1}Z\"/><text class=\"label\" x=\"{0:.0}\" y=\"{1:.0}\">acknowledged</text><text class=\"label\" x=\"{0:.0}\" y=\"{2:.0}\">a second</text><text class=\"label\" x=\"{0:.0}\" y=\"{3:.0}\">{top:.0}</text>",
-            LEFT - 8.0,
-            base - 18.0,
-            base - 4.0,
-            drawing.y + 10.0
-        ),
-    );
-    drawing.y += CHART + 8.0;
-}
-
-fn seen_partitions(entries: &[Entry]) -> BTreeMap<Place, Seen> {
-    let mut partitions: BTreeMap<Place, Seen> = BTreeMap::new();
-    for entry in entries {
-        if let Event::Partition {
-            topic,
-            partition,
-            leader,
-            leader_epoch,
-            isr,
-            ..
-        } = &entry.event
-        {
-            let seen = partitions
-                .entry((topic.to_string(), *partition))
-                .or_default();
-            let same = seen
-                .last()
-                .is_some_and(|last| last.1 == *leader && last.2 == *leader_epoch && last.3 == *isr);
-            if !same {
-                seen.push((entry.at, *leader, *leader_epoch, isr.clone()));
-            }
-        }
-    }
-    partitions
-}
-
-/// Of each target, from when to when it suffered what.
-fn fault_spans(entries: &[Entry], end: f64) -> BTreeMap<String, Vec<(f64, f64, String)>> {
-    let mut open: BTreeMap<(String, String), f64> = BTreeMap::new();
-    let mut spans: BTreeMap<String, Vec<(f64, f64, String)>> = BTreeMap::new();
-    for entry in entries {
-        if let Event::Fault {
-            fault,
-            target,
-            begins,
-        } = &entry.event
-        {
-            let key = (target.clone(), fault.clone());
-            if *begins {
-                open.entry(key).or_insert(entry.at);
-            } else if let Some(from) = open.remove(&key) {
-                spans
-                    .entry(key.0)
-                    .or_default()
-                    .push((from, entry.at, key.1));
-            }
-        }
-    }
-    for ((target, fault), from) in open {
-        spans.entry(target).or_default().push((from, end, fault));
-    }
-    spans
-}
-
-fn steps(drawing: &mut Drawing, entries: &[Entry]) {
-    let bottom = drawing.y + 4.0;
-    let mut number = 0;
-    let mut used = BTreeSet::new();
-    for entry in entries {
-        if let Event::Step { text } = &entry.event {
-            number += 1;
-            let x = drawing.x(entry.at);
-            put(
-                &mut drawing.svg,
-                format_args!(
-                    "<g><title>{}</title><line class=\"step\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"10\" y2=\"{bottom:.1}\"/>",
-                    escape(text)
-                ),
-            );
-            // Numbers that would overlap are left out; the line is there.
-            if used.insert((x / 14.0) as i64) {
-                put(
-                    &mut drawing.svg,
-                    format_args!("<text class=\"mark\" x=\"{x:.1}\" y=\"9\">{number}</text>"),
-                );
-            }
-            drawing.svg.push_str("</g>");
-        }
-    }
-}
-
-fn axis(drawing: &mut Drawing) {
-    drawing.y += 10.0;
-    let seconds = drawing.end / 1e3;
-    let step = [1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0]
-        .into_iter()
-        .find(|step| seconds / step <= 12.0)
-        .unwrap_or(1_800.0);
-    let mut at = 0.0;
-    while at <= seconds {
-        let x = drawing.x(at * 1e3);
-        put(
-            &mut drawing.svg,
-            format_args!(
-                "<text class=\"tick\" x=\"{x:.1}\" y=\"{:.1}\">{at:.0} s</text>",
-                drawing.y + 12.0
-            ),
-        );
-        at += step;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -552,18 +272,17 @@ mod tests {
         };
         let page = render(&scenarios::ALL[0], &ended, Some("it broke"));
         for needed in [
-            "1 · 4",
-            "nobody leads",
+            "function drawTimeline",
             "a step &amp; more",
             "7 is &lt;lost&gt;",
             "321 ms",
-            "a&lt;b-0",
+            r"a\u003cb-0",
             "it broke",
-            "prefers-color-scheme",
+            "light-dark(",
         ] {
             assert!(page.contains(needed), "{needed}");
         }
-        for foreign in ["http:", "https:", "<script", "url(/", "@import"] {
+        for foreign in ["a<b", "https:", " src=", "url(/", "@import url", "\nimport "] {
             assert!(!page.contains(foreign), "{foreign}");
         }
     }
