@@ -178,6 +178,19 @@ chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes; SECURE=
 conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster; DEV=1: against kuorum dev
 	chaos-tests/conformance/run.sh
 
+.PHONY: page-test page-smoke screenshot bench-page
+page-test: $(PROGRAMS) ## the web page in headless Chromium, on an open and a secure cluster; SCREENSHOTS=directory saves every view
+	chaos-tests/page/run.sh test
+
+page-smoke: $(PROGRAMS) ## the one of those tests that CI runs: a failover appears in the history
+	chaos-tests/page/run.sh smoke
+
+screenshot: $(PROGRAMS) ## docs/page.png, the README's picture of a failover
+	chaos-tests/page/run.sh screenshot
+
+bench-page: build ## the web page's size, speed and cost, with 10,000 partitions and 5,000 groups; a missed limit is an error
+	chaos-tests/page/run.sh bench
+
 .PHONY: parity parity-replay
 parity: $(PROGRAMS) ## the same requests to Kuorum and to Apache Kafka, with the answers compared: SEEDS=n, or SEED=s to replay one
 	chaos-tests/parity/run.sh live $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(ARGS)
@@ -185,7 +198,7 @@ parity: $(PROGRAMS) ## the same requests to Kuorum and to Apache Kafka, with the
 parity-replay: $(PROGRAMS) ## a few of those sequences against recorded answers, without a Kafka
 	chaos-tests/parity/run.sh replay
 
-bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security and the client, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer too
+bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security, the client and the web page, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer too
 	PEER="$(PEER)" chaos-tests/bench/run.sh $(PEER_ARGS)
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
@@ -242,7 +255,7 @@ clippy:
 	cargo clippy --locked --workspace --all-targets $(STORES) -- -D warnings
 	cargo clippy --locked --workspace --all-targets $(STORES),kuorum-broker/mutations,kuorum-sim/mutations,kuorum-chaos-tests/mutations -- -D warnings
 
-lint: ## ruff, mypy, shellcheck and ESLint; needs Python 3, Node.js and shellcheck
+lint: ## ruff, mypy, shellcheck, ESLint, tsc and Prettier; needs Python 3, Node.js and shellcheck
 	deploy/lint/run.sh
 
 deny: ## licences, sources and bans of dependencies; needs cargo-deny

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The table of `make bench`: criterion for the hot paths, then a real cluster, each figure beside what this machine can do at most.
-# Last come consumer groups, transactions, security and the client, with limits: to miss one is an error. BENCH_PEER names a program that starts another cluster to compare with.
+# Last come consumer groups, transactions, security, the client and the web page, with limits: to miss one is an error. BENCH_PEER names a program that starts another cluster to compare with.
 # PEER=kafka makes that Apache Kafka, and adds the table of peer/comparison.py with our arguments.
 # The driver is peer/load.c, built with Debian's librdkafka-dev (installed if this runs as root).
 set -euo pipefail
@@ -37,5 +37,10 @@ CLUSTER_DIR="$work/groups" "$target/release/bench" groups || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench" transactions || missed=1
 "$target/release/bench" security --folder "$work/security" || missed=1
 chaos-tests/bench/client.sh || missed=1
+if command -v "${CHROMIUM:-chromium}" >/dev/null; then
+    chaos-tests/page/run.sh bench || missed=1
+else
+    echo "bench: Chromium is not installed: the rows of the web page are left out" >&2
+fi
 [ -z "${PEER:-}" ] || chaos-tests/bench/peer/comparison.py --bin "$target/release" "$@" || missed=1
 exit $missed

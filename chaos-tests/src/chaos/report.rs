@@ -282,7 +282,14 @@ mod tests {
         ] {
             assert!(page.contains(needed), "{needed}");
         }
-        for foreign in ["a<b", "https:", " src=", "url(/", "@import url", "\nimport "] {
+        for foreign in [
+            "a<b",
+            "https:",
+            " src=",
+            "url(/",
+            "@import url",
+            "\nimport ",
+        ] {
             assert!(!page.contains(foreign), "{foreign}");
         }
     }

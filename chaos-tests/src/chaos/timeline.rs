@@ -79,7 +79,12 @@ fn rate(entries: &[Entry], end: f64) -> Value {
 /// Gives each state the time until a different one, as `from` and `to`.
 fn periods(mut states: Vec<(f64, Value)>, end: f64) -> Vec<Value> {
     states.dedup_by(|later, earlier| later.1 == earlier.1);
-    let ends: Vec<_> = states.iter().skip(1).map(|(at, _)| *at).chain([end]).collect();
+    let ends: Vec<_> = states
+        .iter()
+        .skip(1)
+        .map(|(at, _)| *at)
+        .chain([end])
+        .collect();
     let period = |((from, mut state), to): ((f64, Value), f64)| {
         state["from"] = json!(from);
         state["to"] = json!(to);
@@ -180,7 +185,10 @@ mod tests {
                 continue;
             };
             let names = rest.split(['=', '(', '{']).next().unwrap();
-            for name in names.split([' ', ',', '[', ']']).filter(|name| !name.is_empty()) {
+            for name in names
+                .split([' ', ',', '[', ']'])
+                .filter(|name| !name.is_empty())
+            {
                 assert!(declared.insert(name), "{name} is declared twice");
             }
         }
@@ -188,7 +196,10 @@ mod tests {
         for import in lines.filter_map(|line| line.strip_prefix("import {")) {
             let (names, _) = import.split_once('}').expect("an import takes one line");
             for name in names.split(',').map(str::trim) {
-                assert!(declared.contains(name), "MODULES lacks the module of {name}");
+                assert!(
+                    declared.contains(name),
+                    "MODULES lacks the module of {name}"
+                );
             }
         }
     }

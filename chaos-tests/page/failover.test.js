@@ -1,0 +1,37 @@
+// The test that CI runs: a leader is killed while the history is open.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { assertAccessible, exported, launch, newPage, shows, visit } from './browser.js'
+import { Cluster } from './cluster.js'
+
+const MARKUP = '</text><script>alert(1)</script>'
+
+test('a killed leader appears with its lane, its pause and its steps', async t => {
+  const [cluster, browser] = await Promise.all([Cluster.start(), launch()])
+  t.after(() => Promise.all([browser.close(), cluster.stop()]))
+  await cluster.api('POST', '/topics', { name: 'payments', partitions: 3 })
+  await cluster.load('payments', 200)
+  const { leader } = await cluster.api('GET', '/topics/payments/partitions/0')
+
+  const page = await newPage(browser, cluster.admins[0])
+  await visit(page, '/')
+  await shows(page, 'The cluster is healthy')
+  await visit(page, '/history?last=60000')
+  const lane = page.locator('[data-lane="payments-0"] title')
+  await lane.filter({ hasText: `broker ${leader} leads in epoch 0` }).waitFor({ state: 'attached' })
+
+  await cluster.control('kill', 'broker', leader)
+  await cluster.api('POST', '/events/annotations', { text: MARKUP })
+  await lane.filter({ hasText: new RegExp(`broker [^${leader}] leads in epoch 1`) }).waitFor({ state: 'attached' })
+  await shows(page.locator('#timeline'), /^writes paused [\d.]+ m?s$/)
+  for (const step of ['Detected', 'Elected', 'First write'])
+    await shows(page.locator(`[data-step="${step}"]`), /\d m?s$/)
+  await shows(page.locator('[data-step="All in sync"]'), 'not yet')
+  await shows(page.getByRole('group', { name: 'Events' }), MARKUP)
+
+  const picture = await exported(page, 'timeline')
+  for (const text of [MARKUP, `broker ${leader}: down`, 'writes paused']) assert.ok(picture.includes(text), text)
+  await assertAccessible(page)
+  assert.deepEqual(page.faults, [])
+})

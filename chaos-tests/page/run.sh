@@ -1,0 +1,34 @@
+#!/usr/bin/env bash
+# Drives the controllers' web page in headless Chromium, against a cluster of its own from BIN_DIR:
+# run.sh smoke|test|bench|screenshot|install. CHROMIUM names the browser, unless it is `chromium` in PATH.
+# PAGE_DIR=controller/page has the browser read the page from there, so that a change needs no build.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+here=chaos-tests/page
+
+if ! cmp -s $here/package.json $here/node_modules/installed; then
+    npm install --prefix $here --silent --no-package-lock --no-fund --no-audit
+    cp $here/package.json $here/node_modules/installed
+fi
+CHROMIUM=$(command -v "${CHROMIUM:-chromium}") ||
+    { echo "page: install Chromium (Debian: apt-get install chromium), or name it in CHROMIUM" >&2; exit 1; }
+export CHROMIUM
+
+# The ports of `make up` may be in use.
+[ "${PORT_BASE:-9092}" != 9092 ] || PORT_BASE=26092
+export PORT_BASE CLUSTER_DIR=.cluster-page BIN_DIR=${BIN_DIR:-${CARGO_TARGET_DIR:-target}/release}
+trap 'deploy/cluster.sh clean >/dev/null' EXIT
+
+# One file at a time, because they share the ports.
+tests() {
+    local name failed=0
+    for name in "$@"; do node --test-reporter=spec "$here/$name.test.js" || failed=1; done
+    return $failed
+}
+case ${1:-} in
+    install) ;;
+    smoke) tests failover ;;
+    test) shift; if [ $# = 0 ]; then tests failover open secure; else tests "$@"; fi ;;
+    bench | screenshot) node "$here/$1.js" ;;
+    *) echo "usage: run.sh smoke|test [failover|open|secure]|bench|screenshot|install" >&2; exit 2 ;;
+esac
