@@ -82,6 +82,12 @@ impl TransactionalProducer {
         Ok(teller)
     }
 
+    /// The producer id that it was given.
+    #[must_use]
+    pub fn producer_id(&self) -> ProducerId {
+        self.producer.0
+    }
+
     /// The number of the broker that coordinates it.
     ///
     /// # Errors

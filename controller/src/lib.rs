@@ -22,6 +22,7 @@ pub mod identity;
 pub mod initial_users;
 mod probe;
 pub mod quorum;
+pub mod recover;
 pub mod replay;
 pub mod rpc;
 pub mod ticker;

@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, Parser, Subcommand};
 use kuorum_controller::controller::Controller;
 use kuorum_controller::format::FormatOptions;
+use kuorum_controller::recover;
 use kuorum_metadata::config_def::{ControllerConfig, External, LogFormat, read_properties};
 use kuorum_transport::program::{self, StopSignals};
 use kuorum_transport::{Clock, descriptors, logging};
@@ -31,6 +32,14 @@ struct Cli {
 enum Command {
     /// Initialize this controller's metadata directory. Run once before the first start.
     Format(Format),
+    /// Found a new quorum for a cluster that has lost its own. Format the directory first.
+    Recover {
+        /// The configuration, a .properties file.
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        #[command(flatten)]
+        source: recover::Recover,
+    },
     /// Run the controller.
     Run {
         /// The configuration, a .properties file.
@@ -57,6 +66,7 @@ fn main() -> ExitCode {
     }
     let result = match Cli::parse().command {
         Command::Format(format) => format_directory(&format),
+        Command::Recover { config, source } => recover_quorum(&config, &source),
         Command::Run { config } => run(&config),
     };
     program::exit("kuorum-controller", result)
@@ -87,6 +97,12 @@ fn format_directory(format: &Format) -> Result<()> {
     {
         println!("{}", lines.join("\n"));
     }
+    Ok(())
+}
+
+#[allow(clippy::print_stdout)] // This is the command's output.
+fn recover_quorum(path: &Path, source: &recover::Recover) -> Result<()> {
+    println!("{}", recover::run(&load(path)?, source)?);
     Ok(())
 }
 

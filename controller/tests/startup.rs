@@ -5,6 +5,9 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::backup::Backup;
+use kuorum_protocol::Timestamp;
 use tempfile::TempDir;
 
 struct MetadataDir {
@@ -182,6 +185,50 @@ fn essential_tasks() {
             .expect("the program runs");
         complains(&output, &[what]);
     }
+}
+
+#[test]
+fn recover_refuses_bad_sources_and_overwrites_nothing() {
+    let directory = MetadataDir::new();
+    let config = directory.file(&[]);
+    let backup = |cluster_id: &str| Backup {
+        cluster_id: cluster_id.to_owned(),
+        taken_at: Timestamp(1),
+        image: MetadataImage::default(),
+    };
+    let (ours, theirs) = (backup("one").encode(), backup("two").encode());
+    let mut newer = ours.clone();
+    newer[9] += 1;
+    let recover = |from: &Path| {
+        let from = from.to_str().expect("a plain path");
+        controller(&["recover", "--from", from], &config)
+    };
+    let file = directory.dir.path().join("backup");
+    complains(&recover(&file), &["not formatted", "--cluster-id"]);
+    assert!(format(&config, "one").status.success());
+    let identity = || fs::read(directory.data().join("meta.properties")).expect("formatted");
+    let formatted = identity();
+    complains(&recover(&file), &["backup", "No such file"]);
+    complains(
+        &recover(directory.dir.path()),
+        &["not the metadata.log.dir"],
+    );
+    let rows: [(&[u8], &[&str]); 4] = [
+        (&ours[..ours.len() - 1], &["cut short"]),
+        (&newer, &["newer release"]),
+        (&theirs, &["cluster two", "cluster one"]),
+        (b"node.id=1 and so on", &["not a file that"]),
+    ];
+    for (bytes, words) in rows {
+        fs::write(&file, bytes).expect("written");
+        complains(&recover(&file), words);
+    }
+    assert_eq!(identity(), formatted);
+    fs::write(&file, &ours).expect("written");
+    let output = recover(&file);
+    assert!(output.status.success(), "{output:?}");
+    assert_ne!(identity(), formatted, "old voters must not recognize it");
+    complains(&recover(&file), &["has run", "move it aside"]);
 }
 
 #[test]

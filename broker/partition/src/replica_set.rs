@@ -4,11 +4,12 @@
 //! same type. The `Shell` carries out a replica's effects after releasing its lock.
 
 mod checkpoints;
+mod inventory;
 mod opening;
 pub mod parallel;
 mod reconcile;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +87,10 @@ pub struct ReplicaSet<S: Shell> {
     held: RwLock<BTreeMap<Key, Held<S>>>,
     /// Held for a whole checkpoint round, from reading the replicas' state to writing the files.
     checkpoints: Mutex<()>,
+    /// The logs that had lost records when they were opened.
+    damaged: Mutex<BTreeSet<Key>>,
+    /// The logs that were strays until a recovery restored them.
+    restored: Mutex<BTreeSet<Key>>,
 }
 
 /// A replica and its location.
@@ -112,6 +117,8 @@ impl<S: Shell> ReplicaSet<S> {
             threads,
             held: RwLock::default(),
             checkpoints: Mutex::default(),
+            damaged: Mutex::default(),
+            restored: Mutex::default(),
         }
     }
 

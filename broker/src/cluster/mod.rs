@@ -96,13 +96,16 @@ impl ClusterServices {
     }
 }
 
-/// Waits until the broker is registered and its metadata image includes that registration.
+/// Waits until the broker is registered, its metadata image includes that registration, and no
+/// recovery is pending.
 pub(crate) async fn joined(membership: &Membership, metadata: &MetadataCache) {
     let mut phase = membership.subscribe();
     let registered = phase.wait_for(|phase| phase.epoch.is_some()).await;
     let epoch = registered.ok().and_then(|phase| phase.epoch);
     let mut offset = metadata.subscribe();
     let _ = offset
-        .wait_for(|offset| epoch.is_some_and(|epoch| *offset >= epoch.0))
+        .wait_for(|offset| {
+            epoch.is_some_and(|epoch| *offset >= epoch.0) && metadata.image().recovery().is_none()
+        })
         .await;
 }

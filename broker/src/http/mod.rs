@@ -1,13 +1,14 @@
 //! The broker's HTTP listener: liveness, readiness, metrics and partition state for the
 //! controllers.
 //!
-//! Invariant: routes are read-only, except for some in `salvage`, `group_watch` and
+//! Invariant: routes are read-only, except for some in `salvage`, `inventory`, `group_watch` and
 //! `transaction_watch`. Scrapes are cheap, and no route exposes secrets.
 
 mod common;
 mod group_watch;
 mod guard;
 mod in_sync;
+mod inventory;
 pub(crate) mod metrics;
 mod salvage;
 mod transaction_watch;
@@ -97,6 +98,7 @@ fn router(services: &Arc<HttpServices>) -> Router {
         .route(PATH_STRAYS, get(strays))
         .route(PATH_AUDIT, get(audit))
         .route(PATH_SECURITY, get(security))
+        .merge(inventory::routes())
         .merge(salvage::routes())
         .merge(usage::routes())
         .merge(group_watch::http::routes())

@@ -1,8 +1,8 @@
 //! Streams the committed metadata log from a controller and applies it.
 //!
 //! Invariant: every entry is applied once and in order, and the broker acts on a change before
-//! requests can see it. Metadata from a quorum that did not create this broker's logs is never
-//! published.
+//! requests can see it. Metadata from a quorum that neither created this broker's logs nor was
+//! recovered is never published. The replicas see no metadata while a recovery is pending.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,6 +190,11 @@ impl MetadataFollower {
         let mut stream = match self.controllers.feed(controller, progress.offset + 1).await {
             Ok(stream) => stream,
             Err(ControllerError::Refused(refusal)) if is_other_quorum(&refusal) => {
+                // The quorum may be a recovered one, which only its metadata can show. A broker that
+                // already has roles must not find out, because it has to restart to lose them.
+                if !progress.accepted {
+                    self.controllers.set_quorum_id(Some(QuorumId::ZERO));
+                }
                 return FeedEnd::ForeignQuorum(refusal.message);
             }
             Err(error) => return FeedEnd::Failed(error.to_string()),
@@ -249,20 +254,28 @@ impl MetadataFollower {
             let recorded = self.replicas.log_dirs().quorum_id();
             if self.owner().accepts(&progress.image) {
                 progress.accepted = true;
-                self.controllers.set_quorum_id(recorded);
+                self.controllers.set_quorum_id(progress.image.quorum_id());
+                if progress.image.recovery().is_some() {
+                    warn!(
+                        "the cluster is being recovered: this broker serves nothing and leaves its \
+                         logs alone until `kuorum cluster recover` is confirmed"
+                    );
+                }
             } else if progress.caught_up && progress.image.controller_id().is_some() {
-                let reported = recorded.unwrap_or(QuorumId::ZERO);
-                self.controllers.set_quorum_id(Some(reported));
+                self.controllers.set_quorum_id(Some(QuorumId::ZERO));
                 return Err(foreign_quorum(recorded, progress.image.quorum_id()));
             }
         }
+        // Until a recovery is confirmed, the broker can still return to its original controllers.
         if progress.accepted
             && !progress.recorded
+            && progress.image.recovery().is_none()
             && let Some(id) = progress.image.quorum_id()
         {
             self.controllers.set_quorum_id(Some(id));
             let replicas = Arc::clone(&self.replicas);
-            let record = move || replicas.log_dirs().record_quorum_id(id);
+            let predecessors = progress.image.quorum_predecessors();
+            let record = move || replicas.log_dirs().record_quorum_id(id, &predecessors);
             progress.recorded = tokio::task::spawn_blocking(record).await.is_ok();
             info!(quorum_id = %id, "following the controller quorum");
         }
@@ -305,7 +318,7 @@ impl MetadataFollower {
         // Change no replica until the image contains this process's broker registration. An older
         // image may still name this broker as a leader from before its restart, and a restarted
         // leader must never resume its old leader epoch.
-        if self.has_registration(progress.offset) {
+        if self.may_act(progress) {
             match progress.pending.replace(MetadataDelta::default()) {
                 Some(delta) => self.replicas.apply(&image, Some(delta)).await,
                 None => {
@@ -317,16 +330,16 @@ impl MetadataFollower {
         self.cache.publish(image, progress.offset);
     }
 
-    fn has_registration(&self, offset: i64) -> bool {
-        self.membership
-            .epoch()
-            .is_some_and(|epoch| offset >= epoch.0)
+    /// Whether the image contains this process's registration, and no recovery is pending.
+    fn may_act(&self, progress: &Progress) -> bool {
+        let epoch = self.membership.epoch();
+        epoch.is_some_and(|epoch| progress.offset >= epoch.0) && progress.image.recovery().is_none()
     }
 
     /// Returns whether the replicas can now be given their first metadata image: they have had none
     /// yet, and the image contains this broker's registration.
     fn may_begin(&self, progress: &Progress) -> bool {
-        progress.pending.is_none() && self.has_registration(progress.offset)
+        progress.pending.is_none() && self.may_act(progress)
     }
 }
 

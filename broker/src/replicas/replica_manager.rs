@@ -14,9 +14,11 @@ mod reconcile;
 mod tests;
 
 use std::collections::{BTreeSet, HashMap};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_metadata::rpc::inventory::{Inventory, StrayReport};
 use kuorum_metadata::{LogStates, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
@@ -130,6 +132,16 @@ impl ReplicaManager {
     /// See [`ReplicaSet::log_states`].
     pub fn log_states(&self, opened: &Opened, image: &MetadataImage) -> LogStates {
         self.set.log_states(&self.hosts, opened, image)
+    }
+
+    /// Puts `strays` back into use, and then lists every log for a recovery. Blocks.
+    pub fn inventory(&self, strays: &[StrayReport]) -> io::Result<Inventory> {
+        let _no_metadata_meanwhile = self.applied.lock();
+        for stray in strays {
+            self.set.restore_stray(&self.hosts, stray)?;
+        }
+        let incarnation = self.hosts.dependencies.membership.incarnation;
+        self.set.inventory(&self.hosts, incarnation)
     }
 
     /// The replica of a partition on this broker, if its log is here.

@@ -50,7 +50,7 @@ pub use log::{
     AppendInfo, Backlog, BacklogScan, CheckpointedState, Log, RecoveryPoint, SegmentInfo,
 };
 pub use log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_to_text};
-pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PendingDeletion, Stray};
+pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PendingDeletion, RestorableLog, Stray};
 pub use producer_state::ProducerStates;
 pub use producer_state::transactions::EndedTransaction;
 pub use recovery::{Damage, Recovery};

@@ -8,6 +8,7 @@
 //! has been informed.
 
 pub(crate) mod meta_properties;
+mod restore;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,6 +33,8 @@ use crate::log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_from_
 use crate::recovery::Recovery;
 use crate::salvage::SALVAGE;
 
+pub use restore::RestorableLog;
+
 /// The lock file that a running process holds.
 const LOCK: &str = ".lock";
 /// The clean shutdown marker.
@@ -39,7 +42,8 @@ const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// A Kuorum-specific file with the kernel boot id under which the directory was last used.
 const BOOT_ID: &str = ".boot-id";
 const BOOT_ID_HEAD: &str = "kuorum boot-id 1";
-/// The id of the quorum that the directory's logs belong to. Older releases ignore the file.
+/// The id of the quorum that the directory's logs belong to, followed by the ids of the quorums that
+/// it was recovered from, one per line. Older releases ignore the file.
 const QUORUM_ID: &str = "quorum-id";
 /// The controllers that the broker last knew. Older releases ignore the file.
 const QUORUM_VOTERS: &str = "quorum-voters";
@@ -142,8 +146,8 @@ pub struct LogDirs<D: Dir> {
 struct Directory<D: Dir> {
     dir: D,
     id: DirectoryId,
-    /// The quorum that was recorded when the directory was opened.
-    quorum_id: Option<QuorumId>,
+    /// The quorum that was recorded when the directory was opened, and then its predecessors.
+    quorum_ids: Vec<QuorumId>,
     health: Arc<DirHealth>,
     was_clean: bool,
     same_boot: bool,
@@ -246,15 +250,25 @@ impl<D: Dir> LogDirs<D> {
 
     /// Returns the quorum id that the directories recorded when they were opened.
     pub fn quorum_id(&self) -> Option<QuorumId> {
-        let mut directories = self.directories.iter();
-        directories.find_map(|directory| directory.quorum_id)
+        self.quorum_ids().first().copied()
     }
 
-    /// Records the quorum in the directories that record none. A directory in which this fails
-    /// goes offline.
-    pub fn record_quorum_id(&self, id: QuorumId) {
-        let text = format!("{id}\n");
-        for directory in self.responsive().filter(|it| it.quorum_id.is_none()) {
+    /// Returns [`Self::quorum_id`], followed by the ids of that quorum's predecessors.
+    pub fn quorum_ids(&self) -> &[QuorumId] {
+        latest_quorum(&self.directories).map_or(&[], |directory| &directory.quorum_ids)
+    }
+
+    /// Records the quorum and its predecessors in the directories that record another or none. A
+    /// directory in which this fails goes offline.
+    pub fn record_quorum_id(&self, id: QuorumId, predecessors: &BTreeSet<QuorumId>) {
+        // A broker that joined a recovery too late to be counted is not among the predecessors, and
+        // a directory that is offline now must still be recognized when it returns.
+        let mut earlier = predecessors.clone();
+        earlier.extend(self.quorum_ids().iter().filter(|known| **known != id));
+        let lines = [id].into_iter().chain(earlier).map(|id| format!("{id}\n"));
+        let text: String = lines.collect();
+        let is_outdated = |directory: &&Directory<D>| directory.quorum_ids.first() != Some(&id);
+        for directory in self.responsive().filter(is_outdated) {
             if let Err(cause) = write_atomically(&directory.dir, QUORUM_ID, text.as_bytes()) {
                 directory.fail("record the quorum id", cause);
             }
@@ -816,7 +830,7 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     let directory = Directory {
         dir: dir.clone(),
         id: meta.directory_id,
-        quorum_id: read_quorum_id(dir)?,
+        quorum_ids: read_quorum_ids(dir)?,
         health: Arc::default(),
         was_clean,
         same_boot,
@@ -841,35 +855,50 @@ fn boot_id<D: Dir>(dir: &D) -> io::Result<Vec<u8>> {
     Ok(format!("{BOOT_ID_HEAD}\n{}\n", dir.boot_id()?).into_bytes())
 }
 
-/// Reads the quorum id. A damaged file counts as absent, and the broker then identifies the quorum
-/// by comparing topics.
-fn read_quorum_id<D: Dir>(dir: &D) -> io::Result<Option<QuorumId>> {
+/// Reads the quorum id and its predecessors. A damaged file counts as absent, and the broker then
+/// identifies the quorum by comparing topics.
+fn read_quorum_ids<D: Dir>(dir: &D) -> io::Result<Vec<QuorumId>> {
     let Some(bytes) = dir.read_file(QUORUM_ID)? else {
-        return Ok(None);
+        return Ok(Vec::new());
     };
-    let id = id_from_text(String::from_utf8_lossy(&bytes).trim());
-    if id.is_none() {
+    let text = String::from_utf8_lossy(&bytes);
+    let ids = text
+        .split_whitespace()
+        .map(|id| id_from_text(id).map(QuorumId));
+    let ids = ids.collect::<Option<Vec<_>>>().unwrap_or_default();
+    if ids.is_empty() {
         tracing::warn!(dir = dir.path(), "the damaged file {QUORUM_ID} is ignored");
     }
-    Ok(id.map(QuorumId))
+    Ok(ids)
 }
 
+/// Returns the first of the directories that have seen the most recoveries.
+fn latest_quorum<D: Dir>(directories: &[Directory<D>]) -> Option<&Directory<D>> {
+    let reversed = directories.iter().rev();
+    reversed.max_by_key(|directory| directory.quorum_ids.len())
+}
+
+/// Checks that all directories belong to one quorum or its predecessors. A directory that was
+/// offline during a recovery still records a predecessor.
 fn check_one_quorum<D: Dir>(directories: &[Directory<D>]) -> Result<(), LogDirsError> {
-    let mut recorded = directories
-        .iter()
-        .filter_map(|directory| Some((directory.dir.path(), directory.quorum_id?)));
-    let Some((first, expected)) = recorded.next() else {
+    let Some(latest) = latest_quorum(directories) else {
         return Ok(());
     };
-    match recorded.find(|(_, id)| *id != expected) {
-        None => Ok(()),
-        Some((path, id)) => Err(LogDirsError::Foreign {
-            path,
-            reason: format!(
-                "its logs belong to quorum {id}, but those in {first} belong to quorum {expected}"
-            ),
-        }),
+    for directory in directories {
+        if let (Some(id), Some(expected)) =
+            (directory.quorum_ids.first(), latest.quorum_ids.first())
+            && !latest.quorum_ids.contains(id)
+        {
+            let first = latest.dir.path();
+            return Err(LogDirsError::Foreign {
+                path: directory.dir.path(),
+                reason: format!(
+                    "its logs belong to quorum {id}, but those in {first} belong to quorum {expected}"
+                ),
+            });
+        }
     }
+    Ok(())
 }
 
 /// Records the current boot id if it has changed.

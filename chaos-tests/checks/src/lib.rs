@@ -14,6 +14,8 @@ use kuorum_mutations::Mutation;
 pub const MUTATIONS_OF_REAL_PROCESSES: &[Mutation] = &[
     Mutation::DamageGoesUntold,
     Mutation::DiskFailureGoesUntold,
+    Mutation::RecoveryElectsFirstReplica,
+    Mutation::RecoveryReusesNumbers,
     Mutation::SessionsByWallClock,
     Mutation::OneControllerDecides,
     Mutation::WipedControllerVotes,

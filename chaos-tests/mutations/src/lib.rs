@@ -108,6 +108,10 @@ pub enum Mutation {
     DeletedWithoutSalvage,
     /// A broker deletes every log that the metadata does not mention.
     UnknownLogsDeleted,
+    /// A recovery elects the first replica that has a log, however short that is.
+    RecoveryElectsFirstReplica,
+    /// A recovery continues from the highest leader epoch and producer id that it can see.
+    RecoveryReusesNumbers,
     /// The high watermark is what the leader alone has: acks=all is no more than acks=1.
     LeaderAcknowledgesAlone,
     /// A broker that comes back keeps the places of its replicas, whatever it has left of them
@@ -210,6 +214,8 @@ impl Mutation {
         Self::CutWithoutSalvage,
         Self::DeletedWithoutSalvage,
         Self::UnknownLogsDeleted,
+        Self::RecoveryElectsFirstReplica,
+        Self::RecoveryReusesNumbers,
         Self::LeaderAcknowledgesAlone,
         Self::WipedCountsAsIntact,
         Self::EmptyEpochsStay,

@@ -10,6 +10,7 @@ mod assignments;
 mod balancer;
 mod bench;
 mod brokers;
+mod cluster;
 mod command_config;
 mod completion;
 mod configs;
@@ -207,6 +208,9 @@ enum Command {
     /// Show, add, remove and replace controllers
     #[command(subcommand)]
     Quorum(quorum::Quorum),
+    /// Back up and recover the cluster
+    #[command(subcommand)]
+    Cluster(cluster::Cluster),
     /// Show and raise feature levels
     #[command(subcommand)]
     Features(features::Features),
@@ -361,6 +365,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Whoami => whoami::run(&global).await,
         Command::Brokers(command) => command.run(&global).await,
         Command::Quorum(command) => Box::pin(command.run(&global)).await,
+        Command::Cluster(command) => Box::pin(command.run(&global)).await,
         Command::Features(command) => command.run(&global).await,
         Command::ElectLeaders(command) => command.run(&global).await,
         Command::Reassignments(command) => Box::pin(command.run(&global)).await,

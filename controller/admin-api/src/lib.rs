@@ -22,6 +22,7 @@ mod problem;
 mod quorum;
 mod quota;
 mod reassignment;
+mod recovery;
 mod salvage;
 mod session;
 mod topic;
@@ -59,6 +60,9 @@ pub use quota::{Quota, QuotaPatch};
 pub use reassignment::{
     PartitionAssignment, PlannedReassignment, Reassignment, ReassignmentPage, ReassignmentProgress,
     ReassignmentReport, ReassignmentRequest,
+};
+pub use recovery::{
+    RecoveryBroker, RecoveryPartition, RecoveryPlan, RecoveryRequest, RecoveryTopic,
 };
 pub use salvage::{
     ReplaySalvage, ReplayState, SalvageDeleted, SalvageDetail, SalvageEpoch, SalvageHeader,

@@ -9,6 +9,7 @@
 extern crate kuorum_mutations as _;
 
 pub mod acl;
+pub mod backup;
 pub mod command;
 pub mod config_def;
 pub mod control;

@@ -1,15 +1,17 @@
 //! Which quorum a broker's logs belong to, and when a broker may delete a log.
 //!
-//! Invariant: a broker follows only the quorum that created its logs, and deletes a log only if
-//! that quorum deleted the topic or moved the replica. Absence from the metadata is not a deletion.
+//! Invariant: a broker follows only the quorum that created its logs or one recovered from it, and
+//! deletes a log only if that quorum deleted the topic or moved the replica. Absence from the
+//! metadata is not a deletion.
 
-use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, QuorumId, TopicId};
+use kuorum_protocol::{BrokerId, DirectoryId, LeaderEpoch, PartitionIndex, QuorumId, TopicId};
 
 use crate::image::MetadataImage;
 
 /// The advice shown to an operator when a broker's logs belong to another quorum.
 pub const FOREIGN_QUORUM_ADVICE: &str = "Nothing was deleted. To keep the data, stop the \
-    controllers and start them on their original metadata.log.dir. To start over without it, stop \
+    controllers and start them on their original metadata.log.dir, or recover the cluster and then \
+    restart the broker (docs/recovery.md). To start over without it, stop \
     the broker, move the contents of its log.dirs elsewhere and format them again";
 
 /// The quorum that owns a broker's log directories, according to the directories themselves.
@@ -30,9 +32,15 @@ impl Owner {
     /// Whether a broker with these log directories may use the metadata of the controller quorum
     /// that wrote `image`. With an outdated image this may refuse the right quorum, but it never
     /// accepts a wrong one.
+    ///
+    /// Any broker may join a quorum that is being recovered, because it does not act on the metadata
+    /// until the operator has seen which brokers have joined.
     pub fn accepts(&self, image: &MetadataImage) -> bool {
         match self {
-            Self::Quorum(id) => image.quorum_id() == Some(*id),
+            _ if image.recovery().is_some() => true,
+            Self::Quorum(id) => {
+                image.quorum_id() == Some(*id) || image.quorum_predecessors().contains(id)
+            }
             Self::Unrecorded {
                 broker,
                 directories,
@@ -63,6 +71,23 @@ pub fn foreign_quorum(of_logs: Option<QuorumId>, of_controllers: Option<QuorumId
         "the broker's logs {mismatch}: the controllers were probably formatted again. \
          {FOREIGN_QUORUM_ADVICE}"
     )
+}
+
+/// Whether a replica has had no role since a recovery chose its partition's replicas. If it is not
+/// among them, the reason is that its broker was absent, so its log may be the most complete one.
+/// `seen` is the highest leader epoch that the replica knows.
+pub fn missed_recovery(
+    image: &MetadataImage,
+    topic: TopicId,
+    index: PartitionIndex,
+    seen: LeaderEpoch,
+) -> bool {
+    let (Some(epoch), Some(partition)) = (image.recovery_epoch(), image.partition(topic, index))
+    else {
+        return false;
+    };
+    // Partitions that were created after the recovery count their epochs from zero again.
+    partition.last_unclean_epoch >= Some(epoch) && seen < epoch
 }
 
 /// Why the metadata does not assign a log to the broker that holds it.

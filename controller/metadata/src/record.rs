@@ -25,6 +25,11 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The config key under which the quorum's id is stored, as if it were a topic config of
 /// [`CLUSTER_METADATA`].
 pub const QUORUM_ID: &str = "quorum.id";
+/// The key, stored like [`QUORUM_ID`], of the ids of the quorums that this one was recovered from.
+pub const QUORUM_PREDECESSORS: &str = "quorum.predecessors";
+/// The key, stored like [`QUORUM_ID`], of the leader epoch that the last recovery gave to every
+/// partition.
+pub const RECOVERY_EPOCH: &str = "recovery.leader.epoch";
 
 /// One entry of the metadata log. Its records are applied atomically.
 ///
@@ -135,6 +140,11 @@ pub enum MetadataRecord {
     /// Deletes a topic and all its partitions. In a snapshot, this record only preserves the id of
     /// a topic that was deleted earlier.
     RemoveTopic { topic_id: TopicId },
+    /// Removes a topic from the metadata without recording a deletion, so that brokers keep its
+    /// logs as strays. Only a recovery writes it.
+    ForgetTopic { topic_id: TopicId },
+    /// Begins a recovery, or with `None` ends it. It needs `kuorum.version` 3.
+    Recovery { pending: Option<Recovery> },
     /// A partition is created.
     Partition(PartitionRecord),
     /// A partition changes. A field left out stays as it was.
@@ -254,10 +264,15 @@ impl MetadataRecord {
     /// type, because older releases also keep configs in their logs and snapshots, so the id
     /// survives a downgrade.
     pub fn quorum_id(id: QuorumId) -> Self {
+        Self::quorum_setting(QUORUM_ID, id.to_string())
+    }
+
+    /// Builds a record that stores a fact about the quorum beside its id.
+    pub fn quorum_setting(name: &str, value: String) -> Self {
         Self::Config {
             resource: ConfigResource::Topic(CLUSTER_METADATA.to_owned()),
-            name: QUORUM_ID.to_owned(),
-            value: Some(id.to_string()),
+            name: name.to_owned(),
+            value: Some(value),
         }
     }
 
@@ -296,6 +311,27 @@ pub fn finish_entry(records: &mut [MetadataRecord]) {
         }
     }
     records.sort_by_key(MetadataRecord::is_informational);
+}
+
+/// A recovery that the operator has not confirmed yet. Until then, no broker is unfenced or acts on
+/// the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Recovery {
+    pub source: RecoverySource,
+    /// When the source was last current, if that is known.
+    pub as_of: Option<Timestamp>,
+    pub started_at: Timestamp,
+}
+
+/// Where a recovered quorum has its metadata from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RecoverySource {
+    Backup,
+    /// The directory of a surviving controller.
+    Controller,
+    /// Nothing is left but the brokers' logs.
+    Brokers,
 }
 
 /// The client that requested a change.

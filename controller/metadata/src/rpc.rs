@@ -4,6 +4,7 @@
 //! an unexpected value, the request is rejected before its body is read.
 
 pub mod internal;
+pub mod inventory;
 pub mod security;
 
 use std::collections::BTreeMap;

@@ -68,7 +68,7 @@ pub(crate) fn seal_history(offset: i64, text: &[u8]) -> Vec<u8> {
     seal(HISTORY_MAGIC, offset, text)
 }
 
-fn seal(magic: [u8; 8], offset: i64, text: &[u8]) -> Vec<u8> {
+pub(crate) fn seal(magic: [u8; 8], offset: i64, text: &[u8]) -> Vec<u8> {
     let body = zstd::bulk::compress(text, LEVEL).expect("compressing into memory does not fail");
     let mut bytes = Vec::with_capacity(ENVELOPE + body.len());
     bytes.extend(magic);
@@ -107,7 +107,7 @@ pub fn split(bytes: &[u8]) -> (&[u8], &[u8]) {
     bytes.split_at(image)
 }
 
-fn open(magic: [u8; 8], bytes: &[u8]) -> Result<(i64, Vec<u8>), SnapshotError> {
+pub(crate) fn open(magic: [u8; 8], bytes: &[u8]) -> Result<(i64, Vec<u8>), SnapshotError> {
     if bytes.len() < 10 || bytes[..8] != magic {
         return Err(SnapshotError::NotASnapshot);
     }
@@ -156,7 +156,7 @@ fn unpack(body: &[u8], text_length: u64) -> Result<Vec<u8>, SnapshotError> {
     Ok(text)
 }
 
-fn records(text: &[u8]) -> Result<Vec<MetadataRecord>, SnapshotError> {
+pub(crate) fn records(text: &[u8]) -> Result<Vec<MetadataRecord>, SnapshotError> {
     text.split(|byte| *byte == b'\n')
         .filter(|line| !line.is_empty())
         .map(|line| {

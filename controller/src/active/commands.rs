@@ -4,6 +4,7 @@
 use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::command::{MeteredReply, QuotaClient};
 use kuorum_metadata::control::features::{self, ControllerFeatures};
+use kuorum_metadata::control::recovery::{self, Choices, Plan, Survey};
 use kuorum_metadata::control::{self, Command, CommandReply, Decision};
 use kuorum_metadata::image::{SalvageReplayImage, SalvageReplayedImage};
 use kuorum_metadata::record::{Actor, SalvageHistory};
@@ -87,6 +88,25 @@ impl Active {
                 control::salvage::finish(image, item, target, records, now.wall)
             })
             .await?;
+        Ok(decided.response)
+    }
+
+    /// Ends a pending recovery by recording its plan.
+    ///
+    /// # Errors
+    /// If something is in the way, or NOT_CONTROLLER.
+    pub async fn finish_recovery(
+        &self,
+        survey: &Survey,
+        choices: &Choices,
+        actor: Actor,
+    ) -> Result<Plan, RpcError> {
+        let decided = self
+            .decide(|image, _, _, _| {
+                recovery::finish(image, survey, choices).map(|decision| decision.by(Some(actor)))
+            })
+            .await?;
+        tracing::warn!(leader_epoch = %decided.response.leader_epoch, "the cluster is recovered");
         Ok(decided.response)
     }
 
@@ -191,6 +211,7 @@ impl Active {
             if let Some(reply) = request_id.and_then(|id| self.earlier_reply(state, id)) {
                 return Ok(unchanged(reply));
             }
+            recovery::check_command(&state.projected, &command)?;
             if let Command::UpdateFeatures(update) = &command
                 && let Err(refusal) =
                     features::check_controllers(&state.projected, update, &controllers)

@@ -31,6 +31,7 @@ mod problem;
 mod quorum;
 mod quotas;
 mod reassignments;
+mod recovery;
 mod relay;
 mod salvage;
 mod security;
@@ -227,6 +228,8 @@ paths! {
     get "/cluster/health" health::get, Cluster(Describe);
     get "/cluster/features" features::get, Authenticated;
     patch "/cluster/features" features::upgrade, Cluster(Alter);
+    get "/cluster/backup" recovery::backup, Cluster(Alter);
+    post "/cluster/recovery" recovery::recover, Cluster(Alter);
     get "/cluster/configs" configs::get_cluster, Cluster(DescribeConfigs);
     patch "/cluster/configs" configs::patch_cluster, Cluster(AlterConfigs);
     get "/users" users::list, Cluster(Describe);

@@ -18,7 +18,7 @@ use super::access::Access;
 use super::extract::Path;
 use super::login::Caller;
 use super::problem::{ApiError, ProblemCode};
-use super::{Admin, salvage};
+use super::{Admin, recovery, salvage};
 
 /// The permission that a caller needs for a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +87,7 @@ pub(super) async fn check(
     let (mut head, body) = request.into_parts();
     let mut access = access_of(&admin, &head, &format!("{BASE_PATH}{}", route.path))?;
     access.audit_allowed |= route.permission == Permission::Salvage(Operation::Read);
+    access.audit_allowed |= route.path == recovery::BACKUP_PATH;
     match route.permission {
         Permission::Public
         | Permission::Authenticated

@@ -58,6 +58,7 @@ problem_codes! {
     LearnerNotPromoted = CONFLICT, "LEARNER_NOT_PROMOTED", "a new controller did not catch up in time, and is not a voter";
     MethodNotAllowed = METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", "the resource does not support this method";
     NotFound = NOT_FOUND, "NOT_FOUND", "no resource exists at this path";
+    PlanChanged = CONFLICT, "PLAN_CHANGED", "`confirm` is not the id of the recovery's current plan";
     QuorumChangeInProgress = CONFLICT, "QUORUM_CHANGE_IN_PROGRESS", "another change of the voters has not finished";
     ReplayRefused = CONFLICT, "REPLAY_REFUSED", "the replay's target rejected a record; `detail` gives the reason and the number replayed";
     UnsuitableController = CONFLICT, "UNSUITABLE_CONTROLLER", "the controller at this address does not answer or cannot be this voter; `detail` says why";

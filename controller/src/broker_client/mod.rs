@@ -7,6 +7,7 @@ mod audit;
 mod coordinated;
 mod groups;
 mod hanging;
+mod inventory;
 mod listeners;
 mod salvage;
 mod security;

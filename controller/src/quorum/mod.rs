@@ -12,6 +12,7 @@ mod log_store;
 mod members;
 mod network;
 mod pre_vote;
+pub(crate) mod restore;
 mod routes;
 mod state_machine;
 mod types;

@@ -9,6 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use kuorum_broker::loggers::Loggers;
 use kuorum_broker::replicas::disk_threads;
 use kuorum_controller::format::FormatOptions;
+use kuorum_controller::recover::{self, Recover};
 use kuorum_metadata::config_def::LogFormat;
 use kuorum_server::dev::DevNode;
 use kuorum_server::node::{Node, NodeFailure};
@@ -48,6 +49,13 @@ enum Command {
         config: Config,
         #[command(flatten)]
         options: FormatOptions,
+    },
+    /// Found a new quorum for a cluster that has lost its own. Format the directory first.
+    Recover {
+        #[command(flatten)]
+        config: Config,
+        #[command(flatten)]
+        source: Recover,
     },
     /// Check the settings, and print those that are not built-in defaults.
     Settings(Config),
@@ -118,6 +126,11 @@ fn execute(command: Command) -> Result<()> {
         Command::Run(config) => run(config.load()?, None),
         Command::Format { config, options } => {
             print(directories::format(&config.load()?, &options)?)
+        }
+        Command::Recover { config, source } => {
+            let controller = config.load()?.controller;
+            let controller = controller.context("recover needs `controller` in process.roles")?;
+            print([recover::run(&controller, &source)?])
         }
         Command::Settings(config) => {
             let settings = config.load()?;

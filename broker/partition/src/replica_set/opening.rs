@@ -25,7 +25,7 @@ pub struct Opened(BTreeMap<Key, (Arc<str>, Found)>);
 
 /// Evidence of data loss found when opening a log, to be reported to the controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Found {
+pub(super) struct Found {
     /// The log is damaged, or ends before its high watermark.
     is_short: bool,
     /// The machine has rebooted since the log was written, so data in the page cache may be lost.
@@ -99,7 +99,12 @@ impl<S: Shell> ReplicaSet<S> {
 
     /// Opens one log. Returns `None` if its disk failed. The log is then offline with its
     /// directory, which the registration omits.
-    fn open_one(&self, shell: &S, found: &FoundLog<S::Dir>, topic_id: TopicId) -> Option<Found> {
+    pub(super) fn open_one(
+        &self,
+        shell: &S,
+        found: &FoundLog<S::Dir>,
+        topic_id: TopicId,
+    ) -> Option<Found> {
         // Expire nothing until the metadata supplies the retention settings.
         let keeps_all = LogConfig {
             delete: false,
@@ -140,6 +145,9 @@ impl<S: Shell> ReplicaSet<S> {
         }
         self.remove_untruncated_salvage(found, topic_id, &log);
         let evidence = Found::of(&log, &recovery, &found.known);
+        if evidence.is_short {
+            self.damaged.lock().insert((topic_id, found.partition));
+        }
         let identity = self.identity(&found.topic, (topic_id, found.partition));
         let replica = Partition::new(
             identity,

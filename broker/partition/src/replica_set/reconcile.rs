@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use kuorum_metadata::ownership::Unassigned;
+use kuorum_metadata::ownership::{Unassigned, missed_recovery};
 use kuorum_metadata::record::ConfigResource;
 use kuorum_metadata::{MetadataDelta, MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, Offset};
@@ -113,7 +113,9 @@ impl<S: Shell> ReplicaSet<S> {
             let Some((location, hosted)) = self.held.write().remove(key) else {
                 continue;
             };
-            let moved = image.partition(key.0, key.1);
+            let seen = shell.with(&hosted, |replica, _| replica.known_end());
+            let was_absent = missed_recovery(image, key.0, key.1, seen);
+            let moved = image.partition(key.0, key.1).filter(|_| !was_absent);
             let is_spare = shell.with(&hosted, |replica, fx| {
                 let nobody = Assignment {
                     leader_epoch: replica.leader_hint().leader_epoch,
@@ -130,6 +132,9 @@ impl<S: Shell> ReplicaSet<S> {
             shell.with(&hosted, |replica, fx| replica.retire(fx));
             let disposal = match Unassigned::of(image, key.0, key.1) {
                 Unassigned::TopicDeleted => Disposal::Delete("its topic was deleted"),
+                Unassigned::Moved if was_absent => {
+                    Disposal::Keep("the cluster was recovered without this log")
+                }
                 Unassigned::Moved if is_spare => Disposal::Delete("the replica was moved"),
                 Unassigned::Moved => Disposal::Keep(
                     "the replica was moved, and records that only it may have were not salvaged",

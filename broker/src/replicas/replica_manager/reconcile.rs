@@ -38,7 +38,10 @@ impl ReplicaManager {
     /// Reapplies the whole image, for partitions that missed changes while their disk was hung.
     pub(super) fn reconcile_all(self: &Arc<Self>) {
         let applied = self.applied.lock();
-        self.update(&applied, None);
+        // Before the first image, every log would be taken for one that the controllers do not know.
+        if self.log_dirs().is_settled() {
+            self.update(&applied, None);
+        }
     }
 
     fn update(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {

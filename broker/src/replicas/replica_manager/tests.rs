@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kuorum_metadata::record::{BrokerEventKind, MetadataRecord, PartitionRecord, RegisterBroker};
+use kuorum_metadata::record::{
+    BrokerEventKind, ConfigResource, MetadataRecord, PartitionRecord, RECOVERY_EPOCH,
+    RegisterBroker,
+};
 use kuorum_metadata::{LogState, MetadataImage};
 use kuorum_protocol::{
     BrokerId, DirectoryId, IncarnationId, LeaderEpoch, Offset, PartitionEpoch, TopicId,
@@ -293,6 +296,34 @@ async fn a_log_that_the_metadata_does_not_mention_is_kept() {
         assert!(manager.is_empty());
         assert_eq!(manager.log_dirs().strays().unwrap().len(), kept);
     }
+}
+
+#[tokio::test]
+async fn a_log_that_missed_a_recovery_is_kept_even_without_salvage() {
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let manager = &broker.services.replicas;
+    let hosted = manager.get(topic_id("orders"), 0).expect("it is hosted");
+    let mut batch = crate::testing::batch(&["a"]).to_vec();
+    let now = broker.services.clock.now();
+    let appended = hosted.with(|partition, effects| partition.append(&mut batch, now, effects));
+    appended.expect("it leads");
+    hosted.flush_now();
+    let recovered = vec![
+        MetadataRecord::quorum_setting(RECOVERY_EPOCH, "1000".to_owned()),
+        MetadataRecord::Config {
+            resource: ConfigResource::Topic("orders".to_owned()),
+            name: "salvage.enable".to_owned(),
+            value: Some("false".to_owned()),
+        },
+        MetadataRecord::Partition(PartitionRecord {
+            leader_epoch: LeaderEpoch(1_000),
+            last_unclean_epoch: Some(LeaderEpoch(1_000)),
+            ..PartitionRecord::of(topic_id("orders"), 0, vec![BrokerId(2)])
+        }),
+    ];
+    broker.apply_metadata(recovered).await;
+    assert!(manager.is_empty());
+    assert_eq!(manager.log_dirs().strays().unwrap().len(), 1);
 }
 
 #[tokio::test]

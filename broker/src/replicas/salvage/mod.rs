@@ -189,8 +189,8 @@ impl Salvage {
         let mut caught_up = false;
         loop {
             let this = Arc::clone(&self);
-            // Skip retention until the topic configs are known.
-            let image = caught_up.then(|| metadata.image());
+            // Skip retention until the topic configs are known. During a recovery they may be old.
+            let image = Some(metadata.image()).filter(|it| caught_up && it.recovery().is_none());
             let looked = tokio::task::spawn_blocking(move || this.scan(image.as_deref())).await;
             if let Err(panic) = looked {
                 std::panic::resume_unwind(panic.into_panic());

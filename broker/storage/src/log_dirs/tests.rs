@@ -678,14 +678,53 @@ fn directories_record_one_quorum() {
     let dirs = formatted(&disk, &["a", "b"]);
     let quorum = |number| QuorumId(Uuid::from_u128(number));
     assert_eq!(open(&dirs).quorum_id(), None);
-    open(&dirs[..1]).record_quorum_id(quorum(1));
+    open(&dirs[..1]).record_quorum_id(quorum(1), &BTreeSet::new());
     disk.crash();
     assert_eq!(open(&dirs).quorum_id(), Some(quorum(1)));
-    open(&dirs[1..]).record_quorum_id(quorum(2));
+    open(&dirs[1..]).record_quorum_id(quorum(2), &BTreeSet::new());
     let refused = LogDirs::open(dirs.clone(), "cluster", 1).unwrap_err();
     assert!(matches!(refused, LogDirsError::Foreign { .. }), "{refused}");
     write_atomically(&dirs[1], QUORUM_ID, b"damaged").unwrap();
     assert_eq!(open(&dirs).quorum_id(), Some(quorum(1)));
+}
+
+#[test]
+fn a_directory_that_missed_a_recovery_is_still_accepted() {
+    let dirs = formatted(&SimDir::new(1), &["a", "b"]);
+    let quorum = |number| QuorumId(Uuid::from_u128(number));
+    open(&dirs).record_quorum_id(quorum(1), &BTreeSet::new());
+    open(&dirs[1..]).record_quorum_id(quorum(2), &[quorum(1)].into());
+    assert_eq!(open(&dirs).quorum_ids(), [quorum(2), quorum(1)]);
+}
+
+#[test]
+fn a_restored_stray_ignores_the_checkpoints_of_its_namesake() {
+    let disk = SimDir::new(1);
+    let dirs = formatted(&disk, &["a"]);
+    let open_dirs = open_and_settle(&dirs);
+    let (directory, mut log) = create(&open_dirs, "t.x", 0);
+    append(&mut log).unwrap();
+    log.close().unwrap();
+    let (other, config) = (TopicId(Uuid::from_u128(6)), LogConfig::default);
+    let created = open_dirs.create_log("t.x", 0, other, config(), Now::default());
+    drop(created.unwrap());
+    let starts = [("t.x".to_owned(), 0, Offset(50))];
+    open_dirs.checkpoint_log_starts(directory, &starts).unwrap();
+
+    let strays = open_dirs.restorable().unwrap();
+    assert_eq!((strays.len(), &*strays[0].topic), (1, "t.x"));
+    assert!(open_dirs.restore(directory, "t.x-0").is_err());
+    open_dirs.restore(directory, &strays[0].name).unwrap();
+    drop(open_dirs);
+    disk.crash();
+    let open_dirs = open(&dirs);
+    let found = &open_dirs.found()[0];
+    let (log, _) = open_dirs.open_log(found, config(), Now::default()).unwrap();
+    assert_eq!(found.topic_id, Some(TOPIC));
+    assert_eq!(
+        (log.start_offset(), log.end_offset()),
+        (Offset(0), Offset(1))
+    );
 }
 
 #[test]

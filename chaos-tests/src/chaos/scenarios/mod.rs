@@ -18,6 +18,7 @@ mod groups;
 mod leaders;
 mod power_cut;
 mod racks;
+mod recovery;
 mod security;
 mod transactions;
 mod unclean;
@@ -108,6 +109,9 @@ pub const ALL: &[Scenario] = &[
     power_cut::PATH_A,
     power_cut::PATH_B,
     power_cut::TWO_CONTROLLERS,
+    recovery::FROM_A_BACKUP,
+    recovery::FROM_A_SURVIVOR,
+    recovery::FROM_THE_BROKERS,
     groups::THREE_CONSUMERS,
     transactions::CONSUME_TRANSFORM_PRODUCE,
     transactions::ANSWERED_AND_DEAD,

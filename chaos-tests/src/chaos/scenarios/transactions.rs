@@ -20,7 +20,7 @@ use kuorum_checks::history::{Booking, Event, Outcome};
 use kuorum_checks::member::{MemberRequest, MemberResponse, Subscription};
 
 const TRANSFERS: &str = "bank-transfers";
-const ACCOUNTS: &str = "accounts";
+pub(super) const ACCOUNTS: &str = "accounts";
 const PARTITIONS: i32 = 6;
 const BOOKS: Books = Books {
     from: TRANSFERS,
@@ -241,11 +241,15 @@ async fn answered_and_dead(lab: &Lab) -> Result<()> {
 }
 
 /// In each partition both sides of a transfer.
-fn sides(partitions: i32) -> usize {
+pub(super) fn sides(partitions: i32) -> usize {
     2 * partitions as usize
 }
 
-async fn book(teller: &mut TransactionalProducer, id: u64, partitions: i32) -> Result<()> {
+pub(super) async fn book(
+    teller: &mut TransactionalProducer,
+    id: u64,
+    partitions: i32,
+) -> Result<()> {
     let both = Side::both(id)?;
     for partition in 0..partitions {
         teller.write(partition, &both).await?;
@@ -253,7 +257,7 @@ async fn book(teller: &mut TransactionalProducer, id: u64, partitions: i32) -> R
     Ok(())
 }
 
-fn note_end(lab: &Lab, id: u64, partitions: i32, commits: bool) {
+pub(super) fn note_end(lab: &Lab, id: u64, partitions: i32, commits: bool) {
     lab.history.note(Event::Accounts {
         topic: ACCOUNTS.into(),
         happened: Booking::Ended {
@@ -267,7 +271,7 @@ fn note_end(lab: &Lab, id: u64, partitions: i32, commits: bool) {
     });
 }
 
-fn sides_read(lab: &Lab, wanted: u64) -> usize {
+pub(super) fn sides_read(lab: &Lab, wanted: u64) -> usize {
     let is_side = |event: &Event| matches!(event, Event::Accounts { happened: Booking::Booked { id, .. }, .. } if *id == wanted);
     let count = |entries: &[_]| {
         entries

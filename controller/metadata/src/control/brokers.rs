@@ -289,6 +289,7 @@ pub fn heartbeat(
     } else if !request.want_fence
         && broker.fenced
         && caught_up
+        && image.recovery().is_none()
         && !broker.in_controlled_shutdown
         && !broker.directories.is_empty()
         && !soft.is_gone(id, now)

@@ -148,7 +148,10 @@ pub fn update(image: &MetadataImage, request: &UpdateFeatures) -> Decision<Outco
 
 /// Returns the record that keeps the balancer off if `records` raise the feature level that enables
 /// it, so that an upgrade moves no data by itself. A mode that the operator has set is kept.
-fn keep_balancer_off(image: &MetadataImage, records: &[MetadataRecord]) -> Option<MetadataRecord> {
+pub(super) fn keep_balancer_off(
+    image: &MetadataImage,
+    records: &[MetadataRecord],
+) -> Option<MetadataRecord> {
     const MODE: &str = "balancer.mode";
     let enables = records.iter().any(|record| {
         matches!(record, MetadataRecord::FeatureLevel { name, level }

@@ -18,6 +18,7 @@ pub mod partitions;
 pub mod placement;
 pub mod producer_ids;
 pub mod reassignment;
+pub mod recovery;
 pub mod reports;
 pub mod salvage;
 pub mod security;

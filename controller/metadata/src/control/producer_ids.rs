@@ -6,7 +6,7 @@
 use kuorum_protocol::ProducerId;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::{Decision, Refusal, brokers};
+use super::{Decision, Refusal, brokers, recovery};
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 use crate::rpc::{AllocateProducerIdsReply, AllocateProducerIdsRequest};
@@ -20,6 +20,8 @@ pub fn allocate(
     request: &AllocateProducerIdsRequest,
 ) -> Result<Decision<AllocateProducerIdsReply>, Refusal> {
     brokers::known_incarnation(image, request.broker_id, request.broker_epoch)?;
+    // The restored counter is behind the ids that are in use until the recovery raises it.
+    recovery::check_not_pending(image)?;
     let first = image.producer_ids().map_or(ProducerId(0), |ids| ids.next);
     let Some(next) = first.0.checked_add(i64::from(BLOCK_SIZE)) else {
         return Err(Refusal::new(

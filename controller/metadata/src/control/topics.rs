@@ -158,7 +158,7 @@ fn initial_configs(
 
 /// Returns the configs that `__consumer_offsets` or `__transaction_state` must have, whatever the
 /// request asks for.
-fn internal_configs(image: &MetadataImage, name: &str) -> BTreeMap<String, String> {
+pub(super) fn internal_configs(image: &MetadataImage, name: &str) -> BTreeMap<String, String> {
     let shared = |key: &str| image.cluster_value(key).unwrap_or_default();
     let configs = match name {
         CONSUMER_OFFSETS => vec![

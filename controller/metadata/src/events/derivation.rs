@@ -176,7 +176,7 @@ impl Derivation {
                     PendingEvent::of("topic created", what).about_topic(name, Some(*topic_id));
                 self.found.push(found);
             }
-            MetadataRecord::RemoveTopic { topic_id } => {
+            MetadataRecord::RemoveTopic { topic_id } | MetadataRecord::ForgetTopic { topic_id } => {
                 if let Some(topic) = self.image.topic_by_id(*topic_id) {
                     let what = EventKind::TopicDeleted {
                         partitions: topic.partitions.len(),
@@ -324,6 +324,7 @@ impl Derivation {
                 })
             }
             MetadataRecord::ProducerIds { .. }
+            | MetadataRecord::Recovery { .. }
             | MetadataRecord::ScramSaltKey { .. }
             | MetadataRecord::CommandDecided { .. }
             | MetadataRecord::RequestedBy { .. } => {}

@@ -152,8 +152,11 @@ impl MetadataImage {
                 self.topic_ids.insert(name.clone(), *topic_id);
                 delta.topics_created.insert(*topic_id);
             }
-            MetadataRecord::RemoveTopic { topic_id } => {
-                self.deleted_topics.push_back(*topic_id);
+            MetadataRecord::Recovery { pending } => self.recovery = *pending,
+            MetadataRecord::RemoveTopic { topic_id } | MetadataRecord::ForgetTopic { topic_id } => {
+                if matches!(record, MetadataRecord::RemoveTopic { .. }) {
+                    self.deleted_topics.push_back(*topic_id);
+                }
                 if self.deleted_topics.len() > MAX_DELETED_TOPICS {
                     self.deleted_topics.pop_front();
                 }

@@ -29,7 +29,7 @@ pub use quotas::{ClientQuota, Quotas};
 use crate::log_state::LogState;
 use crate::record::{
     BalancerGoal, CLUSTER_METADATA, ConfigResource, LeaderRecoveryState, Listener, QUORUM_ID,
-    SalvageHistory,
+    QUORUM_PREDECESSORS, RECOVERY_EPOCH, Recovery, SalvageHistory,
 };
 
 /// The feature whose level says which record types may be written.
@@ -52,6 +52,7 @@ pub struct MetadataImage {
     pub(crate) offset: i64,
     pub(crate) controller_epoch: ControllerEpoch,
     pub(crate) controller_id: Option<u64>,
+    pub(crate) recovery: Option<Recovery>,
     pub(crate) features: OrdMap<String, i16>,
     pub(crate) brokers: OrdMap<BrokerId, Arc<BrokerImage>>,
     pub(crate) topics: OrdMap<TopicId, Arc<TopicImage>>,
@@ -192,6 +193,7 @@ impl Default for MetadataImage {
             offset: -1,
             controller_epoch: ControllerEpoch(0),
             controller_id: None,
+            recovery: None,
             features: OrdMap::new(),
             brokers: OrdMap::new(),
             topics: OrdMap::new(),
@@ -230,8 +232,30 @@ impl MetadataImage {
     /// also `None` in a cluster created by a release without quorum ids, until a newer controller
     /// becomes active and assigns one.
     pub fn quorum_id(&self) -> Option<QuorumId> {
+        self.quorum_setting(QUORUM_ID)?.parse().ok().map(QuorumId)
+    }
+
+    /// The ids of the quorums that this one was recovered from, directly or not.
+    pub fn quorum_predecessors(&self) -> BTreeSet<QuorumId> {
+        let ids = self.quorum_setting(QUORUM_PREDECESSORS).unwrap_or_default();
+        let ids = ids.split(',').filter_map(|id| id.parse().ok());
+        ids.map(QuorumId).collect()
+    }
+
+    /// The recovery that awaits the operator's confirmation, if there is one.
+    pub fn recovery(&self) -> Option<Recovery> {
+        self.recovery
+    }
+
+    /// The leader epoch that the last recovery gave to every partition, if there was a recovery.
+    pub fn recovery_epoch(&self) -> Option<LeaderEpoch> {
+        let epoch = self.quorum_setting(RECOVERY_EPOCH)?;
+        epoch.parse().ok().map(LeaderEpoch)
+    }
+
+    fn quorum_setting(&self, name: &str) -> Option<&str> {
         let settings = self.configs_of(&ConfigResource::Topic(CLUSTER_METADATA.to_owned()))?;
-        settings.get(QUORUM_ID)?.parse().ok().map(QuorumId)
+        settings.get(name).map(String::as_str)
     }
 
     /// Whether the quorum is known to have deleted this topic. Old deletions are forgotten.

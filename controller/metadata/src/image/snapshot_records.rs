@@ -31,6 +31,10 @@ impl MetadataImage {
                 controller_id,
             });
         }
+        if self.recovery.is_some() {
+            let pending = self.recovery;
+            records.push(MetadataRecord::Recovery { pending });
+        }
         for broker in self.brokers.values() {
             records.push(MetadataRecord::RegisterBroker(registration(broker)));
             if broker.draining {

@@ -65,6 +65,7 @@ mod ownership;
 mod properties;
 mod quotas;
 mod reassignment;
+mod recovery;
 mod salvage;
 mod security;
 mod topics;

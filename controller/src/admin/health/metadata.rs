@@ -13,6 +13,15 @@ use super::reason::{SAMPLE, reason};
 /// Reports problems visible in the metadata image.
 pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
     let mut reasons = Vec::new();
+    if image.recovery().is_some() {
+        // Every broker is fenced and every partition offline, and the usual cures do not apply.
+        return vec![reason(
+            "RECOVERY_PENDING",
+            vec!["cluster".to_owned()],
+            "the quorum was recovered, and the brokers serve nothing until that is confirmed",
+            "restart every broker, then run `kuorum cluster recover` (docs/recovery.md)",
+        )];
+    }
     if !image.brokers().any(|broker| broker.is_active()) {
         reasons.push(reason(
             "NO_ACTIVE_BROKER",

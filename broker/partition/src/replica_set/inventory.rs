@@ -1,0 +1,102 @@
+//! Describes the logs to the controllers of a cluster that is being recovered, and restores strays.
+
+use std::io;
+
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::rpc::inventory::{Inventory, LogReport, StrayReport};
+use kuorum_protocol::IncarnationId;
+use kuorum_storage::{Dir, FoundLog};
+use tracing::info;
+
+use super::{ReplicaSet, Shell};
+use crate::LOGGER;
+
+impl<S: Shell> ReplicaSet<S> {
+    /// Lists the open logs and the strays. It changes nothing.
+    ///
+    /// # Errors
+    /// If a log directory cannot be listed.
+    pub fn inventory(&self, shell: &S, incarnation_id: IncarnationId) -> io::Result<Inventory> {
+        let (damaged, restored) = (self.damaged.lock().clone(), self.restored.lock().clone());
+        let failed = self.log_dirs.failed();
+        let is_usable = |directory| {
+            !self.hangs(directory) && !failed.iter().any(|(other, _)| *other == directory)
+        };
+        let mut logs = Vec::new();
+        for (key, (location, hosted)) in self.select(|_, location| is_usable(location.directory)) {
+            logs.push(shell.with(&hosted, |replica, _| {
+                let log = replica.log();
+                let first = log.segments().first().copied();
+                LogReport {
+                    topic: location.topic.to_string(),
+                    topic_id: key.0,
+                    partition: key.1,
+                    directory: location.directory,
+                    last_epoch: log.leader_epochs().latest(),
+                    end_offset: log.end_offset(),
+                    bytes: log.size_bytes(),
+                    first_segment_bytes: first.map_or(0, |segment| segment.size_bytes),
+                    first_segment_time: first.and_then(|segment| segment.max_timestamp),
+                    last_time: log.latest_timestamp(),
+                    highest_producer_id: log.producers().iter().map(|(id, _)| id).max(),
+                    damaged: damaged.contains(&key),
+                    restored: restored.contains(&key),
+                }
+            }));
+        }
+        let strays = self.log_dirs.restorable()?.into_iter();
+        let strays = strays.map(|stray| StrayReport {
+            topic: stray.topic,
+            topic_id: stray.topic_id,
+            partition: stray.partition,
+            directory: stray.directory,
+            name: stray.name,
+            bytes: stray.bytes,
+        });
+        // A log that could not be opened is neither listed nor a stray, but it may have records.
+        // After a restore, a log may be closed only because it gave up its name.
+        let is_unlisted = |found: &FoundLog<S::Dir>| {
+            let is_closed = |id| self.get((id, found.partition)).is_none();
+            restored.is_empty() && found.topic_id.is_some_and(is_closed)
+        };
+        Ok(Inventory {
+            incarnation_id,
+            quorum_ids: self.log_dirs.quorum_ids().to_vec(),
+            some_offline: !self.log_dirs.all_online()
+                || self.log_dirs.roots().any(|(_, dir)| dir.is_hung())
+                || self.log_dirs.found().iter().any(is_unlisted),
+            logs,
+            strays: strays.collect(),
+        })
+    }
+
+    /// Opens a stray as the log of its partition, unless that has a log here already. A log of
+    /// another topic with the same name becomes a stray instead.
+    ///
+    /// # Errors
+    /// If the replicas have been given metadata, there is no such stray, or it cannot be opened.
+    pub fn restore_stray(&self, shell: &S, stray: &StrayReport) -> io::Result<()> {
+        if self.log_dirs.is_settled() {
+            return Err(io::Error::other("the recovery is over"));
+        }
+        let key = (stray.topic_id, stray.partition);
+        if self.get(key).is_some() {
+            return Ok(());
+        }
+        let (topic, partition) = (stray.topic.as_str(), stray.partition);
+        let namesakes = self.select(|key, it| key.1 == partition && &*it.topic == topic);
+        let namesakes: Vec<_> = namesakes.into_iter().map(|(key, _)| key).collect();
+        // An empty image records no deletion, so these logs are kept.
+        self.drop_replicas(shell, &MetadataImage::default(), &namesakes);
+        let found = self.log_dirs.restore(stray.directory, &stray.name)?;
+        let opened = found
+            .topic_id
+            .and_then(|id| self.open_one(shell, &found, id));
+        if opened.is_none() {
+            return Err(io::Error::other(format!("{} cannot be opened", stray.name)));
+        }
+        self.restored.lock().insert(key);
+        info!(target: LOGGER, topic, partition, stray = stray.name, "restored a stray log");
+        Ok(())
+    }
+}

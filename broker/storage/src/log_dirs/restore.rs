@@ -1,0 +1,110 @@
+//! Puts stray logs back into use, for the recovery of a cluster.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use kuorum_protocol::{DirectoryId, PartitionIndex, TopicId};
+
+use super::{
+    FoundLog, LogDirs, MAX_NAME_BYTES, STRAY, directory_name, parse_directory_name, read_offsets,
+    topic_id_of,
+};
+use crate::checkpoint::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
+use crate::disk::dir::{Dir, DirFile};
+use crate::log::CheckpointedState;
+
+/// A stray log with records, whose topic and partition are known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestorableLog {
+    pub topic: String,
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    /// The log directory that contains it.
+    pub directory: DirectoryId,
+    /// The name of its own directory.
+    pub name: String,
+    /// The size of its segment files.
+    pub bytes: u64,
+}
+
+impl<D: Dir> LogDirs<D> {
+    /// Lists the strays that [`Self::restore`] can put back, ordered by directory and name.
+    ///
+    /// # Errors
+    /// If a directory cannot be read.
+    pub fn restorable(&self) -> io::Result<Vec<RestorableLog>> {
+        let mut strays = Vec::new();
+        for directory in self.responsive() {
+            for entry in directory.dir.list()?.into_iter().filter(|it| it.is_dir) {
+                let Some((topic, partition)) = parse_stray_name(&entry.name) else {
+                    continue;
+                };
+                let dir = directory.dir.subdirectory(&entry.name);
+                let mut bytes = 0;
+                for segment in dir.list()?.iter().filter(|it| it.name.ends_with(".log")) {
+                    bytes += dir.open(&segment.name)?.len()?;
+                }
+                if let Some(topic_id) = topic_id_of(&dir)?.filter(|_| bytes > 0) {
+                    strays.push(RestorableLog {
+                        topic: topic.to_owned(),
+                        topic_id,
+                        partition,
+                        directory: directory.id,
+                        name: entry.name.clone(),
+                        bytes,
+                    });
+                }
+            }
+        }
+        strays.sort_by(|a, b| (a.directory, &a.name).cmp(&(b.directory, &b.name)));
+        Ok(strays)
+    }
+
+    /// Gives the stray called `stray` its partition's name again, and returns it for opening. No
+    /// log of that name may be open.
+    ///
+    /// # Errors
+    /// If there is no such stray, or the disk fails.
+    pub fn restore(&self, id: DirectoryId, stray: &str) -> io::Result<FoundLog<D>> {
+        let directory = self.directory(id).map_err(io::Error::other)?;
+        let unknown =
+            || io::Error::new(io::ErrorKind::NotFound, format!("{stray} is no stray log"));
+        let (topic, partition) = parse_stray_name(stray).ok_or_else(unknown)?;
+        let topic_id = topic_id_of(&directory.dir.subdirectory(stray))?.ok_or_else(unknown)?;
+        let name = directory_name(topic, partition);
+        let dir = directory.dir.subdirectory(&name);
+        let _names = directory.names.lock();
+        if dir.exists()? {
+            self.rename_conflicting(directory, &name, topic_id)?;
+        }
+        // The checkpoints may describe another log of this name. At the next start, its offsets
+        // would cut off the start of the restored log.
+        for file in [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, CLEANED] {
+            let mut lines = read_offsets(&directory.dir, file)?;
+            let before = lines.len();
+            lines.retain(|line| (&*line.0, line.1) != (topic, partition));
+            if lines.len() < before {
+                self.checkpoint(id, file, &lines)
+                    .map_err(io::Error::other)?;
+            }
+        }
+        directory.dir.rename(stray, &name)?;
+        directory.dir.sync()?;
+        directory.partitions.fetch_add(1, Ordering::Relaxed);
+        Ok(FoundLog {
+            topic: topic.to_owned(),
+            partition,
+            topic_id: Some(topic_id),
+            directory: id,
+            dir,
+            known: CheckpointedState::default(),
+        })
+    }
+}
+
+/// Parses `TOPIC-PARTITION.NUMBER-stray`. A name of the maximum length may have been shortened, so
+/// its partition is unknown.
+fn parse_stray_name(name: &str) -> Option<(&str, PartitionIndex)> {
+    let (log, _) = name.strip_suffix(STRAY)?.rsplit_once('.')?;
+    parse_directory_name(log).filter(|_| name.len() < MAX_NAME_BYTES && !name.contains('/'))
+}

@@ -1,0 +1,132 @@
+//! `kuorum cluster recover`: shows the plan of a recovery, and confirms it.
+//!
+//! Invariant: only the plan that was shown is carried out.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use kuorum_admin_api::{RecoveryPlan, RecoveryRequest, RecoveryTopic};
+use reqwest::Method;
+
+use crate::admin::Admin;
+use crate::failure::Failure;
+use crate::output::{Output, confirm, json, list, note, or_dash, print_line, table};
+use crate::{Global, time};
+
+#[derive(Debug, Args)]
+pub(crate) struct Recover {
+    /// Go on although this broker or one of its disks is missing; may be repeated
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    without_broker: Vec<i32>,
+    /// Where several topics had the same name, the one that keeps it; may be repeated
+    #[arg(long, value_name = "ID", value_delimiter = ',')]
+    topic_id: Vec<String>,
+    /// Only show the plan
+    #[arg(long)]
+    dry_run: bool,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Recover {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let mut request = RecoveryRequest {
+            topic_ids: self.topic_id,
+            without_brokers: self.without_broker,
+            confirm: None,
+        };
+        let plan = send(global, &request).await?;
+        let is_last = self.dry_run || !plan.blockers.is_empty() || !self.yes;
+        match global.output {
+            Output::Table => show(&plan)?,
+            Output::Json if is_last => json(&plan)?,
+            Output::Json => {}
+        }
+        for warning in &plan.warnings {
+            note(&format!("warning: {warning}"));
+        }
+        if !plan.blockers.is_empty() {
+            for blocker in &plan.blockers {
+                note(&format!("blocked: {blocker}"));
+            }
+            return Err(Failure::refused("nothing was changed"));
+        }
+        if self.dry_run {
+            note("the plan can be carried out; nothing was changed");
+            return Ok(());
+        }
+        let prompt = "The brokers will serve again, and can never return to their old controllers.";
+        confirm(prompt, self.yes)?;
+        request.confirm = Some(plan.id);
+        let finished = send(global, &request).await?;
+        note(
+            "The cluster is recovered. Check `kuorum status`, set the retention of the topics \
+             above, add the other controllers, and take a new backup.",
+        );
+        match global.output {
+            Output::Json if !is_last => json(&finished),
+            Output::Json | Output::Table => Ok(()),
+        }
+    }
+}
+
+async fn send(global: &Global, request: &RecoveryRequest) -> Result<RecoveryPlan, Failure> {
+    let admin = Admin::new(global)?;
+    admin.send(Method::POST, "/cluster/recovery", request).await
+}
+
+fn show(plan: &RecoveryPlan) -> Result<(), Failure> {
+    let as_of = plan.as_of.map(|at| format!(", as of {}", time::text(at)));
+    let (source, as_of) = (&plan.source, as_of.unwrap_or_default());
+    print_line(&format!("Recovering from: {source}{as_of}"))?;
+    table(
+        &["BROKER", "LOGS", "STRAYS", "STATE"],
+        plan.brokers.iter().map(|broker| {
+            let state = broker.missing.as_deref().unwrap_or("present").to_owned();
+            let (logs, strays) = (broker.logs.to_string(), broker.strays.to_string());
+            vec![broker.id.to_string(), logs, strays, state]
+        }),
+    )?;
+    print_line("")?;
+    let settings = [
+        "cleanup.policy",
+        "retention.ms",
+        "retention.bytes",
+        "min.insync.replicas",
+    ];
+    table(
+        &[&["TOPIC", "ACTION", "PARTITIONS"][..], &settings[..]].concat(),
+        plan.topics.iter().map(|topic| {
+            let count = topic.partitions.len().to_string();
+            let values = settings.map(|key| or_dash(topic.settings.get(key)));
+            let start = [topic.name.clone(), topic.action.clone(), count];
+            start.into_iter().chain(values).collect()
+        }),
+    )?;
+    print_line("")?;
+    for line in plan.topics.iter().flat_map(differences) {
+        print_line(&line)?;
+    }
+    print_line(&format!(
+        "Leader epochs continue from {}, and producer ids from {}.",
+        plan.leader_epoch, plan.next_producer_id
+    ))
+}
+
+/// Returns one line per difference. Partitions that differ in the same way share a line.
+fn differences(topic: &RecoveryTopic) -> Vec<String> {
+    let mut partitions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for partition in &topic.partitions {
+        for difference in &partition.differences {
+            let same = partitions.entry(difference).or_default();
+            same.push(partition.partition);
+        }
+    }
+    let (name, id) = (&topic.name, &topic.topic_id);
+    let own = topic.differences.iter();
+    let own = own.map(|difference| format!("{name} (id {id}): {difference}"));
+    let others = partitions.into_iter();
+    let others = others.map(|(text, them)| format!("{name}, partition {}: {text}", list(&them)));
+    own.chain(others).collect()
+}

@@ -1,0 +1,397 @@
+//! Recovery of a cluster whose quorum is lost, from metadata that may be old or absent.
+//!
+//! [`begin`] builds the first image of a new quorum. While that image has a [`Recovery`], all
+//! brokers stay fenced and leave their logs alone. [`plan`] compares the image with those logs, and
+//! [`finish`] records the plan and lets the brokers serve.
+//!
+//! Invariant: no log is unassigned or elected on the word of the old metadata, and a topic that
+//! recovery drops is never recorded as deleted. Epochs, producer ids and offsets are not reused.
+
+mod partitions;
+mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{
+    BrokerEpoch, BrokerId, ControllerEpoch, LeaderEpoch, ProducerId, QuorumId, TopicId,
+};
+
+pub use partitions::PartitionPlan;
+pub use topics::{Action, TopicPlan};
+
+use super::features::{self, ControllerFeatures};
+use super::{Command, Decision, Refusal};
+use crate::image::MetadataImage;
+use crate::record::{
+    MetadataRecord, QUORUM_PREDECESSORS, RECOVERY_EPOCH, Recovery, RecoverySource, UserCredential,
+};
+use crate::rpc::inventory::{Inventory, StrayReport};
+
+/// How far each number jumps past the highest one known. Higher ones may have been used after the
+/// backup was taken, without leaving a trace in any log.
+const EPOCH_JUMP: i32 = 1_000;
+const PRODUCER_ID_JUMP: i64 = 1 << 32;
+const OFFSET_JUMP: i64 = 1 << 30;
+/// A higher leader epoch in a log is taken for corruption, since the epoch field has no checksum.
+const MAX_EPOCH: i64 = 1 << 30;
+
+/// Builds the first image of the quorum `quorum_id` from `source`, which is empty if only the
+/// brokers' logs are left. `users` are added to those of the source.
+pub fn begin(
+    source: &MetadataImage,
+    recovery: Recovery,
+    quorum_id: QuorumId,
+    controller_id: u64,
+    users: &[UserCredential],
+) -> MetadataImage {
+    let mut records = source.to_records();
+    if recovery.source == RecoverySource::Controller {
+        // The end of a surviving controller's log may never have been committed, so a deletion in
+        // it must not delete logs. If brokers still have such a topic, it is adopted again.
+        records.retain(|record| !matches!(record, MetadataRecord::RemoveTopic { .. }));
+    }
+    records.iter_mut().for_each(revoke_roles);
+    // Levels may have been raised since, and every node has to run this release to be recovered.
+    records.extend(features::initial_levels(&ControllerFeatures::new()));
+    records.extend(features::keep_balancer_off(source, &records));
+    records.extend(users.iter().cloned().map(MetadataRecord::ScramCredential));
+    let predecessors = source.quorum_predecessors().into_iter();
+    records.extend([
+        MetadataRecord::ControllerEpoch {
+            epoch: ControllerEpoch(source.controller_epoch().0.saturating_add(EPOCH_JUMP)),
+            controller_id,
+        },
+        MetadataRecord::quorum_id(quorum_id),
+        predecessors_record(&predecessors.chain(source.quorum_id()).collect()),
+        MetadataRecord::Recovery {
+            pending: Some(recovery),
+        },
+    ]);
+    MetadataImage::from_records(source.offset().saturating_add(OFFSET_JUMP), &records)
+}
+
+/// Removes from a snapshot record whatever would let the cluster act before it is recovered.
+fn revoke_roles(record: &mut MetadataRecord) {
+    match record {
+        MetadataRecord::RegisterBroker(broker) => {
+            broker.fenced = true;
+            broker.in_controlled_shutdown = false;
+        }
+        MetadataRecord::Partition(partition) => {
+            partition.leader = None;
+            partition.isr.clear();
+            partition.elr.clear();
+            // A move that was under way keeps its target. The plan adds back every replica that
+            // still has a log.
+            let removing = std::mem::take(&mut partition.removing_replicas);
+            partition.replicas.retain(|id| !removing.contains(id));
+            partition.directories = vec![Default::default(); partition.replicas.len()];
+            partition.adding_replicas.clear();
+            partition.original_replicas.clear();
+        }
+        MetadataRecord::SalvageReplay { stopped, .. } => *stopped = true,
+        _ => {}
+    }
+}
+
+fn predecessors_record(ids: &BTreeSet<QuorumId>) -> MetadataRecord {
+    MetadataRecord::quorum_setting(QUORUM_PREDECESSORS, list(ids))
+}
+
+/// Refuses while a recovery is pending.
+pub fn check_not_pending(image: &MetadataImage) -> Result<(), Refusal> {
+    match image.recovery() {
+        None => Ok(()),
+        Some(_) => Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            "the cluster is being recovered: finish that with `kuorum cluster recover` first",
+        )),
+    }
+}
+
+/// Refuses most commands while a recovery is pending. Settings and access rights may change, so
+/// that the operator can correct them before they take effect.
+pub fn check_command(image: &MetadataImage, command: &Command) -> Result<(), Refusal> {
+    match command {
+        Command::AlterConfigs(_)
+        | Command::ReplaceConfigs(_)
+        | Command::CreateAcls(_)
+        | Command::DeleteAcls(_)
+        | Command::AlterScramCredentials(_)
+        | Command::AlterQuotas(_) => Ok(()),
+        _ => check_not_pending(image),
+    }
+}
+
+/// What the brokers have reported.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    pub inventories: BTreeMap<BrokerId, Inventory>,
+    /// Brokers that still run under the lost quorum, and may be absent from the metadata.
+    pub not_restarted: Vec<BrokerId>,
+}
+
+/// The operator's answers to the questions that recovery does not decide itself.
+#[derive(Clone, Debug, Default)]
+pub struct Choices {
+    /// The topics that keep their name, where several had the same one.
+    pub topic_ids: Vec<TopicId>,
+    /// The brokers whose logs, or some of them, the cluster is recovered without.
+    pub without_brokers: Vec<BrokerId>,
+}
+
+/// What finishing the recovery would do.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Plan {
+    pub recovery: Recovery,
+    pub brokers: Vec<BrokerPlan>,
+    pub topics: Vec<TopicPlan>,
+    /// The strays that must be put back into use before leaders can be chosen.
+    pub restore: BTreeMap<BrokerId, Vec<StrayReport>>,
+    /// The new leader epoch of every partition.
+    pub leader_epoch: LeaderEpoch,
+    pub next_producer_id: ProducerId,
+    pub predecessors: BTreeSet<QuorumId>,
+    pub warnings: Vec<String>,
+    /// What must be resolved first. Each names its remedy.
+    pub blockers: Vec<String>,
+}
+
+/// A broker's part in a recovery.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct BrokerPlan {
+    pub id: BrokerId,
+    pub logs: usize,
+    pub strays: usize,
+    /// Why some or all of its logs are unknown, if they are.
+    pub missing: Option<&'static str>,
+}
+
+impl Plan {
+    /// A fingerprint, with which the operator confirms exactly the plan that was shown.
+    pub fn id(&self) -> String {
+        let mut hasher = DefaultHasher::new();
+        self.hash(&mut hasher);
+        format!("{:016x}", hasher.finish())
+    }
+
+    /// Refuses if anything is in the way.
+    pub fn check(&self) -> Result<(), Refusal> {
+        match self.blockers.is_empty() {
+            true => Ok(()),
+            false => Err(refusal(self.blockers.join("; "))),
+        }
+    }
+}
+
+/// Compares the metadata with the brokers' logs.
+pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result<Plan, Refusal> {
+    let recovery = image.recovery().ok_or_else(|| {
+        refusal(
+            "the cluster is not being recovered; a recovery begins with `kuorum-controller \
+             recover` (docs/recovery.md)",
+        )
+    })?;
+    // A broker that restarted since it answered may have other logs now.
+    let is_current = |id: BrokerId, inventory: &Inventory| {
+        let broker = image.broker(id);
+        broker.is_some_and(|broker| broker.incarnation_id == inventory.incarnation_id)
+    };
+    let inventories = survey.inventories.iter().map(|(id, it)| (*id, it));
+    let inventories: BTreeMap<BrokerId, &Inventory> =
+        inventories.filter(|(id, it)| is_current(*id, it)).collect();
+
+    let mut predecessors = image.quorum_predecessors();
+    let mut warnings = warnings(recovery, &predecessors, &inventories);
+    predecessors.extend(inventories.values().flat_map(|it| &it.quorum_ids));
+    let brokers = brokers(image, survey, &inventories);
+    let missing = brokers.iter().filter(|broker| broker.missing.is_some());
+    let missing: Vec<BrokerId> = missing.map(|broker| broker.id).collect();
+    let mut blockers = broker_blockers(&brokers, choices);
+    if !missing.is_empty() {
+        warnings.push(format!(
+            "records that only broker {} has will be missing, and the cluster will write others at \
+             their offsets. If it returns, it keeps them as salvaged items or stray logs",
+            list(&missing)
+        ));
+    }
+    if inventories.is_empty() {
+        blockers.push("no broker has reported its logs: start or restart the brokers".to_owned());
+    }
+
+    let logs = || inventories.values().flat_map(|it| &it.logs);
+    let in_image = image.partitions().map(|(_, _, it)| it.leader_epoch);
+    let epoch = logs()
+        .filter_map(|log| log.last_epoch)
+        .chain(in_image)
+        .max();
+    let epoch = jump(
+        epoch.map(|it| it.0.into()),
+        EPOCH_JUMP.into(),
+        &predecessors,
+    );
+    if epoch > MAX_EPOCH {
+        let highest = logs().max_by_key(|log| log.last_epoch);
+        let name = highest.map(|log| format!("{}-{}", log.topic, log.partition));
+        blockers.push(format!(
+            "a log of {} ends in an impossible leader epoch: find it with `kuorum dump-log`, move \
+             it out of log.dirs and restart its broker",
+            name.unwrap_or_default()
+        ));
+    }
+    let producers = logs().filter_map(|log| log.highest_producer_id);
+    let producers = producers.chain(image.producer_ids().map(|ids| ids.next));
+    // A client may write with any producer id. One this high was never allocated, and jumping past
+    // it would leave no ids.
+    let producer = producers.map(|id| id.0).filter(|id| *id < i64::MAX / 2);
+    let next_producer_id = jump(producer.max(), PRODUCER_ID_JUMP, &predecessors);
+
+    let planned = topics::plan(image, recovery, &inventories, &missing, &choices.topic_ids);
+    blockers.extend(planned.blockers);
+    Ok(Plan {
+        recovery,
+        brokers,
+        topics: planned.topics,
+        restore: planned.restore,
+        leader_epoch: LeaderEpoch(epoch.min(MAX_EPOCH) as i32),
+        next_producer_id: ProducerId(next_producer_id),
+        predecessors,
+        warnings,
+        blockers,
+    })
+}
+
+/// Returns a number well above `highest`. It also grows with each recovery, so that recovering
+/// twice from one backup does not give the same number twice.
+#[cfg_attr(feature = "mutations", without(RecoveryReusesNumbers => highest.unwrap_or(0)))]
+fn jump(highest: Option<i64>, step: i64, predecessors: &BTreeSet<QuorumId>) -> i64 {
+    (highest.unwrap_or(0) + step).max(step * predecessors.len() as i64)
+}
+
+fn brokers(
+    image: &MetadataImage,
+    survey: &Survey,
+    inventories: &BTreeMap<BrokerId, &Inventory>,
+) -> Vec<BrokerPlan> {
+    let mut ids: BTreeSet<BrokerId> = image.brokers().map(|broker| broker.id).collect();
+    ids.extend(&survey.not_restarted);
+    let broker = |id| {
+        let inventory = inventories.get(&id);
+        let missing = match inventory {
+            Some(inventory) if inventory.some_offline => Some("has an offline log directory"),
+            Some(_) => None,
+            None if survey.not_restarted.contains(&id) => Some("has not been restarted"),
+            None => Some("has not reported its logs"),
+        };
+        BrokerPlan {
+            id,
+            logs: inventory.map_or(0, |it| it.logs.len()),
+            strays: inventory.map_or(0, |it| it.strays.len()),
+            missing,
+        }
+    };
+    ids.into_iter().map(broker).collect()
+}
+
+fn broker_blockers(brokers: &[BrokerPlan], choices: &Choices) -> Vec<String> {
+    let mut blockers = Vec::new();
+    for BrokerPlan { id, missing, .. } in brokers {
+        if let Some(why) = missing.filter(|_| !choices.without_brokers.contains(id)) {
+            blockers.push(format!(
+                "broker {id} {why}: start or restart it, or go on with --without-broker {id}"
+            ));
+        }
+    }
+    for id in &choices.without_brokers {
+        if !brokers.iter().any(|broker| broker.id == *id) {
+            blockers.push(format!("--without-broker {id} names no known broker"));
+        }
+    }
+    blockers
+}
+
+fn warnings(
+    recovery: Recovery,
+    predecessors: &BTreeSet<QuorumId>,
+    inventories: &BTreeMap<BrokerId, &Inventory>,
+) -> Vec<String> {
+    let texts: &[&str] = match recovery.source {
+        RecoverySource::Brokers => &[
+            "nothing records which brokers there were: check that the list is complete",
+            "users, ACLs, quotas and settings are lost: create them again",
+        ],
+        RecoverySource::Backup | RecoverySource::Controller => &[
+            "brokers that were added since are listed only if they run: check that the list is \
+             complete",
+            "users, passwords and ACLs are as they were then: revoked ones return, and newer ones \
+             are gone. Correct them before you confirm",
+            "settings are as they were then: check each cleanup.policy and retention before you \
+             confirm",
+        ],
+    };
+    let mut warnings: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
+    let unrelated = inventories.iter().filter(|(_, inventory)| {
+        let ids = &inventory.quorum_ids;
+        !ids.is_empty() && !ids.iter().any(|id| predecessors.contains(id))
+    });
+    let unrelated: Vec<BrokerId> = unrelated.map(|(id, _)| *id).collect();
+    if !predecessors.is_empty() && !unrelated.is_empty() {
+        warnings.push(format!(
+            "the logs of broker {} were written under another quorum than this metadata: check \
+             that you recovered from the right source",
+            list(&unrelated)
+        ));
+    }
+    warnings
+}
+
+/// Records the plan and ends the recovery. The brokers are then unfenced by their next heartbeat,
+/// and each partition's only in-sync replica is elected.
+pub fn finish(
+    image: &MetadataImage,
+    survey: &Survey,
+    choices: &Choices,
+) -> Result<Decision<Plan>, Refusal> {
+    let plan = plan(image, survey, choices)?;
+    plan.check()?;
+    if !plan.restore.is_empty() {
+        return Err(refusal(format!(
+            "broker {} has not restored its stray logs; its log says why. Run `kuorum cluster \
+             recover` again",
+            list(plan.restore.keys())
+        )));
+    }
+    // Topics are dropped first, because an adopted topic may take the name of a dropped one.
+    let (dropped, others): (Vec<_>, Vec<_>) =
+        (plan.topics.iter()).partition(|topic| topic.action == Action::Drop);
+    let mut records = Vec::new();
+    for topic in dropped.into_iter().chain(others) {
+        topic.write_records(image, plan.leader_epoch, &mut records);
+    }
+    records.extend([
+        MetadataRecord::ProducerIds {
+            broker_id: BrokerId::NONE,
+            broker_epoch: BrokerEpoch::UNKNOWN,
+            next_producer_id: plan.next_producer_id,
+        },
+        predecessors_record(&plan.predecessors),
+        MetadataRecord::quorum_setting(RECOVERY_EPOCH, plan.leader_epoch.to_string()),
+        MetadataRecord::Recovery { pending: None },
+    ]);
+    Ok(Decision {
+        records,
+        response: plan,
+    })
+}
+
+fn refusal(message: impl Into<String>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, message)
+}
+
+/// Formats items as `1,2,3`.
+fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+    let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    texts.join(",")
+}

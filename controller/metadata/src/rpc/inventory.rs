@@ -1,0 +1,60 @@
+//! What a broker reports about its disks while the cluster is being recovered.
+
+use kuorum_protocol::{
+    DirectoryId, IncarnationId, LeaderEpoch, Offset, PartitionIndex, ProducerId, QuorumId,
+    Timestamp, TopicId,
+};
+use serde::{Deserialize, Serialize};
+
+/// GET → [`Inventory`]. POST an array of [`StrayReport`] → the [`Inventory`] after those strays were
+/// put back into use. Both answer 409 unless the broker waits for a recovery.
+pub const PATH_INVENTORY: &str = "/internal/v1/inventory";
+
+/// Every log on one broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// The process that answered.
+    pub incarnation_id: IncarnationId,
+    /// The quorum that the logs belong to, and its predecessors.
+    pub quorum_ids: Vec<QuorumId>,
+    /// Whether a log directory could not be read, so that logs may be missing here.
+    pub some_offline: bool,
+    pub logs: Vec<LogReport>,
+    pub strays: Vec<StrayReport>,
+}
+
+/// An open log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogReport {
+    pub topic: String,
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub directory: DirectoryId,
+    /// The leader epoch of the last record, or `None` if the log has no records.
+    pub last_epoch: Option<LeaderEpoch>,
+    pub end_offset: Offset,
+    pub bytes: u64,
+    /// The size of the first segment, which retention would delete first.
+    pub first_segment_bytes: u64,
+    /// The highest timestamp in the first segment.
+    pub first_segment_time: Option<Timestamp>,
+    /// The timestamp of the most recently appended records.
+    pub last_time: Option<Timestamp>,
+    pub highest_producer_id: Option<ProducerId>,
+    /// Whether the log was found to have lost records when it was opened.
+    pub damaged: bool,
+    /// Whether the log was a stray until this recovery restored it.
+    pub restored: bool,
+}
+
+/// A log that was taken out of use. It is not opened until the operator confirms the recovery.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct StrayReport {
+    pub topic: String,
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub directory: DirectoryId,
+    /// The name of its directory, which ends in `-stray`.
+    pub name: String,
+    pub bytes: u64,
+}

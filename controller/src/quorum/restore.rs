@@ -1,0 +1,69 @@
+//! Reads and writes a stopped controller's Raft state, for the recovery of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Cursor};
+use std::sync::Arc;
+
+use kuorum_metadata::{MetadataImage, snapshot};
+use kuorum_protocol::Timestamp;
+use kuorum_storage::Dir;
+use kuorum_transport::{Clock, Supervisor};
+use openraft::storage::RaftStateMachine;
+use openraft::{CommittedLeaderId, Membership, RaftLogReader};
+
+use super::file::{PURGED, VOTE};
+use super::types::{LogId, SnapshotMeta, StoredMembership, Vote};
+use super::{Identity, LogStore, StateMachine, Threads, Voter};
+
+/// Returns the image after the last entry in `dir`, committed or not, and the time of that entry.
+pub(crate) async fn read<D: Dir>(
+    dir: &D,
+    clock: Clock,
+) -> io::Result<(Arc<MetadataImage>, Option<Timestamp>)> {
+    let supervisor = Supervisor::new();
+    let mut machine = StateMachine::open(dir.clone(), supervisor.clone(), 0)?;
+    let covered = machine.covered();
+    let mut log = LogStore::open(dir.clone(), clock, supervisor, Threads::Own, covered)?;
+    let published = machine.published();
+    let from = published.applied_end().unsigned_abs();
+    if log.bounds().0 > from {
+        let gap = "the snapshot is missing, or older than the start of the metadata log";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, gap));
+    }
+    let entries = log.try_get_log_entries(from..).await;
+    let applied = machine.apply(entries.map_err(io::Error::other)?).await;
+    applied.map_err(io::Error::other)?;
+    Ok((published.image(), published.last_decided_at()))
+}
+
+/// Gives an empty directory the state of a quorum's only voter, whose log ends with `image`.
+pub(crate) async fn write<D: Dir>(
+    dir: &D,
+    identity: &Identity,
+    address: String,
+    image: &MetadataImage,
+) -> io::Result<()> {
+    let id = identity.controller_id;
+    let term = u64::from(image.controller_epoch().0.unsigned_abs());
+    let last = LogId::new(
+        CommittedLeaderId::new(term, id),
+        image.offset().unsigned_abs(),
+    );
+    let voter = Voter {
+        address,
+        directory_id: identity.directory_id,
+    };
+    let members = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, voter)]));
+    let meta = SnapshotMeta {
+        last_log_id: Some(last),
+        last_membership: StoredMembership::new(Some(last), members),
+        snapshot_id: last.to_string(),
+    };
+    let data = Box::new(Cursor::new(snapshot::encode(image)));
+    let mut machine = StateMachine::open(dir.clone(), Supervisor::new(), 0)?;
+    let installed = machine.install_snapshot(&meta, data).await;
+    installed.map_err(io::Error::other)?;
+    PURGED.write_json(dir, &last)?;
+    // The vote comes last, because it marks the directory as used. Until then this can be repeated.
+    VOTE.write_json(dir, &Vote::new(term, id))
+}

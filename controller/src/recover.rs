@@ -1,0 +1,226 @@
+//! The `recover` command, which founds a new quorum of one for a cluster that has lost its own.
+//!
+//! Invariant: it writes only to a formatted directory in which no controller has run, and only once
+//! the source has been read in full. The brokers' logs are compared later, by the running
+//! controller.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::backup::{Backup, BackupError};
+use kuorum_metadata::config_def::ControllerConfig;
+use kuorum_metadata::control::activation::check_supported;
+use kuorum_metadata::control::recovery;
+use kuorum_metadata::record::{Recovery, RecoverySource};
+use kuorum_protocol::{QuorumId, Timestamp};
+use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties};
+use kuorum_transport::Clock;
+use uuid::Uuid;
+
+use crate::identity::{self, IdentityError, MetadataDir};
+use crate::initial_users;
+use crate::quorum::{self, restore};
+
+/// The largest file that is read as a backup.
+const MAX_BACKUP_BYTES: u64 = 2 << 30;
+
+/// The arguments of `recover`.
+#[derive(Clone, Debug, Args)]
+#[group(id = "source", required = true, multiple = false)]
+pub struct Recover {
+    /// A file from `kuorum cluster backup`, or the metadata directory of a stopped controller.
+    #[arg(long, value_name = "FILE|DIRECTORY")]
+    pub from: Option<PathBuf>,
+    /// There is neither: recover the topics from the brokers' logs alone.
+    #[arg(long)]
+    pub from_brokers: bool,
+}
+
+/// Why a quorum cannot be recovered. Each message says how to fix it.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error(
+        "{path} is not formatted: run `format --cluster-id ID` first, with the cluster.id from a \
+         broker's meta.properties"
+    )]
+    Unformatted { path: String },
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(
+        "a controller has run in {path}, so it is not overwritten: move it aside, format it anew, \
+         and recover again. The moved directory can be given to --from"
+    )]
+    Used { path: String },
+    #[error(
+        "controller.listener is a wildcard, so this controller's address is unknown: set \
+         controller.quorum.voters=ID@HOST:PORT for it"
+    )]
+    NoAddress,
+    #[error("cannot recover from {path}: {cause}")]
+    Source { path: String, cause: String },
+    #[error(
+        "{path} is from cluster {found}, but this controller is formatted for cluster {expected}: \
+         compare both with the cluster.id in a broker's meta.properties"
+    )]
+    OtherCluster {
+        path: String,
+        found: String,
+        expected: String,
+    },
+    #[error("cannot write the new quorum to {path}: {cause}; repair the cause and recover again")]
+    Write { path: String, cause: io::Error },
+}
+
+/// The metadata that a recovery starts from.
+struct Source {
+    kind: RecoverySource,
+    cluster_id: String,
+    as_of: Option<Timestamp>,
+    image: MetadataImage,
+}
+
+/// Founds the new quorum in the controller's directory, and returns what to tell the operator. It
+/// must not be called inside a runtime.
+///
+/// # Errors
+/// If the directory is unformatted or used, or the source is unreadable or of another cluster.
+pub fn run(config: &ControllerConfig, arguments: &Recover) -> Result<String, RecoverError> {
+    let path = config.metadata_log_dir.display().to_string();
+    let failed = |cause| RecoverError::Write {
+        path: path.clone(),
+        cause,
+    };
+    let directory = match identity::open(&config.metadata_log_dir, config.node_id) {
+        Err(IdentityError::Unformatted { path }) => return Err(RecoverError::Unformatted { path }),
+        opened => opened?,
+    };
+    if quorum::has_state(&directory.dir).map_err(failed)? {
+        return Err(RecoverError::Used { path });
+    }
+    let address = address(config)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(failed)?;
+    let (clock, me) = (Clock::system(), &directory.identity);
+    let source = match &arguments.from {
+        None => Source {
+            kind: RecoverySource::Brokers,
+            cluster_id: me.cluster_id.clone(),
+            as_of: None,
+            image: MetadataImage::default(),
+        },
+        Some(from) => runtime.block_on(read(from, &me.cluster_id, clock.clone()))?,
+    };
+    let recovery = Recovery {
+        source: source.kind,
+        as_of: source.as_of,
+        started_at: clock.now().wall,
+    };
+    let users = initial_users::load(&directory).map_err(failed)?;
+    let directory = renew(config, directory)?;
+    let me = &directory.identity;
+    let quorum_id = QuorumId(Uuid::new_v4());
+    let image = recovery::begin(&source.image, recovery, quorum_id, me.controller_id, &users);
+    let written = restore::write(&directory.dir, me, address, &image);
+    runtime.block_on(written).map_err(failed)?;
+    Ok(format!(
+        "controller {} is the only voter of a new quorum of cluster {}, with {} topic(s), {} \
+         broker(s) and {} user(s) so far. No broker has been changed.\n\
+         Keep the old controllers stopped. Start this one, restart every broker, and then run \
+         `kuorum cluster recover`.",
+        me.controller_id,
+        source.cluster_id,
+        image.topic_count(),
+        image.brokers().count(),
+        image.scram_users().count(),
+    ))
+}
+
+/// The address under which the other nodes reach this controller.
+fn address(config: &ControllerConfig) -> Result<String, RecoverError> {
+    let voter = config.voters.iter().find(|it| it.id == config.node_id);
+    let listener = Some(&config.controller_listener).filter(|it| !it.is_unspecified());
+    let only_server = config.bootstrap_servers.first();
+    let only_server = only_server.filter(|_| config.bootstrap_servers.len() == 1);
+    let address = voter
+        .map(|voter| &voter.address)
+        .or(listener)
+        .or(only_server);
+    address
+        .map(ToString::to_string)
+        .ok_or(RecoverError::NoAddress)
+}
+
+/// Formats an unused directory again. Its id may be that of an old voter, if only the Raft files
+/// were removed, and controllers of the lost quorum could then overwrite the new one.
+fn renew(config: &ControllerConfig, directory: MetadataDir) -> Result<MetadataDir, IdentityError> {
+    let (path, cluster_id) = (
+        &config.metadata_log_dir,
+        directory.identity.cluster_id.clone(),
+    );
+    let removed = directory.dir.remove(META_PROPERTIES);
+    removed.map_err(|source| IdentityError::Io {
+        path: directory.dir.path(),
+        source,
+    })?;
+    drop(directory);
+    identity::format(path, &cluster_id, config.node_id)?;
+    identity::open(path, config.node_id)
+}
+
+async fn read(from: &Path, cluster_id: &str, clock: Clock) -> Result<Source, RecoverError> {
+    let path = from.display().to_string();
+    let source = match from.is_dir() {
+        true => read_directory(from, clock).await,
+        false => read_backup(from),
+    };
+    match source {
+        Ok(source) if source.cluster_id == cluster_id => Ok(source),
+        Ok(source) => Err(RecoverError::OtherCluster {
+            path,
+            found: source.cluster_id,
+            expected: cluster_id.to_owned(),
+        }),
+        Err(cause) => Err(RecoverError::Source {
+            path,
+            cause: format!("{cause:#}"),
+        }),
+    }
+}
+
+fn read_backup(path: &Path) -> anyhow::Result<Source> {
+    let file = std::fs::metadata(path)?;
+    anyhow::ensure!(
+        file.is_file() && file.len() <= MAX_BACKUP_BYTES,
+        BackupError::NotABackup
+    );
+    let backup = Backup::decode(&std::fs::read(path)?)?;
+    Ok(Source {
+        kind: RecoverySource::Backup,
+        cluster_id: backup.cluster_id,
+        as_of: Some(backup.taken_at),
+        image: backup.image,
+    })
+}
+
+async fn read_directory(path: &Path, clock: Clock) -> anyhow::Result<Source> {
+    const NOT_A_CONTROLLER: &str = "it is not the metadata.log.dir of a controller that has run";
+    let text = std::fs::read_to_string(path.join(META_PROPERTIES))
+        .map_err(|cause| anyhow::anyhow!("{NOT_A_CONTROLLER} ({META_PROPERTIES}: {cause})"))?;
+    let meta = MetaProperties::from_text(&text).map_err(anyhow::Error::msg)?;
+    // The directory's lock proves that its controller is stopped.
+    let directory = identity::open(path, meta.node_id.try_into()?)?;
+    anyhow::ensure!(quorum::has_state(&directory.dir)?, NOT_A_CONTROLLER);
+    let (image, as_of) = restore::read(&directory.dir, clock).await?;
+    anyhow::ensure!(image.controller_id().is_some(), "it holds no metadata");
+    check_supported(&image).map_err(anyhow::Error::msg)?;
+    Ok(Source {
+        kind: RecoverySource::Controller,
+        cluster_id: meta.cluster_id,
+        as_of,
+        image: MetadataImage::clone(&image),
+    })
+}
