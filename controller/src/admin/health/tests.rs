@@ -300,7 +300,7 @@ fn an_older_feature_level_is_a_note_with_what_raises_it() {
         for (name, level) in [
             (METADATA_VERSION, metadata),
             ("transaction.version", transaction),
-            ("kuorum.version", 2),
+            ("kuorum.version", 3),
         ] {
             let name = name.to_owned();
             let record = MetadataRecord::FeatureLevel { name, level };
