@@ -233,6 +233,10 @@ impl MetadataFollower {
                         Ok(Some(Ok(chunk))) => chunk,
                     };
                     buffer.extend_from_slice(&chunk);
+                    // Do not search the whole buffer again for each chunk of a long line.
+                    if !chunk.contains(&b'\n') && buffer.len() <= MAX_LINE_BYTES {
+                        continue;
+                    }
                     if let Err(failure) = progress.take_lines(&mut buffer) {
                         return FeedEnd::Failed(failure);
                     }

@@ -417,13 +417,7 @@ impl<'a> Names<'a> {
                 format!("Topic '{name}' already exists."),
             ));
         }
-        if !name.contains(['.', '_']) {
-            return Ok(());
-        }
-        let plain = name.replace('.', "_");
-        let existing = self.image.topics().map(|topic| topic.name.as_str());
-        let mut names = existing.chain(self.new.iter().map(String::as_str));
-        match names.find(|other| other.replace('.', "_") == plain) {
+        match self.colliding("", name) {
             None => Ok(()),
             Some(other) => Err(Refusal::new(
                 ErrorCode::InvalidTopicException,
@@ -432,6 +426,23 @@ impl<'a> Names<'a> {
                 ),
             )),
         }
+    }
+
+    /// Finds a name that is `prefix` followed by `rest`, with any `.` and `_` in `rest` exchanged.
+    /// It follows only prefixes that exist, so the cost does not grow with the number of topics.
+    fn colliding(&self, prefix: &str, rest: &str) -> Option<String> {
+        let Some((word, rest)) = rest.split_once(['.', '_']) else {
+            let name = format!("{prefix}{rest}");
+            return (self.image.topic(&name).is_some() || self.new.contains(&name)).then_some(name);
+        };
+        ['.', '_'].into_iter().find_map(|separator| {
+            let prefix = format!("{prefix}{word}{separator}");
+            let existing = self.image.topic_ids.range(prefix.clone()..).next();
+            let new = self.new.range(prefix.clone()..).next();
+            let mut next = existing.map(|(name, _)| name).into_iter().chain(new);
+            let exists = next.any(|name| name.starts_with(&prefix));
+            exists.then(|| self.colliding(&prefix, rest))?
+        })
     }
 }
 
