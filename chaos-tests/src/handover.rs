@@ -79,10 +79,6 @@ impl Handover {
                 Ok(all.iter().all(|partition| partition.leader == Some(broker)))
             })
             .await?;
-        for other in &others {
-            admin.act(&format!("/brokers/{other}/undrain")).await?;
-        }
-
         admin.wait_until_whole(TOPIC, self.settle).await?;
 
         let started = Instant::now();
@@ -105,6 +101,10 @@ impl Handover {
         flow().await?;
         let quiet_from = progress.sent();
         flow().await?;
+        // Undrain this late, because the others get their leaderships back a few seconds later.
+        for other in &others {
+            admin.act(&format!("/brokers/{other}/undrain")).await?;
+        }
 
         let signalled = progress.sent();
         let began = Instant::now();

@@ -133,7 +133,10 @@ impl Controller {
         let going_down = supervisor.shutdown_token();
         let rebalance = config
             .auto_leader_rebalance_enable
-            .then_some(config.leader_imbalance_check_interval);
+            .then_some(ticker::Rebalancing {
+                interval: config.leader_imbalance_check_interval,
+                return_delay: config.leader_return_delay,
+            });
         let broker_http = Client::new(CONNECT_TIMEOUT, certificates.to_broker_http.clone());
         let broker_client = BrokerClient::new(broker_http, clock.clone());
         let broker_dialer: Arc<dyn Dialing> = match certificates.to_brokers.clone() {

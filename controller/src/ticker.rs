@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use kuorum_metadata::control::restarts::LeaderReturn;
 use kuorum_transport::Clock;
 
 use crate::active::Active;
@@ -16,22 +17,37 @@ const NEXT_BATCH: Duration = Duration::from_secs(1);
 /// How often the active controller polls brokers for partition offsets.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs the tick loop until dropped. `rebalance` is the interval of automatic preferred leader
-/// elections, if enabled, counted from this controller's activation.
-pub async fn run(active: Active, clock: Clock, rebalance: Option<Duration>) {
+/// When leadership moves back to preferred leaders.
+#[derive(Clone, Copy, Debug)]
+pub struct Rebalancing {
+    /// The interval of elections in all partitions, counted from this controller's activation.
+    pub interval: Duration,
+    /// How long a broker that has returned must be in sync before it gets its own partitions.
+    pub return_delay: Duration,
+}
+
+/// Runs the tick loop until dropped. `rebalance` is `None` if automatic elections are disabled.
+pub async fn run(active: Active, clock: Clock, rebalance: Option<Rebalancing>) {
     let mut epoch = active.epoch();
-    let mut due = rebalance.map(|interval| clock.now().monotonic + interval);
+    let mut due = rebalance.map(|it| clock.now().monotonic + it.interval);
+    let mut returns = None;
     loop {
         clock.sleep(INTERVAL).await;
         active.tick();
-        let Some(interval) = rebalance else {
+        let Some(Rebalancing {
+            interval,
+            return_delay,
+        }) = rebalance
+        else {
             continue;
         };
         let now = clock.now().monotonic;
         if active.epoch() != epoch {
             epoch = active.epoch();
             due = Some(now + interval);
+            returns = None;
         }
+        active.return_leaders(returns.get_or_insert_with(|| LeaderReturn::new(return_delay)));
         if due.is_some_and(|due| now >= due) {
             let more = active.rebalance();
             due = Some(

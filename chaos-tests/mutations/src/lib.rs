@@ -83,6 +83,10 @@ pub enum Mutation {
     PreferredOutsideIsr,
     /// A batch of a controller that is no longer in office counts like any other.
     DeposedControllerDecides,
+    /// A part of a large decision takes effect without waiting for the others.
+    PartsApplyAlone,
+    /// A large decision takes effect although one of its parts is not in the log.
+    MissingPartsGoUnnoticed,
     /// A controller that takes office does not know whom it has to miss (KIP-631).
     DeadBrokersForgotten,
     /// A follower that must cut below its own log start keeps its start, and a hole where the
@@ -202,6 +206,8 @@ impl Mutation {
         Self::UnfilledLeadsTheRest,
         Self::PreferredOutsideIsr,
         Self::DeposedControllerDecides,
+        Self::PartsApplyAlone,
+        Self::MissingPartsGoUnnoticed,
         Self::DeadBrokersForgotten,
         Self::CutStopsAtLogStart,
         Self::MoveCompletesTooSoon,

@@ -104,7 +104,9 @@ impl Lab {
             Some(_) if !options.secure => "admin.allow.unauthenticated=true",
             _ => "",
         };
-        tokio::task::block_in_place(|| cluster.up(&format!("log.format=json {allow} {set}")))?;
+        // Scenarios look up a leader and then act on it, so leadership must not move by itself.
+        let set = format!("log.format=json leader.return.delay.ms=3600000 {allow} {set}");
+        tokio::task::block_in_place(|| cluster.up(&set))?;
         let history = History::default();
         let wall = watch::wall_clock();
         history.note(Event::Began {

@@ -25,6 +25,7 @@ mod reassignment;
 mod recovery;
 mod salvage;
 mod session;
+mod stop_check;
 mod topic;
 mod transaction;
 mod user;
@@ -69,6 +70,7 @@ pub use salvage::{
     SalvageItem, SalvagePage, SalvageRecord, SalvageRecords, SalvageReplay,
 };
 pub use session::{CreateSession, Session};
+pub use stop_check::{NodeRole, StopCheck, StopCheckQuery, StopChecks};
 pub use topic::{AddPartitions, AddPartitionsReport, CreateTopic, Topic};
 pub use transaction::{
     HangingTransaction, HangingTransactions, PartitionProducer, Transaction, TransactionDetail,

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::record::Actor;
 
-pub use derivation::derive;
+pub use derivation::{derive, derive_spanning};
 pub use filter::EventFilter;
 pub use history::{History, Overrun};
 pub use kind::{EventKind, IsrChange};

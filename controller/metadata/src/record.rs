@@ -31,7 +31,8 @@ pub const QUORUM_PREDECESSORS: &str = "quorum.predecessors";
 /// partition.
 pub const RECOVERY_EPOCH: &str = "recovery.leader.epoch";
 
-/// One entry of the metadata log. Its records are applied atomically.
+/// One entry of the metadata log. Its records are applied atomically, together with those of the
+/// other [parts](crate::parts) if it is one.
 ///
 /// Informational records, which do not change the image, are serialized in a separate `told` field
 /// so that older builds can ignore them.
@@ -104,6 +105,9 @@ pub enum MetadataRecord {
         epoch: ControllerEpoch,
         controller_id: u64,
     },
+    /// Begins an entry that is one of the `count` parts of a large decision; see [`crate::parts`].
+    /// Needs `kuorum.version` 3.
+    Part { index: usize, count: usize },
     /// Registers a broker, initially fenced.
     RegisterBroker(RegisterBroker),
     /// Unregisters a broker.

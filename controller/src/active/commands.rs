@@ -245,7 +245,9 @@ impl Active {
             _ => None,
         };
         let pending = state.in_flight.iter().chain(&state.queued);
-        let pending = pending.flat_map(|entry| &entry.records).find_map(reply);
+        let pending = pending
+            .flat_map(|entry| &entry.step.records)
+            .find_map(reply);
         pending.or_else(|| self.inner.quorum.published().find_recent(reply))
     }
 }

@@ -3,12 +3,17 @@
 use kuorum_metadata::{MetadataImage, MetadataRecord};
 use kuorum_protocol::ControllerEpoch;
 
+/// How many partition changes of one decision are logged. Writing 100,000 lines would hold up the
+/// decisions that follow.
+const MAX_PARTITION_LINES: usize = 1_000;
+
 /// Logs the applied records that matter to operators, one line each.
 pub(super) fn log_records(
     image: &MetadataImage,
     controller_epoch: ControllerEpoch,
     records: &[MetadataRecord],
 ) {
+    let mut partitions = 0;
     for record in records {
         match record {
             MetadataRecord::BrokerRegistrationChange {
@@ -47,6 +52,10 @@ pub(super) fn log_records(
             MetadataRecord::PartitionChange(change)
                 if change.leader.is_some() || change.isr.is_some() =>
             {
+                partitions += 1;
+                if partitions > MAX_PARTITION_LINES {
+                    continue;
+                }
                 let topic = image
                     .topic_by_id(change.topic_id)
                     .map(|topic| topic.name.as_str());
@@ -82,5 +91,9 @@ pub(super) fn log_records(
             ),
             _ => {}
         }
+    }
+    if partitions > MAX_PARTITION_LINES {
+        let partitions = partitions - MAX_PARTITION_LINES;
+        tracing::info!(%controller_epoch, partitions, "more partitions changed than are logged");
     }
 }

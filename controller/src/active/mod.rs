@@ -260,6 +260,7 @@ impl Active {
                 next_offset: offset + 1,
                 waiting: 0,
                 last_scan: Monotonic::default(),
+                settled: None,
                 last_tick: self.inner.clock.now().monotonic,
                 wake: Arc::clone(&wake),
                 clock: self.inner.clock.clone(),

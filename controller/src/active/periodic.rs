@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::INTERNAL;
 use kuorum_metadata::control;
+use kuorum_metadata::control::restarts::LeaderReturn;
 use kuorum_metadata::control::tick::Ticked;
 use kuorum_protocol::{BrokerEpoch, BrokerId, Now};
 
@@ -30,16 +32,21 @@ impl Active {
                 state.heartbeats.stalled(stall, now);
             }
             let expired = state.heartbeats.next_deadline(&state.projected);
-            let is_due = now.monotonic.since(state.last_scan) >= SCAN_INTERVAL
-                || expired.is_some_and(|deadline| deadline <= now.monotonic);
-            if !is_due {
+            let has_expired = expired.is_some_and(|deadline| deadline <= now.monotonic);
+            if !has_expired && now.monotonic.since(state.last_scan) < SCAN_INTERVAL {
                 return;
             }
+            let eligibility = |id| state.heartbeats.eligibility(&state.projected, id);
+            let brokers = Some(state.projected.brokers().map(|it| eligibility(it.id)).collect());
             for _ in 0..TICK_DECISIONS {
                 if state.waiting >= MAX_WAITING {
                     return;
                 }
+                if !has_expired && state.settled == brokers {
+                    break;
+                }
                 let Some(decision) = control::tick::tick(&state.projected, &state.heartbeats, now) else {
+                    state.settled = brokers;
                     break;
                 };
                 if decision.records.is_empty() {
@@ -90,6 +97,31 @@ impl Active {
             }
         });
         given >= REBALANCE_PARTITIONS
+    }
+
+    /// Gives leadership back to brokers that have returned and are in sync.
+    pub(crate) fn return_leaders(&self, returns: &mut LeaderReturn) {
+        self.with_state(|state, now| {
+            if state.waiting >= MAX_WAITING {
+                return;
+            }
+            let (image, heartbeats) = (&state.projected, &state.heartbeats);
+            let decision = returns.step(image, heartbeats, now.monotonic, REBALANCE_PARTITIONS);
+            if !decision.is_unchanged() {
+                let partitions = decision.response;
+                tracing::info!(
+                    partitions,
+                    "moving leadership back to brokers that returned"
+                );
+                drop(state.record(decision.records));
+            }
+        });
+    }
+
+    /// Returns the image with all pending decisions applied, if this controller is active.
+    pub(crate) fn projected(&self) -> Option<MetadataImage> {
+        let state = self.inner.state.lock();
+        state.as_ref().map(|state| state.projected.clone())
     }
 
     fn with_state(&self, act: impl FnOnce(&mut ActiveState, Now)) {

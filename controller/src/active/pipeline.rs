@@ -1,5 +1,6 @@
 //! Runs decisions, proposes their records in order, and completes requests once they are applied.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,9 @@ use crate::quorum::{Outcome, ProposeError, Term};
 
 /// Maximum number of entries in flight.
 const MAX_IN_FLIGHT: usize = 2;
+/// Maximum number of entries in flight while the parts of a large decision are written. More would
+/// keep Raft from sending its heartbeats on time, because it syncs each entry before it goes on.
+const MAX_PARTS_IN_FLIGHT: usize = 8;
 /// How long a request waits for its records to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -44,19 +48,26 @@ impl Active {
     /// Proposes queued entries in order, keeping up to `MAX_IN_FLIGHT` in flight.
     pub(super) async fn propose_entries(self, term: Term, wake: Arc<Notify>) {
         let mut in_flight = FuturesOrdered::new();
+        let mut parts = VecDeque::new();
         loop {
-            while in_flight.len() < MAX_IN_FLIGHT {
-                let Some(batch) = self.next_batch(term) else {
+            while in_flight.len() < MAX_PARTS_IN_FLIGHT {
+                if parts.is_empty() && in_flight.len() < MAX_IN_FLIGHT {
+                    parts = self.next_batches(term).unwrap_or_default();
+                }
+                let Some(batch) = parts.pop_front() else {
                     break;
                 };
+                let is_last = parts.is_empty();
                 match self.inner.quorum.submit(batch).await {
-                    Ok(proposal) => in_flight.push_back(proposal.applied()),
+                    Ok(proposal) => {
+                        in_flight.push_back(async move { (proposal.applied().await, is_last) });
+                    }
                     Err(error) => return self.deactivate_term(term, &error.to_string()),
                 }
             }
             tokio::select! {
-                Some(result) = in_flight.next(), if !in_flight.is_empty() => {
-                    if let Err(why) = self.on_applied(term, result) {
+                Some((result, is_last)) = in_flight.next(), if !in_flight.is_empty() => {
+                    if let Err(why) = self.on_applied(term, result, is_last) {
                         return self.deactivate_term(term, &why);
                     }
                 }
@@ -69,26 +80,34 @@ impl Active {
         }
     }
 
-    fn next_batch(&self, term: Term) -> Option<RecordBatch> {
+    /// Takes the next queued entry, and returns its batch or the batches of its parts.
+    fn next_batches(&self, term: Term) -> Option<VecDeque<RecordBatch>> {
         let mut state = self.inner.state.lock();
         let state = state.as_mut().filter(|state| state.term == term)?;
         let entry = state.queued.pop_front()?;
-        let mut records = entry.records.clone();
-        kuorum_metadata::record::finish_entry(&mut records);
-        let batch = RecordBatch {
+        let batch = |records| RecordBatch {
             controller_epoch: state.epoch,
             decided_at: entry.decided_at,
             records,
         };
+        let batches = entry.step.entries().into_iter().map(batch).collect();
         state.in_flight.push_back(entry);
-        Some(batch)
+        Some(batches)
     }
 
-    /// Handles the result of the oldest in-flight entry.
-    fn on_applied(&self, term: Term, result: Result<Outcome, ProposeError>) -> Result<(), String> {
+    /// Handles the result of the oldest in-flight entry. `is_last` is false if more parts follow.
+    fn on_applied(
+        &self,
+        term: Term,
+        result: Result<Outcome, ProposeError>,
+        is_last: bool,
+    ) -> Result<(), String> {
         let outcome = result.map_err(|error| error.to_string())?;
         if outcome.skipped {
             return Err("another controller has become active".to_owned());
+        }
+        if !is_last {
+            return Ok(());
         }
         let mut state = self.inner.state.lock();
         let Some(state) = state.as_mut().filter(|state| state.term == term) else {
@@ -108,7 +127,7 @@ impl Active {
         }
         let took = self.inner.clock.now().monotonic.since(entry.decided);
         self.inner.metrics.applied(entry.elections, took);
-        log_records(&self.inner.quorum.image(), state.epoch, &entry.records);
+        log_records(&self.inner.quorum.image(), state.epoch, &entry.step.records);
         for waiter in entry.waiters {
             // The waiter may have timed out.
             let _ = waiter.send(outcome.offset);
@@ -172,18 +191,19 @@ impl Active {
                 return Err(DecideError::Busy);
             }
             let now = self.now();
-            let decision = decide(state, now, &mut random);
-            let (records, decision) = match decision {
-                Ok(Decision { records, response }) => (records, Ok(response)),
-                Err(refusal) => (Vec::new(), Err(refusal)),
-            };
-            let changed = !records.is_empty();
-            let receiver = if changed {
-                Some(state.record(records))
-            } else {
-                state.wait_for_last()
-            };
-            (decision, changed, receiver)
+            let mut receiver = None;
+            let decision = decide(state, now, &mut random).and_then(|decision| {
+                if !decision.is_unchanged() {
+                    receiver = Some(state.try_record(decision.records)?);
+                }
+                Ok(decision.response)
+            });
+            let changed = receiver.is_some();
+            (
+                decision,
+                changed,
+                receiver.or_else(|| state.wait_for_last()),
+            )
         };
         let offset = match receiver {
             None => None,

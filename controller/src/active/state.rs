@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use kuorum_metadata::control::Heartbeats;
 use kuorum_metadata::control::balance::Standings;
+use kuorum_metadata::control::election::Eligibility;
 use kuorum_metadata::control::mutation_quota::MutationQuotas;
-use kuorum_metadata::{MetadataDelta, MetadataImage, MetadataRecord};
+use kuorum_metadata::parts::{self, Step};
+use kuorum_metadata::{MetadataDelta, MetadataImage, MetadataRecord, Refusal};
 use kuorum_protocol::{ControllerEpoch, Monotonic, Timestamp};
 use kuorum_transport::Clock;
 use tokio::sync::{Notify, oneshot};
@@ -14,8 +16,6 @@ use tokio::sync::{Notify, oneshot};
 use super::metrics::Elections;
 use crate::quorum::Term;
 
-/// Decisions are batched into one entry up to this many records, about 64 KiB of JSON.
-const MAX_ENTRY_RECORDS: usize = 160;
 /// Maximum number of pending decisions. Further requests are rejected as busy.
 pub(super) const MAX_WAITING: usize = 8_192;
 
@@ -37,22 +37,25 @@ pub(super) struct ActiveState {
     pub waiting: usize,
     /// When the last periodic scan ran.
     pub last_scan: Monotonic,
+    /// The brokers' eligibility during the last scan, if it found nothing to do and nothing has been
+    /// decided since. While it stays the same, another scan would find nothing either.
+    pub settled: Option<Vec<Eligibility>>,
     pub last_tick: Monotonic,
     pub wake: Arc<Notify>,
     pub clock: Clock,
 }
 
 /// A metadata log entry that has not been applied yet. It batches the records of one or more
-/// decisions.
+/// decisions, or stands for all the parts of a large one.
 pub(super) struct PendingEntry {
-    /// The predicted offset of the entry.
+    /// The predicted offset of the entry, or of its last part.
     pub offset: i64,
     /// The time of the entry's first decision.
     pub decided_at: Timestamp,
     /// `decided_at` on the monotonic clock.
     pub decided: Monotonic,
     pub elections: Elections,
-    pub records: Vec<MetadataRecord>,
+    pub step: Step,
     /// Whether this entry accepts no more records. It is set after a broker registration: the
     /// entry's offset becomes the broker epoch, so the next registration needs an entry of its own.
     pub closed: bool,
@@ -61,42 +64,54 @@ pub(super) struct PendingEntry {
 
 impl ActiveState {
     /// Queues a decision's records. The receiver gets their offset once they are applied.
+    /// It fails if [`Self::try_record`] refuses them.
     pub(super) fn record(&mut self, records: Vec<MetadataRecord>) -> oneshot::Receiver<i64> {
-        let registers = records
-            .iter()
-            .any(|record| matches!(record, MetadataRecord::RegisterBroker(_)));
-        let fits = self.queued.back().is_some_and(|entry| {
-            !entry.closed && entry.records.len() + records.len() <= MAX_ENTRY_RECORDS
-        });
-        if !fits {
+        self.try_record(records).unwrap_or_else(|refusal| {
+            tracing::error!("dropped a decision: {}", refusal.message);
+            oneshot::channel().1
+        })
+    }
+
+    /// Like [`Self::record`], but returns the refusal of a decision that is too large for the
+    /// cluster's feature level.
+    pub(super) fn try_record(
+        &mut self,
+        records: Vec<MetadataRecord>,
+    ) -> Result<oneshot::Receiver<i64>, Refusal> {
+        for step in parts::steps(&self.projected, records)? {
+            self.queue(step);
+        }
+        self.settled = None;
+        self.wake.notify_one();
+        Ok(self.wait_for_last().expect("a decision has a step"))
+    }
+
+    fn queue(&mut self, step: Step) {
+        let last = self.queued.back();
+        if !last.is_some_and(|entry| !entry.closed && entry.step.has_room_for(&step)) {
             let now = self.clock.now();
+            self.next_offset += step.entry_count() as i64;
             self.queued.push_back(PendingEntry {
-                offset: self.next_offset,
+                offset: self.next_offset - 1,
                 decided_at: now.wall,
                 decided: now.monotonic,
                 elections: Elections::default(),
-                records: Vec::new(),
+                step: Step::default(),
                 closed: false,
                 waiters: Vec::new(),
             });
-            self.next_offset += 1;
         }
         let entry = self
             .queued
             .back_mut()
             .expect("one was pushed if there was none");
         let mut delta = MetadataDelta::default();
-        for record in &records {
+        for record in &step.records {
             entry.elections.count(&self.projected, record);
+            entry.closed |= matches!(record, MetadataRecord::RegisterBroker(_));
             self.projected.apply(entry.offset, record, &mut delta);
         }
-        entry.records.extend(records);
-        entry.closed |= registers;
-        let (sender, receiver) = oneshot::channel();
-        entry.waiters.push(sender);
-        self.waiting += 1;
-        self.wake.notify_one();
-        receiver
+        entry.step.append(step);
     }
 
     /// Returns a receiver that completes when all pending decisions are applied, since a response
@@ -115,9 +130,9 @@ impl ActiveState {
         self.next_offset = next_offset;
         let mut delta = MetadataDelta::default();
         for entry in self.in_flight.iter_mut().chain(&mut self.queued) {
-            entry.offset = self.next_offset;
-            self.next_offset += 1;
-            for record in &entry.records {
+            self.next_offset += entry.step.entry_count() as i64;
+            entry.offset = self.next_offset - 1;
+            for record in &entry.step.records {
                 self.projected.apply(entry.offset, record, &mut delta);
             }
         }

@@ -74,7 +74,7 @@ pub(super) async fn drain(
     set_draining(&admin, id, true).await
 }
 
-/// Lets a broker lead again. Its partitions come back with the next election of preferred leaders.
+/// Lets a broker lead again. It gets its partitions back after `leader.return.delay.ms`.
 #[utoipa::path(post, operation_id = "undrainBroker", tag = "brokers", path = "/api/v1/brokers/{id}/undrain", params(("id" = i32, Path)), responses(
     (status = 200, body = Broker)))]
 pub(super) async fn undrain(

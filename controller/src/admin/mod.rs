@@ -37,6 +37,7 @@ mod salvage;
 mod security;
 mod session;
 mod session_store;
+mod stop_checks;
 mod topics;
 mod transactions;
 mod users;
@@ -178,6 +179,8 @@ macro_rules! paths {
 }
 
 paths! {
+    get "/stop-checks" stop_checks::list, Cluster(Describe);
+    get "/stop-checks/{id}" stop_checks::get, Cluster(Describe);
     get "/brokers" brokers::list, Cluster(Describe);
     get "/brokers/{id}" brokers::get, Cluster(Describe);
     delete "/brokers/{id}" brokers::unregister, Cluster(Alter);

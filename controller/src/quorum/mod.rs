@@ -14,6 +14,7 @@ mod network;
 mod pre_vote;
 pub(crate) mod restore;
 mod routes;
+mod snapshot_trigger;
 mod state_machine;
 mod types;
 mod voters;
@@ -229,6 +230,8 @@ struct Inner {
     network: Network,
     config: QuorumConfig,
     published: Arc<Published>,
+    /// When this member started, in Unix milliseconds.
+    started_at_ms: i64,
     log: Arc<dyn LogInfo>,
     campaign: Campaign,
     clock: Clock,
@@ -347,6 +350,9 @@ impl Quorum {
             let threads = threads.unwrap_or_else(Handle::current);
             let _there = threads.enter();
             supervisor.spawn_until_shutdown(CAMPAIGN, campaign.clone().run());
+            let trigger =
+                snapshot_trigger::run(raft.clone(), Arc::clone(&published), clock.clone());
+            supervisor.spawn_until_shutdown("snapshot trigger", trigger);
         }
         let quorum = Self {
             inner: Arc::new(Inner {
@@ -356,6 +362,7 @@ impl Quorum {
                 network,
                 config,
                 published,
+                started_at_ms: clock.now().wall.0,
                 log,
                 campaign,
                 clock,
@@ -399,6 +406,7 @@ impl Quorum {
             controller_id: self.inner.identity.controller_id,
             directory_id: self.inner.identity.directory_id,
             pristine: self.inner.log.is_pristine(),
+            started_at_ms: Some(self.inner.started_at_ms),
             features: features::supported(),
             applied_end: Some(self.inner.published.applied_end()),
             quorum_id: self.image().quorum_id(),

@@ -55,6 +55,9 @@ pub struct ControllerInfo {
     pub directory_id: DirectoryId,
     /// Whether the controller has never voted and its log is empty.
     pub pristine: bool,
+    /// When it started, in Unix milliseconds. Older releases do not report it.
+    #[serde(default)]
+    pub started_at_ms: Option<i64>,
     /// The highest level of each feature that it supports. Older releases report none.
     #[serde(default)]
     pub features: BTreeMap<String, i16>,

@@ -2,17 +2,21 @@
 //!
 //! Invariant: applying is deterministic and never fails. A restart loads the last snapshot and
 //! replays the log. A snapshot is built from a clone and atomically replaces the previous one. It
-//! includes the event history, so all controllers have the same events.
+//! includes the event history, so all controllers have the same events. Neither the image nor a
+//! snapshot ever shows some parts of a decision without the others.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io::{self, Cursor};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use kuorum_metadata::control::activation::check_supported;
-use kuorum_metadata::{Applied, Event, History, MetadataImage, MetadataRecord, events, snapshot};
+use kuorum_metadata::parts::{Assembled, Assembler};
+use kuorum_metadata::{
+    Applied, Event, History, MetadataImage, MetadataRecord, RecordBatch, events, snapshot,
+};
 use kuorum_protocol::Timestamp;
 use kuorum_storage::Dir;
 use kuorum_transport::{Essential, Supervisor};
@@ -34,6 +38,10 @@ const RECENT_BYTES: usize = 16 * 1024 * 1024;
 /// How many bytes of events, as JSON, are kept.
 const EVENT_BYTES: usize = 16 * 1024 * 1024;
 
+/// A decision with more records is applied on a thread of its own, so that Raft's threads stay free
+/// to send heartbeats.
+const MAX_INLINE_RECORDS: usize = 2_000;
+
 /// The applied state, shared with the rest of the process.
 #[derive(Debug)]
 pub struct Published {
@@ -46,6 +54,7 @@ pub struct Published {
     /// Decision time of the last applied batch, in Unix milliseconds. 0 if none was applied since
     /// startup.
     last_decided_at: AtomicI64,
+    records_since_snapshot: AtomicUsize,
     /// Details of the last snapshot, for metrics.
     snapshot: Mutex<Option<SnapshotInfo>>,
 }
@@ -94,6 +103,7 @@ impl Published {
             }),
             history: Mutex::new(history),
             last_decided_at: AtomicI64::new(0),
+            records_since_snapshot: AtomicUsize::new(0),
             snapshot: Mutex::new(None),
         }
     }
@@ -108,6 +118,11 @@ impl Published {
     /// The last snapshot on the disk, if there is one.
     pub fn snapshot(&self) -> Option<SnapshotInfo> {
         *self.snapshot.lock()
+    }
+
+    /// The number of records that a restart would replay, once any snapshot in progress is written.
+    pub(super) fn records_since_snapshot(&self) -> usize {
+        self.records_since_snapshot.load(Ordering::Relaxed)
     }
 
     /// Calls `look` with the event history locked.
@@ -217,6 +232,10 @@ pub struct StateMachine<D: Dir> {
     image: MetadataImage,
     last_applied: Option<LogId>,
     membership: StoredMembership,
+    parts: Assembler,
+    /// While parts are held: `last_applied` and `membership` before the first. A snapshot ends
+    /// there, so that whoever loads it reads the parts from the log again.
+    before_parts: Option<(Option<LogId>, StoredMembership)>,
     published: Arc<Published>,
     /// The stored snapshot, shared with the builder of the next one.
     snapshots: Arc<SnapshotStore>,
@@ -337,6 +356,8 @@ impl<D: Dir> StateMachine<D> {
             image,
             last_applied,
             membership,
+            parts: Assembler::default(),
+            before_parts: None,
             published,
             snapshots: Arc::new(snapshots),
             _alive: supervisor.watch_finite(super::MACHINE),
@@ -363,6 +384,61 @@ impl<D: Dir> StateMachine<D> {
     pub fn published(&self) -> Arc<Published> {
         Arc::clone(&self.published)
     }
+
+    /// Applies a whole batch whose entries lie between `first_offset` and `offset`, and notes what
+    /// is to be published. Returns `false` if it came from a deposed controller.
+    async fn apply_batch(
+        &mut self,
+        first_offset: i64,
+        offset: i64,
+        batch: Arc<RecordBatch>,
+        news: &mut News,
+    ) -> bool {
+        let (before, shared) = (self.image.clone(), Arc::clone(&batch));
+        let work = move || {
+            let mut image = before.clone();
+            let Applied::Done(delta) = image.apply_batch(offset, &shared) else {
+                return (image, None);
+            };
+            let (at, records) = (shared.decided_at, &shared.records);
+            let events = events::derive_spanning(&before, first_offset, offset, at, records);
+            (image, Some((events, delta.features_changed)))
+        };
+        let (image, applied) = match batch.records.len() > MAX_INLINE_RECORDS {
+            true => match tokio::task::spawn_blocking(work).await {
+                Ok(done) => done,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down, and drops this task too.
+                Err(_) => std::future::pending().await,
+            },
+            false => work(),
+        };
+        self.image = image;
+        let Some((events, features_changed)) = applied else {
+            return false;
+        };
+        if features_changed {
+            self.check_feature_support();
+        }
+        let (published, count) = (&self.published, batch.records.len());
+        published
+            .last_decided_at
+            .store(batch.decided_at.0, Ordering::Relaxed);
+        published
+            .records_since_snapshot
+            .fetch_add(count, Ordering::Relaxed);
+        let records = Arc::unwrap_or_clone(batch).records;
+        news.entries.push(((offset, records.into()), 256 * count));
+        news.events.extend(events);
+        true
+    }
+}
+
+/// What a run of applied entries adds to the feed and to the event history.
+#[derive(Default)]
+struct News {
+    entries: Vec<(AppliedEntry, usize)>,
+    events: Vec<Event>,
 }
 
 /// Encodes a snapshot: the image, followed by the event history.
@@ -397,11 +473,10 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
     {
         self.supervisor.panic_if_injected(super::MACHINE);
         let mut outcomes = Vec::new();
-        let mut fed = Vec::new();
-        let mut told = Vec::new();
+        let mut news = News::default();
         for entry in entries {
             let offset = entry.log_id.index as i64;
-            self.last_applied = Some(entry.log_id);
+            let previous = self.last_applied.replace(entry.log_id);
             let mut skipped = false;
             match entry.payload {
                 EntryPayload::Blank => {}
@@ -409,52 +484,58 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 }
                 EntryPayload::Normal(batch) => {
-                    let before = self.image.clone();
-                    match self.image.apply_batch(offset, &batch) {
-                        Applied::Done(delta) => {
-                            let decided_at = batch.decided_at.0;
-                            let published = &self.published;
-                            published
-                                .last_decided_at
-                                .store(decided_at, Ordering::Relaxed);
-                            told.extend(events::derive(
-                                &before,
-                                offset,
-                                batch.decided_at,
-                                &batch.records,
-                            ));
-                            if delta.features_changed {
-                                self.check_feature_support();
-                            }
-                            let size = 256 * batch.records.len();
-                            fed.push(((offset, Arc::from(batch.records.as_slice())), size));
+                    let (current, decided_under) =
+                        (self.image.controller_epoch(), batch.controller_epoch);
+                    skipped = match self.parts.push(current, offset, &batch) {
+                        Assembled::Single => {
+                            !self.apply_batch(offset, offset, batch, &mut news).await
                         }
-                        Applied::Skipped { current } => {
-                            skipped = true;
-                            tracing::info!(
-                                offset,
-                                decided_under = %batch.controller_epoch,
-                                controller_epoch = %current,
-                                "skipped an entry from a stale controller epoch"
-                            );
+                        Assembled::Whole {
+                            first_offset,
+                            batch,
+                        } => {
+                            !self
+                                .apply_batch(first_offset, offset, batch.into(), &mut news)
+                                .await
                         }
+                        Assembled::Held => false,
+                        Assembled::Discarded => true,
+                    };
+                    if skipped {
+                        tracing::info!(
+                            offset,
+                            %decided_under,
+                            controller_epoch = %current,
+                            "skipped an entry from a stale controller epoch"
+                        );
+                    }
+                    if !self.parts.is_holding() {
+                        self.before_parts = None;
+                    } else if self.before_parts.is_none() {
+                        self.before_parts = Some((previous, self.membership.clone()));
                     }
                 }
             }
             outcomes.push(Outcome { offset, skipped });
         }
+        let end = end_of(self.last_applied);
         self.published
-            .advance(self.image.clone(), fed, told, end_of(self.last_applied));
+            .advance(self.image.clone(), news.entries, news.events, end);
         Ok(outcomes)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder<D> {
+        let (last_applied, membership) = (self.before_parts.clone())
+            .unwrap_or_else(|| (self.last_applied, self.membership.clone()));
+        self.published
+            .records_since_snapshot
+            .store(0, Ordering::Relaxed);
         Builder {
             dir: self.dir.clone(),
             image: self.image.clone(),
             history: self.published.with_history(History::clone),
-            last_applied: self.last_applied,
-            membership: self.membership.clone(),
+            last_applied,
+            membership,
             snapshots: Arc::clone(&self.snapshots),
             published: Arc::clone(&self.published),
             as_of: self.published.last_decided_at(),
@@ -485,6 +566,7 @@ impl<D: Dir> RaftStateMachine<TypeConfig> for StateMachine<D> {
             .map_err(fail)?;
         self.published.note_snapshot(info);
         self.image = image;
+        (self.parts, self.before_parts) = Default::default();
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.published

@@ -3,6 +3,7 @@
 mod changes;
 mod elections;
 mod members;
+mod parts;
 
 use std::fmt::Debug;
 use std::io;

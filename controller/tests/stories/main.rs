@@ -9,6 +9,7 @@ mod elections;
 mod events;
 mod failover;
 mod groups;
+mod large_decisions;
 mod quorum;
 mod reassignments;
 mod rpc;

@@ -2,5 +2,6 @@
 
 #[cfg(feature = "mutations")]
 mod mutations;
+mod parts;
 mod scripted;
 mod seeds;

@@ -224,6 +224,8 @@ const TOLD: &[Mutation] = &[
     Mutation::DeletedWithoutSalvage,
     Mutation::EmptyLogsGoUntold,
     Mutation::GapsUnconfirmed,
+    Mutation::MissingPartsGoUnnoticed,
+    Mutation::PartsApplyAlone,
     Mutation::UnfilledLeadsTheRest,
 ];
 

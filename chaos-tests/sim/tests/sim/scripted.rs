@@ -561,7 +561,15 @@ fn a_deposed_leader_says_nothing_of_sequences() {
 #[test]
 fn each_script_fails_without_its_rule() {
     use kuorum_replication::mutation::{Mutation, without};
-    let rows: [(Mutation, fn()); 11] = [
+    let rows: [(Mutation, fn()); 13] = [
+        (
+            Mutation::PartsApplyAlone,
+            crate::parts::images_show_whole_decisions,
+        ),
+        (
+            Mutation::MissingPartsGoUnnoticed,
+            crate::parts::images_show_whole_decisions,
+        ),
         (
             Mutation::TruncateToHighWatermark,
             the_crisis_decided_for_availability,

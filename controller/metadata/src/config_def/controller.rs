@@ -60,6 +60,9 @@ settings! {
         max_events: usize = "metadata.events.max.count", long(1), "20000";
         /// Whether leadership moves back to preferred leaders automatically.
         auto_leader_rebalance_enable: bool = "auto.leader.rebalance.enable", Boolean, "true";
+        /// How long a broker that has returned must be in sync before it gets its leaderships back.
+        /// Kuorum only.
+        leader_return_delay: Duration = "leader.return.delay.ms", long(0), "5000";
         /// How often to check for partitions that are not led by their preferred leader.
         leader_imbalance_check_interval: Duration = "leader.imbalance.check.interval.seconds", long(1), "300";
     }

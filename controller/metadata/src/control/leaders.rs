@@ -139,9 +139,22 @@ fn unclean(
 /// Moves leadership back to eligible preferred leaders in at most `limit` partitions. The response
 /// is the number moved.
 pub fn rebalance(image: &MetadataImage, soft: &Heartbeats, limit: usize) -> Decision<usize> {
+    rebalance_to(image, soft, |_| true, limit)
+}
+
+/// Like [`rebalance`], but only to the brokers for which `is_wanted` holds.
+pub(super) fn rebalance_to(
+    image: &MetadataImage,
+    soft: &Heartbeats,
+    is_wanted: impl Fn(BrokerId) -> bool,
+    limit: usize,
+) -> Decision<usize> {
     let records: Vec<MetadataRecord> = image
         .partitions()
-        .filter(|(_, _, partition)| partition.leader.is_some())
+        .filter(|(_, _, partition)| {
+            let leaders = partition.leader.zip(partition.preferred_leader());
+            leaders.is_some_and(|(leader, preferred)| leader != preferred && is_wanted(preferred))
+        })
         .filter_map(|(topic, index, partition)| {
             preferred(image, soft, topic, index, partition).ok()
         })

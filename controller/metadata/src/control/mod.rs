@@ -20,6 +20,7 @@ pub mod producer_ids;
 pub mod reassignment;
 pub mod recovery;
 pub mod reports;
+pub mod restarts;
 pub mod salvage;
 pub mod security;
 pub mod tick;

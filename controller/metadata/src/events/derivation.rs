@@ -24,6 +24,18 @@ pub fn derive(
     at: Timestamp,
     records: &[MetadataRecord],
 ) -> Vec<Event> {
+    derive_spanning(before, offset, offset, at, records)
+}
+
+/// Like [`derive()`], for a decision whose parts lie between `first_offset` and `offset`. If one offset
+/// has too few event ids, those of the earlier parts are used too.
+pub fn derive_spanning(
+    before: &MetadataImage,
+    first_offset: i64,
+    offset: i64,
+    at: Timestamp,
+    records: &[MetadataRecord],
+) -> Vec<Event> {
     let mut derivation = Derivation {
         image: before.clone(),
         delta: MetadataDelta::default(),
@@ -57,19 +69,24 @@ pub fn derive(
         }
     }
     let mut found = derivation.found;
-    if found.len() > MAX_EVENTS_PER_ENTRY {
-        let missing = found.len() - (MAX_EVENTS_PER_ENTRY - 1);
-        found.truncate(MAX_EVENTS_PER_ENTRY - 1);
+    let ids = MAX_EVENTS_PER_ENTRY * (1 + (offset - first_offset) as usize);
+    if found.len() > ids {
+        let missing = found.len() - (ids - 1);
+        found.truncate(ids - 1);
         found.push(PendingEvent::of(
             "one metadata entry had too many events to list",
             EventKind::Gap { missing },
         ));
     }
+    let base = offset + 1 - found.len().div_ceil(MAX_EVENTS_PER_ENTRY) as i64;
     found
         .into_iter()
         .enumerate()
         .map(|(position, found)| Event {
-            id: EventId::new(offset, position + 1),
+            id: EventId::new(
+                base + (position / MAX_EVENTS_PER_ENTRY) as i64,
+                position % MAX_EVENTS_PER_ENTRY + 1,
+            ),
             at,
             topic: found.topic,
             topic_id: found.topic_id,
@@ -325,6 +342,7 @@ impl Derivation {
             }
             MetadataRecord::ProducerIds { .. }
             | MetadataRecord::Recovery { .. }
+            | MetadataRecord::Part { .. }
             | MetadataRecord::ScramSaltKey { .. }
             | MetadataRecord::CommandDecided { .. }
             | MetadataRecord::RequestedBy { .. } => {}

@@ -55,12 +55,17 @@ impl History {
 
     /// Appends events in id order, skipping those already pushed.
     pub fn push(&mut self, events: impl IntoIterator<Item = Event>) {
-        for event in events {
+        let mut events = events.into_iter();
+        while let Some(event) = events.next() {
             if event.id <= self.end {
                 continue;
             }
             self.end = event.id;
-            let bytes = line(&event).len();
+            // Measuring is slow, and needless if the events that follow will evict this one.
+            let bytes = match events.size_hint().0 >= self.max_events {
+                true => 0,
+                false => line(&event).len(),
+            };
             self.keep(Arc::new(event), bytes);
         }
     }

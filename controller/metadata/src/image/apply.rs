@@ -88,6 +88,7 @@ impl MetadataImage {
                 self.controller_id = Some(*controller_id);
                 delta.controller_changed = true;
             }
+            MetadataRecord::Part { .. } => {}
             MetadataRecord::RegisterBroker(register) => {
                 self.register_broker(offset, register);
                 delta.brokers_changed.insert(register.broker_id);

@@ -35,6 +35,22 @@ impl Checked {
         matches!(self.probe, Probe::Voter(_))
     }
 
+    pub(in crate::admin) fn is_caught_up(&self) -> bool {
+        self.responds() && !self.is_behind
+    }
+
+    pub(in crate::admin) fn started_at_ms(&self) -> Option<i64> {
+        match &self.probe {
+            Probe::Voter(found) => found.started_at_ms,
+            _ => None,
+        }
+    }
+
+    pub(in crate::admin) fn host(&self) -> &str {
+        let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
+        host.trim_matches(['[', ']'])
+    }
+
     pub(super) fn name(&self) -> String {
         format!("controller-{} at {}", self.id, self.address)
     }

@@ -1,0 +1,156 @@
+//! Rules for restarting brokers: whether one may stop, and when it gets its leaderships back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic};
+
+use super::election::Eligibility;
+use super::{Decision, Heartbeats, leaders};
+use crate::image::MetadataImage;
+use crate::log_state::LogState;
+
+/// The time between two scans of all partitions, while some broker waits for its leaderships.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A number of partitions, and the names of the first few.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Partitions {
+    pub count: usize,
+    pub sample: Vec<String>,
+}
+
+/// The partitions that would be below `min.insync.replicas` without one broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AtRisk {
+    /// Those that are safe again once their other replicas are in sync.
+    pub too_few_in_sync: Partitions,
+    /// Those that need every one of their replicas.
+    pub too_few_replicas: Partitions,
+}
+
+/// Returns what is at risk if a broker stops, for each broker that cannot stop safely. Brokers for
+/// which `is_silent` holds do not count as in sync. At most `sample` partitions are named.
+///
+/// A broker that is still catching up counts as needed, because stopping it prolongs the outage. A
+/// fenced broker is out of service already.
+pub fn at_risk(
+    image: &MetadataImage,
+    is_silent: impl Fn(BrokerId) -> bool,
+    sample: usize,
+) -> BTreeMap<BrokerId, AtRisk> {
+    let mut found: BTreeMap<BrokerId, AtRisk> = BTreeMap::new();
+    let is_up = |id: &&BrokerId| image.is_active(**id) && !is_silent(**id);
+    for topic in image.topics() {
+        let configured = image.min_insync_replicas(&topic.name);
+        for (index, partition) in &topic.partitions {
+            let needed = configured.min(partition.replication_factor());
+            if partition.isr.iter().filter(is_up).count() > needed {
+                continue;
+            }
+            for id in &partition.replicas {
+                let others = partition.isr.iter().filter(|other| *other != id);
+                let is_fenced = image.broker(*id).is_none_or(|broker| broker.fenced);
+                if is_fenced || others.filter(is_up).count() >= needed {
+                    continue;
+                }
+                let risk = found.entry(*id).or_default();
+                let partitions = match partition.replicas.len() > needed {
+                    true => &mut risk.too_few_in_sync,
+                    false => &mut risk.too_few_replicas,
+                };
+                partitions.count += 1;
+                if partitions.sample.len() < sample {
+                    partitions.sample.push(format!("{}-{index}", topic.name));
+                }
+            }
+        }
+    }
+    found
+}
+
+/// Returns the brokers with a replica that has yet to rejoin its ISR. Replicas that are being
+/// added, are in an offline directory or have no leader to copy from do not count.
+pub fn catching_up(image: &MetadataImage) -> BTreeSet<BrokerId> {
+    let mut found = BTreeSet::new();
+    for (_, _, partition) in image.partitions() {
+        let is_behind = |id: &&BrokerId| {
+            partition.leader.is_some()
+                && !partition.isr.contains(id)
+                && !partition.adding_replicas.contains(id)
+                && image.log_state(partition, **id) != LogState::Unreadable
+        };
+        found.extend(partition.replicas.iter().filter(is_behind));
+    }
+    found
+}
+
+/// Gives a broker the partitions that prefer it, once it has been in sync for a while after it
+/// restarted, was unfenced or was undrained. This happens once for each return, so it does not undo
+/// what an operator does later.
+///
+/// A new active controller starts with a new value, and so treats every broker as returning.
+#[derive(Clone, Debug)]
+pub struct LeaderReturn {
+    delay: Duration,
+    brokers: BTreeMap<(BrokerId, BrokerEpoch), Stage>,
+    next_scan: Monotonic,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    CatchingUp,
+    InSyncSince(Monotonic),
+    Done,
+}
+
+impl LeaderReturn {
+    /// `delay` is how long a broker must have been in sync.
+    pub fn new(delay: Duration) -> Self {
+        Self {
+            delay,
+            brokers: BTreeMap::new(),
+            next_scan: Monotonic::default(),
+        }
+    }
+
+    /// Moves at most `limit` leaderships a second, and responds with their number. Call it on every
+    /// tick, so that it notices short absences.
+    pub fn step(
+        &mut self,
+        image: &MetadataImage,
+        soft: &Heartbeats,
+        now: Monotonic,
+        limit: usize,
+    ) -> Decision<usize> {
+        let active = image
+            .brokers()
+            .filter(|broker| soft.eligibility(image, broker.id) == Eligibility::Active);
+        let stage = |key| (key, *self.brokers.get(&key).unwrap_or(&Stage::CatchingUp));
+        self.brokers = active.map(|it| (it.id, it.epoch)).map(stage).collect();
+        if now < self.next_scan || self.brokers.values().all(|stage| *stage == Stage::Done) {
+            return Decision::unchanged(0);
+        }
+        self.next_scan = now + SCAN_INTERVAL;
+        let behind = catching_up(image);
+        let mut due = BTreeSet::new();
+        for ((id, _), stage) in &mut self.brokers {
+            match *stage {
+                Stage::Done => {}
+                _ if behind.contains(id) => *stage = Stage::CatchingUp,
+                Stage::CatchingUp => *stage = Stage::InSyncSince(now),
+                Stage::InSyncSince(since) => {
+                    due.extend((now.since(since) >= self.delay).then_some(*id));
+                }
+            }
+        }
+        let decision = leaders::rebalance_to(image, soft, |id| due.contains(&id), limit);
+        if decision.response < limit {
+            let served = self.brokers.iter_mut();
+            for (_, stage) in served.filter(|((id, _), _)| due.contains(id)) {
+                *stage = Stage::Done;
+            }
+        }
+        decision
+    }
+}

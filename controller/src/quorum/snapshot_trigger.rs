@@ -1,0 +1,29 @@
+//! Requests a snapshot once many records have been applied since the last one.
+//!
+//! openraft counts entries, which hold from one record to hundreds. A restart replays the log after
+//! the snapshot, so the number of records decides how long it takes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_transport::Clock;
+
+use super::Published;
+use super::types::Raft;
+
+/// About 20 MB of log, which is Kafka's default distance between snapshots.
+const RECORDS: usize = 50_000;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until dropped.
+pub(super) async fn run(raft: Raft, published: Arc<Published>, clock: Clock) {
+    loop {
+        let is_due = published.records_since_snapshot() >= RECORDS;
+        // Wait even if one is due, so that it does not compete with the failover that caused it.
+        clock.sleep(CHECK_INTERVAL).await;
+        if is_due && published.records_since_snapshot() >= RECORDS {
+            // This fails only if Raft has stopped, which the quorum's monitor reports.
+            let _ = raft.trigger().snapshot().await;
+        }
+    }
+}
