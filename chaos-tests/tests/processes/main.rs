@@ -3,4 +3,5 @@
 mod cluster;
 mod ordered;
 mod reassignment;
+mod roll;
 mod salvage;

@@ -13,6 +13,7 @@ use crate::admin::Admin;
 use crate::decommission::Decommission;
 use crate::failure::Failure;
 use crate::output::{Output, confirm, counted, json, note, or_dash, print_line, table};
+use crate::stop_check::CheckStop;
 use crate::time;
 
 /// List, describe, drain and unregister brokers
@@ -25,6 +26,8 @@ pub(crate) enum Brokers {
         /// The broker id
         id: i32,
     },
+    /// Say whether a node may stop now; the exit code is 2 if not
+    CheckStop(CheckStop),
     /// Move leadership off a broker until it is undrained, even across restarts
     Drain {
         /// The broker id
@@ -65,6 +68,7 @@ impl Brokers {
                     Output::Table => describe(&broker),
                 }
             }
+            Self::CheckStop(command) => command.run(global).await,
             Self::Drain { id } => set_draining(&admin, global, id, "drain").await,
             Self::Undrain { id } => set_draining(&admin, global, id, "undrain").await,
             Self::Decommission(command) => Box::pin(command.run(global)).await,
@@ -107,8 +111,8 @@ async fn set_draining(
             counted(broker.leaders as u64, "partition", "partitions")
         )),
         (false, _) => note(
-            "leadership comes back with the next automatic rebalance, or now with \
-             kuorum elect-leaders --type preferred",
+            "leadership comes back in a few seconds if auto.leader.rebalance.enable is on, or now \
+             with kuorum elect-leaders --type preferred",
         ),
         _ => {}
     }

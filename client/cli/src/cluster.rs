@@ -2,6 +2,7 @@
 
 mod backup;
 mod recover;
+mod roll;
 
 use clap::Subcommand;
 
@@ -17,6 +18,8 @@ pub(crate) enum Cluster {
     /// This is the step after `kuorum-controller recover`. It shows every difference, and changes
     /// nothing until you confirm.
     Recover(recover::Recover),
+    /// Restart one node at a time, each when it is safe
+    Roll(roll::Roll),
 }
 
 impl Cluster {
@@ -24,6 +27,7 @@ impl Cluster {
         match self {
             Self::Backup(command) => command.run(global).await,
             Self::Recover(command) => command.run(global).await,
+            Self::Roll(command) => command.run(global).await,
         }
     }
 }

@@ -34,6 +34,7 @@ mod reassignments;
 mod salvage;
 mod security;
 mod status;
+mod stop_check;
 mod time;
 mod topics;
 mod transactions;
@@ -208,7 +209,7 @@ enum Command {
     /// Show, add, remove and replace controllers
     #[command(subcommand)]
     Quorum(quorum::Quorum),
-    /// Back up and recover the cluster
+    /// Back up, recover and restart the cluster
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Show and raise feature levels
