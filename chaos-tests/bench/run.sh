@@ -31,6 +31,7 @@ make -s build
 "$target/release/bench" cluster "$work"
 missed=0
 CLUSTER_DIR="$work/partitions" "$target/release/bench" partitions || missed=1
+CLUSTER_DIR="$work/metadata" "$target/release/bench" metadata || missed=1
 CLUSTER_DIR="$work/node" "$target/release/bench" node || missed=1
 CLUSTER_DIR="$work/compaction" "$target/release/bench" compaction || missed=1
 CLUSTER_DIR="$work/groups" "$target/release/bench" groups || missed=1

@@ -8,6 +8,7 @@ mod failover;
 mod groups;
 mod limits;
 mod measure;
+mod metadata;
 mod node;
 mod partitions;
 mod security;
@@ -30,6 +31,8 @@ enum Command {
     },
     /// The cost of creating, restarting and writing beside many partitions.
     Partitions(partitions::Arguments),
+    /// What 100,000 partitions, and creating and deleting topics, cost the controllers.
+    Metadata(metadata::Arguments),
     /// How long writes stop when a whole node dies or a broker freezes.
     Node(node::Arguments),
     /// The speed and memory of compaction.
@@ -58,6 +61,7 @@ fn main() -> Result<ExitCode> {
     match Command::parse() {
         Command::Cluster { directory } => cluster::run(&directory).map(|()| ExitCode::SUCCESS),
         Command::Partitions(arguments) => partitions::run(&arguments),
+        Command::Metadata(arguments) => metadata::run(&arguments),
         Command::Node(arguments) => node::run(&arguments),
         Command::Compaction(arguments) => compaction::run(&arguments),
         Command::Groups(arguments) => groups::run(&arguments),

@@ -27,6 +27,12 @@ impl Table {
         }
     }
 
+    /// A figure that must not exceed `limit`.
+    pub fn at_most(&mut self, what: &str, value: f64, limit: f64, unit: &str) {
+        let (found, wanted) = (format!("{value:.2} {unit}"), format!("at most {limit:.2}"));
+        self.row(what, &found, &wanted, value <= limit);
+    }
+
     /// An error if a limit was missed.
     #[must_use]
     pub fn verdict(&self, program: &str) -> ExitCode {

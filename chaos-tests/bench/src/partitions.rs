@@ -50,12 +50,12 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     creations.sort_by(f64::total_cmp);
     let what = "1,000 partitions created and led, median of three";
-    at_most(&mut table, what, creations[1], 1.0, "s");
+    table.at_most(what, creations[1], 1.0, "s");
 
     tokio::time::sleep(A_WHILE).await;
     let [ready, in_sync] = restart(&cluster, &admin, &topics[..3]).await?;
     let what = "a killed broker with 3,000 partitions, from its start until ready";
-    at_most(&mut table, what, ready, 2.0, "s");
+    table.at_most(what, ready, 2.0, "s");
     table.row("… until in every ISR", &format!("{in_sync:.2} s"), "", true);
 
     for topic in &topics[3..] {
@@ -71,22 +71,17 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     tokio::time::sleep(A_WHILE).await;
     let busy = (processor_time(&pids)? - before) / A_WHILE.as_secs_f64() / 3.0;
     let what = "10,000 idle partitions: processor time of a broker";
-    at_most(&mut table, what, busy * 100.0, 3.0, "% of a core");
+    table.at_most(what, busy * 100.0, 3.0, "% of a core");
     let among = latencies(&bootstrap).await?;
     let what = format!("… a flushed write, median ({:.2} ms alone)", alone[0]);
-    at_most(&mut table, &what, among[0], 1.5 * alone[0], "ms");
+    table.at_most(&what, among[0], 1.5 * alone[0], "ms");
     let what = format!("… 99 % ({:.2} ms alone)", alone[1]);
     table.row(&what, &format!("{:.2} ms", among[1]), "", true);
     let memory = pids.iter().map(|pid| resident_bytes(*pid, "VmRSS"));
     let memory = memory.collect::<Result<Vec<_>>>()?.into_iter().max();
     let memory = memory.context("there are brokers")? as f64 / 1e6;
-    at_most(&mut table, "… memory of a broker", memory, 150.0, "MB");
+    table.at_most("… memory of a broker", memory, 150.0, "MB");
     Ok(table.verdict("bench-partitions"))
-}
-
-fn at_most(table: &mut Table, what: &str, value: f64, limit: f64, unit: &str) {
-    let (found, wanted) = (format!("{value:.2} {unit}"), format!("at most {limit:.2}"));
-    table.row(what, &found, &wanted, value <= limit);
 }
 
 async fn write_to_each(producer: &Producer, topic: &str, partitions: i32) -> Result<()> {
