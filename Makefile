@@ -172,6 +172,13 @@ chaos-mutations: ## every scenario with each rule it guards removed from the pro
 	$(CHAOS_BUILD),kuorum-broker/mutations,kuorum-controller/mutations,kuorum-chaos-tests/mutations
 	$(CHAOS) --mutations --scale 10 $(addprefix --scenario ,$(SCENARIO))
 
+.PHONY: chaos-upgrade
+PREVIOUS := ca4311f
+chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize; it is built from git history unless BEFORE=directory of its programs
+	$(if $(BEFORE),,chaos-tests/scripts/build-release.sh $(PREVIOUS) $(TARGET_DIR)/$(PREVIOUS))
+	chaos-tests/conformance/install.sh librdkafka
+	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/scripts/upgrade.py --programs $(BIN_DIR) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
+
 chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes; SECURE=1 runs them with TLS, logins and ACLs
 	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
 
@@ -226,6 +233,10 @@ bench-dev: build ## how soon kuorum dev is usable and what it takes when idle, b
 
 bench-client: build ## the last part of bench alone: our client beside librdkafka, ordered workers, dedup
 	chaos-tests/bench/client.sh
+
+.PHONY: bench-metadata
+bench-metadata: build ## the controllers with 100,000 partitions, and with 20,000 topics created and deleted (part of bench): ARGS=--help
+	$(BIN_DIR)/bench metadata $(ARGS)
 
 bench-security: build ## TLS as a share of plaintext per CPU-second, an ACL check and a storm of logins; a missed limit is an error: ARGS=--help
 	$(BIN_DIR)/bench security $(ARGS)

@@ -2,7 +2,7 @@
 """Checks upgrades and rollbacks with real processes and librdkafka (docs/upgrading.md).
 
 --before: a cluster of the older programs is upgraded, rolled back and upgraded again, one process
-at a time. It is written to at every stage, and its feature levels are raised at the end.
+at a time. Transactions and groups run all the while, and its feature levels are raised at the end.
 --stored: each archived cluster must open with everything that its expected file lists.
 """
 
@@ -12,10 +12,14 @@ import argparse
 import gzip
 import json
 import os
+import shlex
 import subprocess
 import tempfile
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
@@ -25,6 +29,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 SCRIPT = Path(__file__).resolve().parents[2] / "deploy" / "cluster.sh"
 TIMEOUT = 120
+LOAD_PARTITIONS = 3
 PROTOCOLS = ("classic", "consumer")
 # Frequent snapshots, so that each release has to read the other's.
 SETTINGS = (
@@ -186,23 +191,150 @@ class Workload:
         print(f"ok: {name}", flush=True)
 
 
+class Load:
+    """Runs without pause while nodes restart.
+
+    A producer writes numbers to up-input. A classic group copies them to up-output in transactions,
+    and a KIP-848 group reads that. Every number must arrive in up-output exactly once.
+    """
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.written = 0
+        self.seen: set[str | None] = set()
+        self.stop_writing, self.stop = threading.Event(), threading.Event()
+        admin = AdminClient(cluster.client)
+        topics = [NewTopic(name, LOAD_PARTITIONS, 3) for name in ("up-input", "up-output")]
+        for future in admin.create_topics(topics).values():
+            future.result(TIMEOUT)
+        self.pool = ThreadPoolExecutor()
+        self.tasks = [self.pool.submit(task) for task in (self.write, self.copy, self.read)]
+
+    def close(self) -> None:
+        self.stop_writing.set()
+        self.stop.set()
+        self.pool.shutdown()
+
+    def consumer(self, protocol: str) -> Consumer:
+        options = {"group.id": f"up-load-{protocol}", "group.protocol": protocol}
+        commits = {"auto.offset.reset": "earliest", "enable.auto.commit": protocol == "consumer"}
+        return Consumer(self.cluster.client | options | commits)
+
+    def write(self) -> None:
+        producer = Producer(self.cluster.client | {"enable.idempotence": True})
+        errors: list[KafkaError | None] = []
+        while not self.stop_writing.wait(0.05):
+            producer.produce(
+                "up-input",
+                str(self.written),
+                partition=self.written % LOAD_PARTITIONS,
+                on_delivery=lambda error, _: errors.append(error),
+            )
+            self.written += 1
+            producer.poll(0)
+        expect("unsent records", producer.flush(TIMEOUT), 0)
+        expect("failed writes", [error for error in errors if error is not None], [])
+
+    def copy(self) -> None:
+        while not self.stop.is_set():
+            try:
+                with closing(self.consumer("classic")) as consumer:
+                    self.copy_for_a_while(consumer)
+            except KafkaException as exception:
+                error = exception.args[0]
+                if not (error.retriable() or error.txn_requires_abort()):
+                    raise
+                print(f"the copier starts over: {error.str()}", flush=True)
+
+    def copy_for_a_while(self, consumer: Consumer) -> None:
+        """Ends after 15 s, so that each release must also resume from the other's offsets."""
+        producer = Producer(self.cluster.client | {"transactional.id": "up-load"})
+        producer.init_transactions(TIMEOUT)
+        assignments: list[object] = []
+        consumer.subscribe(["up-input"], on_assign=lambda _, it: assignments.append(it))
+        deadline = time.monotonic() + 15
+        while time.monotonic() < deadline and not self.stop.is_set():
+            messages = [it for it in consumer.consume(500, 0.2) if it.error() is None]
+            if len(assignments) > 1:
+                return  # The group rebalanced, so these messages may be stale.
+            if not messages:
+                continue
+            producer.begin_transaction()
+            for message in messages:
+                producer.produce("up-output", message.value())
+            offsets = [it for it in consumer.position(consumer.assignment()) if it.offset >= 0]
+            group = consumer.consumer_group_metadata()
+            producer.send_offsets_to_transaction(offsets, group, TIMEOUT)
+            producer.commit_transaction(TIMEOUT)
+
+    def read(self) -> None:
+        with closing(self.consumer("consumer")) as consumer:
+            consumer.subscribe(["up-output"])
+            while not self.stop.is_set():
+                messages = consumer.consume(500, 0.2)
+                self.seen.update(text(it.value()) for it in messages if it.error() is None)
+
+    def catch_up(self) -> None:
+        """Waits until as many numbers have come through as were written by now."""
+        wanted = self.written
+
+        def has_arrived() -> bool:
+            for task in self.tasks:
+                if task.done():
+                    task.result()
+            return len(self.seen) >= wanted
+
+        wait_for(f"{wanted} records pass through both groups", has_arrived)
+
+    def check(self) -> None:
+        self.stop_writing.set()
+        self.tasks[0].result()
+        self.catch_up()
+        for topic in ("up-input", "up-output"):
+            found = sorted(int(record[4]) for record in self.cluster.read(topic))
+            expect(topic, found, list(range(self.written)))
+        print(f"ok: each of {self.written} records was copied exactly once", flush=True)
+
+
 def rolling(cluster: Cluster, before: Path) -> None:
-    after, workload = cluster.programs, Workload(cluster)
     cluster.script(before, "up", settings=SETTINGS)
-    workload.stage("the older release")
+    with closing(Load(cluster)) as load:
+        workload = Workload(cluster)
+
+        def stage(name: str) -> None:
+            load.catch_up()
+            workload.stage(name)
+
+        upgrade_and_roll_back(cluster, before, stage)
+        upgrade_and_finalize(cluster, before, stage)
+        load.check()
+
+
+def upgrade_and_roll_back(cluster: Cluster, before: Path, stage: Callable[[str], None]) -> None:
+    after = cluster.programs
+    stage("the older release")
     cluster.roll(after, "controller")
     cluster.roll(after, "broker", "1")
-    workload.stage("mixed releases")
+    stage("mixed releases")
     refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
     expect(f"an older broker blocks the upgrade: {refusal}", "broker 2" in refusal, True)
     cluster.roll(after, "broker", "23")
-    workload.stage("upgraded")
+    # This decision would be cut into parts at a higher level, which the older release cannot read.
+    cluster.ask("topics", "create", "up-wide-before", "--partitions", "200")
+    stage("upgraded")
     expect("kuorum.version after the upgrade", cluster.level(), 0)
     cluster.roll(before, "broker")
     cluster.roll(before, "controller")
-    workload.stage("rolled back")
+    stage("rolled back")
+    cluster.ask("topics", "delete", "up-wide-before", "--yes")
+
+
+def upgrade_and_finalize(cluster: Cluster, before: Path, stage: Callable[[str], None]) -> None:
+    after = cluster.programs
     cluster.roll(after, "controller")
-    cluster.roll(after, "broker")
+    script = f"BIN_DIR={shlex.quote(str(after))} {shlex.quote(str(SCRIPT))}"
+    restart = f"{script} stop broker $NODE_ID && {script} start broker $NODE_ID"
+    cluster.ask("cluster", "roll", "--role", "broker", "--exec", restart)
     cluster.script(after, "stop", "controller", "3")
     refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
     expect(f"a stopped controller blocks the upgrade: {refusal}", "controller 3" in refusal, True)
@@ -211,8 +343,9 @@ def rolling(cluster: Cluster, before: Path) -> None:
     expect(f"an older controller blocks the upgrade: {refusal}", "controller 3" in refusal, True)
     cluster.roll(after, "controller", "3")
     cluster.ask("features", "upgrade", "--yes")
-    expect("kuorum.version after raising it", cluster.level(), 2)
-    workload.stage("feature levels raised")
+    expect("kuorum.version after raising it", cluster.level(), 3)
+    cluster.ask("topics", "create", "up-wide-after", "--partitions", "200")
+    stage("feature levels raised")
 
 
 def check_acknowledged(cluster: Cluster, expected: dict[str, Any]) -> None:
