@@ -19,6 +19,7 @@ use kuorum_transport::tls::{Acceptor, TlsError};
 use kuorum_transport::{Clock, Dialing, Ended, Supervisor, SystemNetwork, http, tcp};
 
 use crate::active::Active;
+use crate::activity::{self, Activity};
 use crate::admin::{self, Admin};
 use crate::balancer;
 use crate::broker_client::BrokerClient;
@@ -154,11 +155,22 @@ impl Controller {
             "token key refresh",
             security.key_sets.clone().run(going_down.clone()),
         );
+        let activity = Activity::default();
+        supervisor.spawn_until_shutdown(
+            "broker activity",
+            activity::collect(
+                Arc::clone(&activity),
+                quorum.clone(),
+                broker_client.clone(),
+                clock.clone(),
+            ),
+        );
         let admin = Admin {
             security: Arc::clone(&security),
             active: active.clone(),
             quorum: quorum.clone(),
             replays: replays.clone(),
+            activity,
             broker_client: broker_client.clone(),
             client: controller_client(),
             certificates: certificates.clone(),

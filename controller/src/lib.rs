@@ -9,6 +9,7 @@
 extern crate kuorum_mutations;
 
 pub mod active;
+pub mod activity;
 pub mod admin;
 pub mod balancer;
 pub mod broker_client;

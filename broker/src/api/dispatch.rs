@@ -27,6 +27,7 @@ use crate::api::pending_writes::PendingWrites;
 use crate::api::quotas::{Pause, timed};
 use crate::api::services::BrokerServices;
 use crate::metrics::clients::Counted;
+use crate::metrics::connections::{Connection, Listed};
 
 use admin_client::AdminClient;
 use login::Login;
@@ -62,6 +63,7 @@ pub struct Session {
     /// Counts this connection in the metrics by client software. `None` for inter-broker
     /// connections.
     software: Option<Counted>,
+    listed: Listed,
 }
 
 impl Dispatch {
@@ -76,6 +78,10 @@ impl Dispatch {
                 session.is_node = client_id.as_deref().is_some_and(is_node_client_id);
             }
             session.client_id = client_id.map(Arc::from);
+            session.listed.update(|connection| {
+                connection.client_id.clone_from(&session.client_id);
+                connection.is_node = session.is_node;
+            });
         }
         let mut cx = Context::new(
             Arc::clone(&self.services),
@@ -191,7 +197,17 @@ impl Service for Dispatch {
             .inc();
         self.services.metrics.connections_created.inc();
         let (principal, is_node, login) = Login::start(&self.services, peer);
+        let listed = self.services.metrics.open_connections.add(Connection {
+            listener: Arc::clone(&peer.listener),
+            address: peer.address.ip().to_canonical(),
+            principal: principal.clone(),
+            client_id: None,
+            software: None,
+            is_node,
+            since: self.services.clock.wall(),
+        });
         Session {
+            listed,
             principal,
             login,
             address: peer.address.ip().to_canonical(),
@@ -220,6 +236,10 @@ impl Service for Dispatch {
                     let outcome = Box::pin(self.log_in(login, frame, began)).await;
                     session.principal = login.principal().clone();
                     session.is_node = false;
+                    session.listed.update(|connection| {
+                        connection.principal = session.principal.clone();
+                        connection.is_node = false;
+                    });
                     return outcome;
                 }
             },
@@ -243,6 +263,10 @@ impl Service for Dispatch {
         metrics.request(row.api).began(size);
         if let (Request::ApiVersions(client), Some(software)) = (&request, &mut session.software) {
             *software = metrics.clients.introduced(client);
+            session.listed.set_software(
+                &client.client_software_name,
+                &client.client_software_version,
+            );
         }
         let (version, correlation_id) = (header.api_version, header.correlation_id);
         let mut cx = self.context(session, header.client_id);

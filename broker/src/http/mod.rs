@@ -1,13 +1,14 @@
 //! The broker's HTTP listener: liveness, readiness, metrics and partition state for the
 //! controllers.
 //!
-//! Invariant: routes are read-only, except for some in `salvage`, `inventory`, `group_watch` and
+//! Invariant: routes are read-only, except for some in `salvage`, `inspection`, `inventory`, `group_watch` and
 //! `transaction_watch`. Scrapes are cheap, and no route exposes secrets.
 
 mod common;
 mod group_watch;
 mod guard;
 mod in_sync;
+mod inspection;
 mod inventory;
 pub(crate) mod metrics;
 mod salvage;
@@ -83,13 +84,13 @@ pub(crate) fn start<L: Accepting>(
     };
     let shutdown = shutdown.clone();
     supervisor.spawn("HTTP listener", async move {
-        let router = router(&services);
+        let router = router(&services, shutdown.clone());
         http::serve_with(socket, options, router, services.clock.clone(), shutdown).await;
     })
 }
 
 /// Builds the router with all routes.
-fn router(services: &Arc<HttpServices>) -> Router {
+fn router(services: &Arc<HttpServices>, shutdown: CancellationToken) -> Router {
     let nodes_only = from_fn_with_state(Arc::clone(&services.config), guard::nodes_only);
     let internal = Router::new()
         .route(PATH_PARTITIONS, get(partitions))
@@ -101,6 +102,7 @@ fn router(services: &Arc<HttpServices>) -> Router {
         .merge(inventory::routes())
         .merge(salvage::routes())
         .merge(usage::routes())
+        .merge(inspection::routes(shutdown))
         .merge(group_watch::http::routes())
         .merge(transaction_watch::routes())
         .route_layer(nodes_only);

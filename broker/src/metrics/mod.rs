@@ -5,7 +5,9 @@
 //!
 //! Invariant: no histogram has a topic or partition label.
 
+pub mod activity;
 pub mod clients;
+pub mod connections;
 pub mod listeners;
 pub mod logins;
 pub mod quotas;
@@ -24,7 +26,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use activity::Activity;
 use clients::Clients;
+use connections::Connections;
 use listeners::Listeners;
 use logins::Logins;
 use quotas::Throttles;
@@ -184,6 +188,8 @@ pub struct Metrics {
     requests: Vec<RequestMetrics>,
     /// Connections by client software.
     pub clients: Arc<Clients>,
+    /// Who is behind each connection.
+    pub open_connections: Arc<Connections>,
     /// Connections by listener, and their limits.
     pub listeners: Listeners,
     /// Logins by listener.
@@ -192,6 +198,8 @@ pub struct Metrics {
     pub throttles: Throttles,
     /// Client traffic by topic, served at `/metrics/partitions`.
     pub topics: Topics,
+    /// Recent traffic and takeovers over time.
+    pub activity: Activity,
     /// The number of consumer group rebalances. It only grows, but is exported as a gauge: a
     /// counter would get a `_total` suffix, which Kafka's name for this metric lacks.
     pub rebalances: Counter,
@@ -219,10 +227,12 @@ impl Default for Metrics {
             requests: requests.collect(),
             request_families: families,
             clients: Arc::default(),
+            open_connections: Arc::default(),
             listeners: Listeners::default(),
             logins: Logins::default(),
             throttles: Throttles::default(),
             topics: Topics::default(),
+            activity: Activity::default(),
             rebalances: Counter::default(),
         }
     }

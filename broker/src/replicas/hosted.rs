@@ -13,7 +13,7 @@ use kuorum_metadata::record::{BrokerEventKind, ConfigResource, FencedProducer, G
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
-use kuorum_replication::IsrReply;
+use kuorum_replication::{IsrReply, Leader};
 use kuorum_storage::{AnyDir, DiskActivity, FlushHandle, Flushable, StorageFailure};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
@@ -29,6 +29,7 @@ use crate::replicas::alter_partition::IsrProposals;
 use crate::replicas::disk_threads::{DiskThreads, run_briefly_blocking};
 use crate::replicas::parked_fetch::ParkedFetch;
 use crate::replicas::salvage::Salvage;
+use crate::replicas::takeover::TakeoverTimer;
 use crate::replicas::throttle::{RateLimit, Throttle};
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{Effects, Partition, ReplicaStats, Truncation};
@@ -70,6 +71,8 @@ pub struct Hosted {
     pub(super) arriving: AtomicBool,
     /// The topic's client traffic counters on this broker.
     pub traffic: Arc<Traffic>,
+    /// Locked only while `state` is.
+    pub(super) takeover: Mutex<TakeoverTimer>,
     /// Whether this new replica is delaying its first fetch in case AlterReplicaLogDirs picks
     /// another directory.
     pub(super) awaits_dir_request: AtomicBool,
@@ -247,6 +250,19 @@ impl Hosted {
     ) -> R {
         let result = act(partition, effects);
         self.at_rest.store(partition.is_idle(), Ordering::Relaxed);
+        if effects.appended || effects.role_changed {
+            let (clock, leads_in) = (
+                &self.sinks.clock,
+                partition.leader().map(Leader::leader_epoch),
+            );
+            let takeover =
+                self.takeover
+                    .lock()
+                    .observe(self.key(), leads_in, effects.appended, clock.wall());
+            if let Some(takeover) = takeover {
+                self.sinks.metrics.activity.took_over(clock, takeover);
+            }
+        }
         result
     }
 

@@ -13,6 +13,7 @@ pub mod parked_fetch;
 pub mod replica_fetcher;
 pub mod replica_manager;
 pub mod salvage;
+mod takeover;
 pub mod throttle;
 
 use std::sync::Arc;

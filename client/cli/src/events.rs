@@ -3,11 +3,12 @@
 //! Invariant: a broken stream resumes at another controller after the last event seen. Missed
 //! events are reported, never silently skipped.
 
+mod annotate;
 mod fold;
 
 use std::time::{Duration, Instant};
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use kuorum_admin_api::{Event, EventOrder, EventPage, EventQuery, Topic};
 
 use self::fold::{Line, Lines};
@@ -35,6 +36,8 @@ const MAX_FRAME_BYTES: usize = 1024 * 1024;
 /// List or follow cluster events
 #[derive(Debug, Args)]
 pub(crate) struct Events {
+    #[command(subcommand)]
+    action: Option<Action>,
     /// Keep running and show events as they happen
     #[arg(short, long)]
     follow: bool,
@@ -66,8 +69,17 @@ pub(crate) struct Events {
     last: Option<usize>,
 }
 
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Add a note to the history, which the web page draws on its time axis
+    Annotate(annotate::Annotate),
+}
+
 impl Events {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        if let Some(Action::Annotate(annotate)) = self.action {
+            return annotate.run(global).await;
+        }
         let query = self.query()?;
         let max = self.last.unwrap_or(match (&self.since, self.after) {
             (None, None) if self.follow => DEFAULT_COUNT_WITH_FOLLOW,
@@ -132,9 +144,6 @@ impl Events {
     }
 
     fn query(&self) -> Result<EventQuery, Failure> {
-        let now = std::time::SystemTime::now()
-            .duration_since(std::time::UNIX_EPOCH)
-            .map_or(0, |since| since.as_millis() as i64);
         Ok(EventQuery {
             kind: self.kind.clone(),
             topic: self.topic.clone(),
@@ -144,12 +153,17 @@ impl Events {
             since: self
                 .since
                 .as_deref()
-                .map(|since| time::parse(since, now))
+                .map(|since| time::parse(since, now_ms()))
                 .transpose()?,
             after: self.after,
             ..EventQuery::default()
         })
     }
+}
+
+fn now_ms() -> i64 {
+    let since_1970 = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    since_1970.map_or(0, |since| since.as_millis() as i64)
 }
 
 /// Builds the `/events?…` path for a query.

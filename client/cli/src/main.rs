@@ -513,6 +513,7 @@ mod tests {
             "quorum set-address 2 ctl2:9122",
             "brokers describe 1",
             "events --follow --topic payments -o json",
+            "events annotate deployed --broker 2 --at 10m",
             "events --type leader_changed,isr_shrunk --broker 1 --since 10m -n 5",
             "topics epochs payments --partition 2",
             "brokers drain 1",

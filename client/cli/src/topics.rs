@@ -444,6 +444,7 @@ pub(crate) fn source(source: ConfigSource) -> &'static str {
         ConfigSource::Group => "group",
         ConfigSource::Broker => "broker",
         ConfigSource::ClusterDefault => "cluster default",
+        ConfigSource::BrokerFile => "broker's file",
         ConfigSource::ControllerFile => "controllers' file",
         ConfigSource::Default => "default",
     }

@@ -14,6 +14,9 @@ pub struct Health {
     /// Informational notes, which do not indicate a problem.
     #[serde(default)]
     pub notes: Vec<HealthNote>,
+    /// Whether the caller's ACLs may hide names from the samples; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// One reason why the cluster is unhealthy.

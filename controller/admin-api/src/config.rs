@@ -35,6 +35,8 @@ pub enum ConfigSource {
     Broker,
     /// A dynamic cluster-wide default.
     ClusterDefault,
+    /// The value in the broker's configuration file.
+    BrokerFile,
     /// The value in the controllers' configuration file, as recorded in the metadata log.
     ControllerFile,
     /// The built-in default.

@@ -92,13 +92,16 @@ pub struct EventQuery {
     /// Only events at or after this time, in epoch milliseconds. Seconds are also accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<i64>,
+    /// Only events before this time. Does not apply to streams.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<i64>,
     /// Only events after this id. On a stream, `Last-Event-ID` takes precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 0)]
     pub after: Option<i64>,
 }
 
-/// The sort order of events.
+/// The sort order of events and records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EventOrder {

@@ -24,6 +24,31 @@ pub struct GroupPage {
     pub filtered: bool,
 }
 
+/// All groups, sorted by `lag_ms` and then by `lag`, the highest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GroupLags {
+    pub items: Vec<Group>,
+    /// The number of groups, including those beyond `limit`.
+    pub total: usize,
+    /// As in the list of groups.
+    pub unreachable_brokers: Vec<i32>,
+    /// As in the list of groups.
+    pub missing_partitions: Vec<i32>,
+    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
+}
+
+/// Limits the list of groups by lag.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct LagQuery {
+    /// The maximum number of groups. Defaults to all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit: Option<usize>,
+}
+
 /// A consumer group. The lag figures are at most a few seconds old.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Group {

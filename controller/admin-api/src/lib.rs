@@ -5,9 +5,11 @@
 //! integers below 2^53.
 
 mod acl;
+mod annotation;
 mod audit;
 mod balancer;
 mod broker;
+mod client;
 mod cluster;
 mod config;
 pub mod durability;
@@ -15,16 +17,22 @@ mod election;
 mod event;
 mod feature;
 mod group;
+mod incident;
+mod index;
+mod matrix;
 pub mod moment;
 mod page;
 mod partition;
 mod problem;
 mod quorum;
 mod quota;
+mod rates;
 mod reassignment;
+mod record;
 mod recovery;
 mod salvage;
 mod session;
+mod size;
 mod stop_check;
 mod topic;
 mod transaction;
@@ -33,12 +41,14 @@ mod user;
 pub use acl::{
     Acl, AclChanges, AclCheck, AclDecision, AclFilter, AclQuery, CreateAcls, DeleteAcls,
 };
+pub use annotation::Annotation;
 pub use audit::{AuditEntry, AuditReport};
 pub use balancer::{
     Balancer, BalancerBlocker, BalancerBroker, BalancerMode, BalancerMove, BalancerQuery,
     Decommission, DecommissionState,
 };
 pub use broker::{Broker, BrokerState, ListenerAddress};
+pub use client::{ConnectedClient, ConnectedClients};
 pub use cluster::{Health, HealthNote, HealthReason};
 pub use config::{ConfigEntry, ConfigPatch, ConfigSource};
 pub use election::{
@@ -47,9 +57,14 @@ pub use election::{
 pub use event::{Actor, Epoch, EpochPage, Event, EventOrder, EventPage, EventQuery};
 pub use feature::{Feature, FeatureUpgrade, Features};
 pub use group::{
-    AssignedTopic, Group, GroupDetail, GroupMember, GroupPage, GroupPartition, GroupQuery,
-    OffsetReset, OffsetsReset, ResetOffsets, ResetTo, ResetTopic,
+    AssignedTopic, Group, GroupDetail, GroupLags, GroupMember, GroupPage, GroupPartition,
+    GroupQuery, LagQuery, OffsetReset, OffsetsReset, ResetOffsets, ResetTo, ResetTopic,
 };
+pub use incident::{
+    Failover, FailoverPartition, IncidentQuery, ReplicaTruncation, UncleanElection,
+};
+pub use index::Index;
+pub use matrix::{MatrixQuery, MatrixTopic, PartitionCounts, PartitionMatrix, PartitionState};
 pub use page::{BrokerQuery, MAX_PAGE_SIZE, NameQuery, Page, PageQuery, PlaceQuery};
 pub use partition::{Partition, PartitionDetail, PartitionPage, Replica, ReplicaState};
 pub use problem::{FieldError, KafkaError, Problem};
@@ -58,9 +73,14 @@ pub use quorum::{
     VoterPatch,
 };
 pub use quota::{Quota, QuotaPatch};
+pub use rates::{BrokerRates, RateSeries, Rates, RatesQuery};
 pub use reassignment::{
     PartitionAssignment, PlannedReassignment, Reassignment, ReassignmentPage, ReassignmentProgress,
     ReassignmentReport, ReassignmentRequest,
+};
+pub use record::{
+    PartitionTruncated, RecordData, RecordHeader, RecordQuery, RecordTransaction, TopicRecord,
+    TopicRecords, TopicTruncated, TruncateTopic,
 };
 pub use recovery::{
     RecoveryBroker, RecoveryPartition, RecoveryPlan, RecoveryRequest, RecoveryTopic,
@@ -70,6 +90,7 @@ pub use salvage::{
     SalvageItem, SalvagePage, SalvageRecord, SalvageRecords, SalvageReplay,
 };
 pub use session::{CreateSession, Session};
+pub use size::{BrokerSize, Sizes, SizesQuery, TopicSize};
 pub use stop_check::{NodeRole, StopCheck, StopCheckQuery, StopChecks};
 pub use topic::{AddPartitions, AddPartitionsReport, CreateTopic, Topic};
 pub use transaction::{

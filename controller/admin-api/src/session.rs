@@ -18,6 +18,9 @@ pub struct Session {
     pub authorizer: String,
     /// With a session cookie: the value that changes must send in `x-kuorum-csrf`.
     pub csrf_token: Option<String>,
+    /// Whether this controller refuses all changes, because of `admin.read.only`.
+    #[serde(default)]
+    pub read_only: bool,
 }
 
 /// A request to start a session. Give `username` and `password`, or `token`, or nothing to use the

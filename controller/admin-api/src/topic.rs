@@ -30,6 +30,10 @@ pub struct Topic {
     /// Partitions that are being reassigned.
     #[serde(default)]
     pub reassigning: usize,
+    /// The failures that a record acknowledged with `acks=all` survives, in words. Present only in
+    /// `GET /topics/{t}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub survives: Option<String>,
 }
 
 /// The body of `POST /topics`.

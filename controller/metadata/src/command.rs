@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::{AclBinding, AclFilter};
 use crate::quota::QuotaAlteration;
-use crate::record::ConfigResource;
+use crate::record::{Annotation, ConfigResource};
 use crate::refusal::Refusal;
 
 /// An admin request from a client.
@@ -42,6 +42,8 @@ pub enum Command {
     DeleteAcls(Vec<AclFilter>),
     AlterScramCredentials(Vec<ScramChange>),
     AlterQuotas(AlterQuotas),
+    /// Adds a note to the event history.
+    Annotate(Annotation),
 }
 
 /// The response to a command. Each variant is named after its command.
@@ -68,6 +70,7 @@ pub enum CommandReply {
     AlterScramCredentials(Vec<ScramResult>),
     /// One result per alteration, in the request's order.
     AlterQuotas(Vec<Outcome>),
+    Annotate(Outcome),
 }
 
 /// A command that counts against a client's `controller_mutation_rate`.

@@ -226,6 +226,8 @@ pub enum MetadataRecord {
         key: QuotaKey,
         value: Option<QuotaValue>,
     },
+    /// Adds an operator's note to the event history. It needs `kuorum.version` 3.
+    Annotation(Annotation),
     /// Names the client whose request produced a range of this log entry's records, for the event
     /// history. It does not change the metadata image.
     RequestedBy {
@@ -350,6 +352,17 @@ impl fmt::Display for Actor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} from {}", self.principal, self.address)
     }
+}
+
+/// An operator's note about something that happened.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Annotation {
+    pub text: String,
+    /// When it happened, according to the operator.
+    pub at: Timestamp,
+    pub broker: Option<BrokerId>,
+    pub controller: Option<u64>,
+    pub topic: Option<String>,
 }
 
 /// A user's credential for one SCRAM mechanism.

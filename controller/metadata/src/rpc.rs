@@ -3,6 +3,8 @@
 //! Invariant: every request carries headers that name its cluster, sender and recipient. If one has
 //! an unexpected value, the request is rejected before its body is read.
 
+pub mod activity;
+pub mod inspection;
 pub mod internal;
 pub mod inventory;
 pub mod security;

@@ -1,4 +1,4 @@
-//! `GET|PATCH /topics/{t}/configs`, `GET|PATCH /cluster/configs`.
+//! `GET|PATCH /topics/{t}/configs`, `GET|PATCH /cluster/configs`, `GET /brokers/{id}/configs`.
 
 use axum::extract::State;
 use kuorum_admin_api::{ConfigEntry, ConfigPatch, ConfigSource, NameQuery, Page};
@@ -10,6 +10,7 @@ use kuorum_metadata::control::command::{
 use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_metadata::image::{ConfigSource as Origin, EffectiveValue};
 use kuorum_metadata::record::ConfigResource;
+use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::context::Json;
@@ -69,6 +70,52 @@ pub(super) async fn patch_cluster(
     alter(&admin, ConfigResource::ClusterDefault, patch).await?;
     let values = of_cluster(&admin.quorum.image());
     entries(&NameQuery::default(), "", values)
+}
+
+/// Lists a broker's effective settings. The broker is asked for its file. Secrets have no value.
+#[utoipa::path(get, operation_id = "getBrokerConfigs", tag = "configs", path = "/api/v1/brokers/{id}/configs",
+    params(("id" = i32, Path), NameQuery), responses((status = 200, body = Page<ConfigEntry>)))]
+pub(super) async fn get_broker(
+    State(admin): State<Admin>,
+    Path(id): Path<i32>,
+    Query(query): Query<NameQuery>,
+) -> Result<Json<Page<ConfigEntry>>, ApiError> {
+    let image = admin.quorum.image();
+    let unknown = || {
+        ApiError::kafka(
+            ErrorCode::BrokerIdNotRegistered,
+            format!("broker {id} is not registered"),
+        )
+    };
+    let broker = image.broker(BrokerId(id)).ok_or_else(unknown)?;
+    let Some(file) = admin.broker_client.settings(broker).await else {
+        let detail = format!("broker {id} did not respond, or runs an older version");
+        return Err(ApiError::kafka(ErrorCode::BrokerNotAvailable, detail));
+    };
+    let values = image
+        .describe_broker(broker.id, &file)
+        .into_iter()
+        .map(|mut value| {
+            let is_secret = value.key.is_sensitive();
+            value.value = value.value.filter(|_| !is_secret);
+            let weaker = value
+                .synonyms
+                .iter()
+                .find(|synonym| synonym.source != Origin::Broker);
+            let fallback = weaker
+                .filter(|_| !is_secret)
+                .map(|synonym| synonym.value.clone());
+            (value, fallback)
+        });
+    let Json(mut found) = entries(&query, &format!("brokers/{id}/configs"), values.collect())?;
+    for entry in &mut found.items {
+        let is_own = config_def::file_key(&entry.name)
+            .is_some_and(|key| key.scope != config_def::Scope::Cluster);
+        if is_own && entry.source == ConfigSource::ControllerFile {
+            entry.source = ConfigSource::BrokerFile;
+        }
+    }
+    Ok(Json(found))
 }
 
 async fn alter(

@@ -69,7 +69,8 @@ pub(super) async fn list(
         return stream(&admin, access, &headers, &query, filter, after);
     }
     let newest_first = query.order == Some(EventOrder::Desc);
-    let list = format!("events {filter:?} {after:?} {newest_first}");
+    let until = query.until.map_or(i64::MAX, moment::milliseconds);
+    let list = format!("events {filter:?} {after:?} {until} {newest_first}");
     let asked = PageQuery {
         page_size: query.page_size,
         page_token: query.page_token,
@@ -78,7 +79,7 @@ pub(super) async fn list(
         let events = history
             .events()
             .filter(|event| after.is_none_or(|after| event.id > after) && filter.matches(event))
-            .filter(|event| is_visible(&access, event))
+            .filter(|event| event.at.0 < until && is_visible(&access, event))
             .map(Arc::clone);
         let found = match newest_first {
             false => page(&asked, &list, events, |event| key(event.id.0)),
@@ -111,9 +112,13 @@ fn stream(
     filter: EventFilter,
     after: Option<EventId>,
 ) -> Result<Response, ApiError> {
-    if query.page_size.is_some() || query.page_token.is_some() || query.order.is_some() {
+    if query.page_size.is_some()
+        || query.page_token.is_some()
+        || query.order.is_some()
+        || query.until.is_some()
+    {
         return Err(invalid(
-            "page_size, page_token and order do not apply to a stream",
+            "page_size, page_token, order and until do not apply to a stream",
         ));
     }
     if RequestContext::current().int64_as_string {
@@ -253,13 +258,15 @@ fn filter(query: &EventQuery) -> Result<EventFilter, ApiError> {
         .flat_map(|kinds| kinds.split(','))
         .map(|kind| match EventKind::NAMES.contains(&kind) {
             true => Ok(kind.to_owned()),
-            false => Err(invalid(match nearest(kind, EventKind::NAMES.into_iter()) {
-                Some(known) => format!("there is no type {kind:?}; did you mean {known}?"),
-                None => format!(
-                    "type {kind:?} is not one of {}",
-                    EventKind::NAMES.join(", ")
-                ),
-            })),
+            false => Err(invalid(
+                match nearest(kind, EventKind::NAMES.iter().copied()) {
+                    Some(known) => format!("there is no type {kind:?}; did you mean {known}?"),
+                    None => format!(
+                        "type {kind:?} is not one of {}",
+                        EventKind::NAMES.join(", ")
+                    ),
+                },
+            )),
         })
         .collect::<Result<_, _>>()?;
     if query.partition.is_some() && query.topic.is_none() {

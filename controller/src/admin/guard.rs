@@ -90,7 +90,8 @@ pub(super) async fn check_relayed(
     }
 }
 
-/// Adds the headers that keep browsers from embedding, reinterpreting or storing a response.
+/// Adds the headers that keep browsers from embedding, reinterpreting or storing a response,
+/// unless it has its own.
 pub(super) async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
@@ -99,7 +100,8 @@ pub(super) async fn add_security_headers(mut response: Response) -> Response {
     ] {
         response
             .headers_mut()
-            .insert(name, HeaderValue::from_static(value));
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
     }
     response
 }

@@ -108,6 +108,21 @@ pub(super) async fn authenticate(
     next.run(Request::from_parts(head, body)).await
 }
 
+/// Middleware of the admin listener: removes the login challenge from a response to a web page's
+/// script. The browser would otherwise open its own password dialog over the page's form.
+pub(super) async fn no_challenge_for_scripts(request: Request, next: Next) -> Response {
+    let headers = request.headers();
+    let is_script = headers.contains_key("x-requested-with")
+        || headers
+            .get("sec-fetch-mode")
+            .is_some_and(|mode| mode != "navigate");
+    let mut response = next.run(request).await;
+    if is_script {
+        response.headers_mut().remove(header::WWW_AUTHENTICATE);
+    }
+    response
+}
+
 /// Middleware for admin requests forwarded by another controller: reads the original caller's
 /// identity from the headers. Releases that predate authentication send no such headers, so their
 /// callers count as anonymous.

@@ -7,9 +7,12 @@
 
 mod access;
 mod acls;
+mod annotations;
+mod assets;
 mod audit;
 mod balancer;
 mod brokers;
+mod clients;
 mod configs;
 mod context;
 mod coordinated;
@@ -21,7 +24,11 @@ mod features;
 mod groups;
 mod guard;
 mod health;
+mod incidents;
+mod index;
+mod lag;
 mod login;
+mod matrix;
 mod metrics;
 mod openapi;
 mod page;
@@ -30,16 +37,21 @@ mod permission;
 mod problem;
 mod quorum;
 mod quotas;
+mod rates;
+mod read_only;
 mod reassignments;
+mod records;
 mod recovery;
 mod relay;
 mod salvage;
 mod security;
 mod session;
 mod session_store;
+mod sizes;
 mod stop_checks;
 mod topics;
 mod transactions;
+mod truncation;
 mod users;
 
 use std::sync::Arc;
@@ -65,6 +77,7 @@ use tokio_util::sync::CancellationToken;
 use utoipa::OpenApi;
 
 use crate::active::Active;
+use crate::activity::Activity;
 use crate::broker_client::BrokerClient;
 use crate::quorum::Quorum;
 use crate::replay::Replays;
@@ -93,6 +106,7 @@ pub struct Admin {
     pub quorum: Quorum,
     pub broker_client: BrokerClient,
     pub replays: Replays,
+    pub activity: Activity,
     pub client: Client,
     pub certificates: Certificates,
     pub clock: Clock,
@@ -108,6 +122,8 @@ pub fn router(admin: Admin) -> Router {
     let check_metrics = middleware::from_fn_with_state(admin.clone(), permission::check_metrics);
     Router::new()
         .nest(BASE_PATH, api(admin.clone()))
+        .route("/", get(assets::get))
+        .route("/page/{*file}", get(assets::get))
         .route("/livez", get(metrics::livez))
         .route("/readyz", get(metrics::readyz))
         .route("/metrics", get(metrics::metrics).route_layer(check_metrics))
@@ -115,8 +131,13 @@ pub fn router(admin: Admin) -> Router {
         .layer(DefaultBodyLimit::max(BODY_BYTES))
         .layer(middleware::from_fn_with_state(
             admin.clone(),
+            read_only::check,
+        ))
+        .layer(middleware::from_fn_with_state(
+            admin.clone(),
             login::authenticate,
         ))
+        .layer(middleware::from_fn(login::no_challenge_for_scripts))
         .layer(middleware::from_fn(deadline))
         .layer(middleware::from_fn_with_state(admin.clone(), guard::check))
         .layer(middleware::from_fn_with_state(
@@ -155,7 +176,7 @@ macro_rules! paths {
         fn routes(admin: &Admin) -> Router<Admin> {
             // Add the middleware to each route rather than to the router, so that a wrong method is
             // reported before any other error.
-            Router::new()$(.route($path, {
+            Router::new()$(.route(route_path($path), {
                 let route = Route { method: stringify!($method), path: $path, permission: $permission };
                 let body_bytes = if route.permission == Public { PUBLIC_BODY_BYTES } else { BODY_BYTES };
                 $method($module::$handler)
@@ -179,28 +200,39 @@ macro_rules! paths {
 }
 
 paths! {
+    get "" index::get, Public;
     get "/stop-checks" stop_checks::list, Cluster(Describe);
     get "/stop-checks/{id}" stop_checks::get, Cluster(Describe);
     get "/brokers" brokers::list, Cluster(Describe);
     get "/brokers/{id}" brokers::get, Cluster(Describe);
     delete "/brokers/{id}" brokers::unregister, Cluster(Alter);
+    get "/brokers/{id}/configs" configs::get_broker, Cluster(DescribeConfigs);
     post "/brokers/{id}/drain" brokers::drain, Cluster(Alter);
     post "/brokers/{id}/undrain" brokers::undrain, Cluster(Alter);
     get "/brokers/{id}/decommission" balancer::progress, Cluster(Describe);
     post "/brokers/{id}/decommission" balancer::decommission, Cluster(Alter);
     delete "/brokers/{id}/decommission" balancer::cancel, Cluster(Alter);
     get "/balancer" balancer::get, Cluster(Describe);
+    get "/clients" clients::list, Cluster(Describe);
     get "/topics" topics::list, Filtered("DESCRIBE on the topic");
     post "/topics" topics::create, InBody("CREATE on the cluster or the topic");
     get "/topics/{topic}" topics::get, Topic(Describe);
     delete "/topics/{topic}" topics::delete, ClusterOrTopic(Delete);
     get "/topics/{topic}/configs" configs::get_topic, Topic(DescribeConfigs);
     patch "/topics/{topic}/configs" configs::patch_topic, Topic(AlterConfigs);
+    get "/topics/{topic}/records" records::list, Topic(Read);
+    post "/topics/{topic}/truncate" truncation::truncate, Topic(Delete);
+    get "/partitions" matrix::list, Filtered("DESCRIBE on its topic");
+    get "/sizes" sizes::get, Filtered("DESCRIBE on the topic");
     get "/topics/{topic}/partitions" partitions::list, Topic(Describe);
     post "/topics/{topic}/partitions" topics::add_partitions, Topic(Alter);
     get "/topics/{topic}/partitions/{partition}" partitions::get, Topic(Describe);
     get "/topics/{topic}/partitions/{partition}/epochs" epochs::list, Topic(Describe);
     get "/events" events::list, Cluster(Describe);
+    post "/events/annotations" annotations::create, Cluster(Alter);
+    get "/failovers" incidents::list_failovers, Cluster(Describe);
+    get "/unclean-elections" incidents::list_unclean, Cluster(Describe);
+    get "/rates" rates::get, InBody("DESCRIBE on the topic if one is named, and otherwise on the cluster");
     post "/elections" elections::elect, Cluster(Alter);
     get "/reassignments" reassignments::list, Cluster(Describe);
     post "/reassignments" reassignments::run, Cluster(Alter);
@@ -212,6 +244,7 @@ paths! {
     get "/salvage/{id}/segment" salvage::segment, Salvage(Read);
     post "/salvage/{id}/replay" salvage::replay, Salvage(Read);
     get "/groups" groups::list, Filtered("DESCRIBE on the cluster or the group");
+    get "/lag" lag::list, Filtered("DESCRIBE on the cluster or the group");
     get "/groups/{group}" groups::get, Group(Describe);
     delete "/groups/{group}" groups::delete, Group(Delete);
     put "/groups/{group}/offsets" groups::reset, Group(Read);
@@ -253,6 +286,11 @@ paths! {
     get "/openapi.json" openapi::get, Public;
 }
 
+/// Returns a row's path as a nested router expects it, which writes its own root as `/`.
+fn route_path(path: &str) -> &str {
+    if path.is_empty() { "/" } else { path }
+}
+
 /// Returns the `/api/v1` routes, with forwarding to the active controller.
 fn api(admin: Admin) -> Router<Admin> {
     routes(&admin)
@@ -269,6 +307,7 @@ fn is_public(admin: &Admin, method: &Method, path: &str) -> bool {
     };
     match path {
         "/livez" | "/readyz" => true,
+        _ if assets::name_of(path).is_some() => true,
         "/metrics" => !admin.config.security.metrics_authentication,
         _ => ROUTES.iter().any(|route| {
             route.permission == Public

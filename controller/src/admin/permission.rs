@@ -42,7 +42,7 @@ pub(super) enum Permission {
     /// Any authenticated caller may use the route, but the handler omits the items for which the
     /// caller lacks the named permission.
     Filtered(&'static str),
-    /// The resource is named in the body, so the handler checks this permission.
+    /// The resource is named in the body or the query, so the handler checks this permission.
     InBody(&'static str),
 }
 
@@ -86,8 +86,10 @@ pub(super) async fn check(
     }
     let (mut head, body) = request.into_parts();
     let mut access = access_of(&admin, &head, &format!("{BASE_PATH}{}", route.path))?;
-    access.audit_allowed |= route.permission == Permission::Salvage(Operation::Read);
     access.audit_allowed |= route.path == recovery::BACKUP_PATH;
+    // Reads of records are audited like changes.
+    access.audit_allowed |= route.permission == Permission::Salvage(Operation::Read)
+        || route.path.ends_with("/records");
     match route.permission {
         Permission::Public
         | Permission::Authenticated

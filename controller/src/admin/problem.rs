@@ -60,6 +60,7 @@ problem_codes! {
     NotFound = NOT_FOUND, "NOT_FOUND", "no resource exists at this path";
     PlanChanged = CONFLICT, "PLAN_CHANGED", "`confirm` is not the id of the recovery's current plan";
     QuorumChangeInProgress = CONFLICT, "QUORUM_CHANGE_IN_PROGRESS", "another change of the voters has not finished";
+    ReadOnly = FORBIDDEN, "READ_ONLY", "this controller has `admin.read.only=true`";
     ReplayRefused = CONFLICT, "REPLAY_REFUSED", "the replay's target rejected a record; `detail` gives the reason and the number replayed";
     UnsuitableController = CONFLICT, "UNSUITABLE_CONTROLLER", "the controller at this address does not answer or cannot be this voter; `detail` says why";
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", "a body needs `Content-Type: application/json`";

@@ -47,7 +47,7 @@ const HOP_BY_HOP: [&str; 9] = [
     "upgrade",
 ];
 /// Paths that every controller serves itself.
-pub(super) const LOCAL: [&str; 2] = ["/api/v1/openapi.json", "/api/v1/session"];
+pub(super) const LOCAL: [&str; 3] = ["/api/v1", "/api/v1/openapi.json", "/api/v1/session"];
 /// Paths that a controller serves itself if the active controller is unavailable.
 pub(super) const LOCAL_FALLBACK: [&str; 2] = ["/api/v1/cluster/health", "/api/v1/quorum"];
 

@@ -101,5 +101,6 @@ fn view(admin: &Admin, identity: &Identity, csrf_token: Option<&Secret>) -> Sess
         super_user: security.super_users.contains(&identity.principal),
         authorizer: authorizer.to_owned(),
         csrf_token: csrf_token.map(|token| token.expose().clone()),
+        read_only: admin.config.admin_read_only,
     }
 }

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use axum::Extension;
 use axum::extract::State;
 use kuorum_admin_api::{HealthReason, NodeRole, StopCheck, StopCheckQuery, StopChecks};
 use kuorum_metadata::config_def::INTERNAL;
 use kuorum_metadata::control::restarts::{self, AtRisk, Partitions};
 
 use super::Admin;
+use super::access::Access;
 use super::context::Json;
 use super::extract::{Path, Query};
-use super::health::voters;
+use super::health::{redaction, voters};
 use super::problem::{ApiError, ProblemCode};
 
 /// How many partitions an obstacle names in the list, and in the check of one node.
@@ -23,9 +25,10 @@ const SAMPLE_OF_ONE: usize = 1_000;
     params(StopCheckQuery), responses((status = 200, body = StopChecks)))]
 pub(super) async fn list(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Query(query): Query<StopCheckQuery>,
 ) -> Json<StopChecks> {
-    let items = check(&admin, query.role, SAMPLE_OF_LIST).await;
+    let items = check(&admin, &access, query.role, SAMPLE_OF_LIST).await;
     Json(StopChecks {
         items: items.into_values().collect(),
     })
@@ -36,10 +39,11 @@ pub(super) async fn list(
     params(("id" = i32, Path), StopCheckQuery), responses((status = 200, body = StopCheck)))]
 pub(super) async fn get(
     State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
     Path(id): Path<i32>,
     Query(query): Query<StopCheckQuery>,
 ) -> Result<Json<StopCheck>, ApiError> {
-    let mut nodes = check(&admin, query.role, SAMPLE_OF_ONE).await;
+    let mut nodes = check(&admin, &access, query.role, SAMPLE_OF_ONE).await;
     let what = match query.role {
         Some(NodeRole::Broker) => "broker",
         Some(NodeRole::Controller) => "controller",
@@ -49,7 +53,12 @@ pub(super) async fn get(
     nodes.remove(&id).map(Json).ok_or_else(unknown)
 }
 
-async fn check(admin: &Admin, role: Option<NodeRole>, sample: usize) -> BTreeMap<i32, StopCheck> {
+async fn check(
+    admin: &Admin,
+    access: &Access,
+    role: Option<NodeRole>,
+    sample: usize,
+) -> BTreeMap<i32, StopCheck> {
     // Probe the voters first. That can take a second, and the image should be as recent as possible.
     let voters = match role {
         Some(NodeRole::Broker) => Vec::new(),
@@ -76,6 +85,9 @@ async fn check(admin: &Admin, role: Option<NodeRole>, sample: usize) -> BTreeMap
     }
     for node in nodes.values_mut() {
         node.safe = node.obstacles.is_empty();
+        for obstacle in &mut node.obstacles {
+            redaction::redact_sample(&mut obstacle.sample, access);
+        }
     }
     nodes
 }

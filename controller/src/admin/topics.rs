@@ -4,9 +4,10 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use kuorum_admin_api::durability::{FLUSHED, PAGE_CACHE, survives};
 use kuorum_admin_api::{AddPartitions, AddPartitionsReport, CreateTopic, NameQuery, Page, Topic};
 use kuorum_metadata::acl::{Operation, ResourceType};
-use kuorum_metadata::config_def::nearest;
+use kuorum_metadata::config_def::{Durability, nearest};
 use kuorum_metadata::control::command::{
     CreatePartitions, CreateTopics, DeleteTopics, NewPartitions, NewTopic, TopicSelector,
 };
@@ -53,7 +54,16 @@ pub(super) async fn get(
 ) -> Result<Json<Topic>, ApiError> {
     let image = admin.quorum.image();
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
-    Ok(Json(view(&image, topic)))
+    let mut found = view(&image, topic);
+    let durability = match image.durability(&name) {
+        Durability::Flushed => FLUSHED,
+        Durability::PageCache => PAGE_CACHE,
+    };
+    let min_isr = image
+        .min_insync_replicas(&name)
+        .min(found.fewest_replicas.unwrap_or(found.replication_factor));
+    found.survives = survives(durability, min_isr, image.unclean_election_allowed(&name));
+    Ok(Json(found))
 }
 
 /// Creates a topic.
@@ -134,6 +144,7 @@ pub(super) async fn create(
             under_replicated: 0,
             under_min_isr: 0,
             reassigning: 0,
+            survives: None,
         };
         return Ok(Json(topic).into_response());
     }
@@ -291,6 +302,21 @@ pub(super) fn unknown(image: &MetadataImage, name: &str) -> ApiError {
     )
 }
 
+/// Returns the one chosen partition of a topic, or else all of them.
+pub(super) fn chosen_partitions(
+    topic: &TopicImage,
+    chosen: Option<i32>,
+) -> Result<Vec<i32>, ApiError> {
+    match chosen {
+        None => Ok(topic.partitions.keys().copied().collect()),
+        Some(index) if topic.partition(index).is_some() => Ok(vec![index]),
+        Some(index) => {
+            let detail = format!("topic {:?} has no partition {index}", topic.name);
+            Err(ApiError::kafka(ErrorCode::UnknownTopicOrPartition, detail))
+        }
+    }
+}
+
 fn view(image: &MetadataImage, topic: &TopicImage) -> Topic {
     let min_isr = image.min_insync_replicas(&topic.name);
     let count = |wanted: &dyn Fn(&kuorum_metadata::PartitionImage) -> bool| {
@@ -309,6 +335,7 @@ fn view(image: &MetadataImage, topic: &TopicImage) -> Topic {
     Topic {
         name: topic.name.clone(),
         topic_id: topic.id.to_string(),
+        survives: None,
         partitions: topic.partitions.len(),
         replication_factor: topic
             .partition(0)

@@ -1,18 +1,20 @@
 //! Consumer groups, which only their coordinators know.
 
-use kuorum_admin_api::{Group, GroupDetail, OffsetReset, ResetOffsets};
+use std::collections::BTreeMap;
+
+use kuorum_admin_api::{Group, GroupDetail, MAX_PAGE_SIZE, OffsetReset, ResetOffsets};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
 use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::rpc::internal::{
-    GroupRequest, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS, PATH_RESET_GROUP,
+    GroupRequest, ListQuery, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS, PATH_RESET_GROUP,
 };
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 use serde::Serialize;
 
 use super::BrokerClient;
-use super::coordinated::Coordinated;
+use super::coordinated::{Coordinated, Merged};
 
 impl Coordinated for Group {
     const TOPIC: &str = CONSUMER_OFFSETS;
@@ -42,6 +44,35 @@ struct Reset<'a> {
 }
 
 impl BrokerClient {
+    /// Fetches the groups of all coordinators.
+    pub async fn all_groups(&self, image: &MetadataImage) -> Merged<Group> {
+        let mut all = Merged::default();
+        let mut query = ListQuery {
+            limit: Some(MAX_PAGE_SIZE),
+            ..ListQuery::default()
+        };
+        loop {
+            let merged: Merged<Group> = self.coordinated(image, &query).await;
+            // A coordinator that filled its page may have more groups after the last of them.
+            let mut pages: BTreeMap<Option<i32>, (usize, &String)> = BTreeMap::new();
+            for (name, group) in &merged.items {
+                let page = pages.entry(group.coordinator).or_insert((0, name));
+                *page = (page.0 + 1, name);
+            }
+            let full = pages
+                .into_values()
+                .filter(|(count, _)| *count >= MAX_PAGE_SIZE);
+            let next = full.map(|(_, last)| last).min().cloned();
+            all.items.extend(merged.items);
+            all.unreachable.extend(merged.unreachable);
+            all.missing.extend(merged.missing);
+            match next {
+                Some(after) if after > query.after => query.after = after,
+                _ => return all,
+            }
+        }
+    }
+
     /// Describes a group through its coordinator.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ mod audit;
 mod coordinated;
 mod groups;
 mod hanging;
+mod inspection;
 mod inventory;
 mod listeners;
 mod salvage;
@@ -252,7 +253,15 @@ impl BrokerClient {
     }
 
     async fn fetch_json<T: DeserializeOwned>(&self, request: RequestBuilder) -> Option<T> {
-        match self.send(request, TIMEOUT).await {
+        self.fetch_within(request, TIMEOUT).await
+    }
+
+    async fn fetch_within<T: DeserializeOwned>(
+        &self,
+        request: RequestBuilder,
+        timeout: Duration,
+    ) -> Option<T> {
+        match self.send(request, timeout).await {
             QueryResult::Found(bytes) => serde_json::from_slice(&bytes).ok(),
             QueryResult::NotFound | QueryResult::Failed => None,
         }

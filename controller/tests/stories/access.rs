@@ -1,10 +1,13 @@
 //! Logins, permissions, sessions, and the routes for users, ACLs, quotas and the audit log.
 
-use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, VERSION};
+use kuorum_metadata::rpc::{
+    HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, HeartbeatRequest, PATH_HEARTBEAT,
+    VERSION,
+};
 use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 
-use crate::support::{CLUSTER, Cluster, PATIENCE};
+use crate::support::{CLUSTER, Cluster, PATIENCE, heartbeat};
 
 const JAAS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
                     user_admin=\"secret\" user_alice=\"secret\";";
@@ -105,7 +108,7 @@ async fn every_route_refuses_a_stranger_and_a_user_without_acls() {
         for method in operations.as_object().unwrap().keys() {
             let route = format!("{} {}", method.to_uppercase(), &path["/api/v1".len()..]);
             let body = match route.as_str() {
-                "GET /openapi.json" => continue,
+                "GET " | "GET /openapi.json" => continue,
                 "POST /session" => json!({}),
                 "POST /topics" => json!({ "name": "orders" }),
                 "POST /acls/check" => json!({
@@ -127,7 +130,11 @@ async fn every_route_refuses_a_stranger_and_a_user_without_acls() {
                         .ends_with("_AUTHORIZATION_FAILED")
                 ),
                 (200, page) if page["filtered"] == true => {
-                    assert_eq!(page["items"], json!([]), "{route}")
+                    assert_eq!(
+                        page.get("items").or(page.get("topics")),
+                        Some(&json!([])),
+                        "{route}"
+                    )
                 }
                 (200 | 204, _) => allowed.push(route),
                 other => panic!("{route}: {other:?}"),
@@ -167,6 +174,130 @@ async fn every_route_refuses_a_stranger_and_a_user_without_acls() {
         assert_eq!(headers.contains_key("www-authenticate"), status == 401);
         assert_eq!(headers["x-content-type-options"], "nosniff");
     }
+}
+
+#[tokio::test]
+async fn the_views_across_topics_name_only_those_that_the_caller_may_describe() {
+    let api = Api::start(1, "enforce").await;
+    api.allow_alice("describe", "topic", "orders").await;
+    api.allow_alice("describe", "cluster", "kafka-cluster")
+        .await;
+    for topic in ["orders", "payroll"] {
+        let note = json!({ "text": format!("<b>{topic}</b> moves"), "topic": topic, "at_ms": 1_800_000_000 });
+        let added = api.ok("admin", "POST /events/annotations", note).await;
+        assert_eq!(added["at_ms"], 1_800_000_000_000_i64);
+    }
+    // Fencing the only broker leaves both topics without a leader.
+    let active = &api.cluster.running[&api.cluster.active().await];
+    let epoch = active.quorum().image().brokers().next().unwrap().epoch;
+    let fence = HeartbeatRequest {
+        want_fence: true,
+        ..heartbeat(1, epoch)
+    };
+    let _: Value = api.cluster.ask(PATH_HEARTBEAT, &fence).await;
+    for route in [
+        "GET /cluster/health",
+        "GET /partitions?state=offline",
+        "GET /failovers",
+        "GET /events?type=annotation",
+    ] {
+        let all = api.ok("admin", route, Value::Null).await.to_string();
+        let hers = api.ok("alice", route, Value::Null).await.to_string();
+        assert!(all.contains("payroll"), "{route}: {all}");
+        assert!(
+            hers.contains("orders") && !hers.contains("payroll"),
+            "{route}: {hers}"
+        );
+    }
+    for (route, status) in [
+        ("GET /rates?topic=orders", 200),
+        ("GET /rates?topic=payroll", 403),
+        ("GET /failovers?topic=payroll", 403),
+        ("GET /topics/orders/records", 403),
+    ] {
+        assert_eq!(
+            api.call("alice", route, Value::Null).await.0,
+            status,
+            "{route}"
+        );
+    }
+    let matrix = api.ok("alice", "GET /partitions", Value::Null).await;
+    assert_eq!(
+        (&matrix["counts"]["offline"], &matrix["offline_brokers"]),
+        (&json!(1), &json!([1]))
+    );
+    assert_eq!(matrix["topics"][0]["leaders"], json!([null]));
+    let events = api
+        .ok("alice", "GET /events?type=annotation", Value::Null)
+        .await;
+    assert_eq!(events["items"][0]["details"]["text"], "<b>orders</b> moves");
+    assert_eq!(events["items"][0]["actor"]["principal"], "User:admin");
+}
+
+#[tokio::test]
+async fn the_page_needs_no_login_but_its_own_host() {
+    let api = Api::start(1, "enforce").await;
+    let get = |path: &str| api.cluster.client.get(api.cluster.admin_url(api.to, path));
+    for (path, kind) in [
+        ("/", "text/html"),
+        ("/page/views/topic.js", "text/javascript"),
+    ] {
+        let response = get(path).send().await.unwrap();
+        let header = |name| response.headers()[name].to_str().unwrap();
+        assert!(header("content-type").starts_with(kind), "{response:?}");
+        assert!(header("content-security-policy").starts_with("default-src 'none'"));
+        assert_eq!(header("cache-control"), "no-cache");
+    }
+    assert_eq!(send(get("/page/absent.js")).await.0, 404);
+    assert_eq!(
+        send(get("/").header("host", "elsewhere.example")).await.0,
+        403
+    );
+    let (_, index) = send(get("/api/v1")).await;
+    assert!(
+        index["resources"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("/api/v1/rates")),
+        "{index}"
+    );
+    let refused = get("/api/v1/session")
+        .header("sec-fetch-mode", "cors")
+        .send()
+        .await
+        .unwrap();
+    assert!(refused.status() == 401 && !refused.headers().contains_key("www-authenticate"));
+}
+
+#[tokio::test]
+async fn a_read_only_api_refuses_every_change() {
+    let cluster = Cluster::start_with(1, &[("admin.read.only", "true")]).await;
+    let to = cluster.active().await;
+    let api = Api { cluster, to };
+    assert_eq!(
+        api.ok("", "GET /session", Value::Null).await["read_only"],
+        true
+    );
+    let document = api.ok("", "GET /openapi.json", Value::Null).await;
+    let mut allowed = Vec::new();
+    for (path, operations) in document["paths"].as_object().unwrap() {
+        for method in operations
+            .as_object()
+            .unwrap()
+            .keys()
+            .filter(|method| *method != "get")
+        {
+            let route = format!("{} {}", method.to_uppercase(), &path["/api/v1".len()..]);
+            if send(api.request(&route, &Value::Null)).await.1["code"] != "READ_ONLY" {
+                allowed.push(route);
+            }
+        }
+    }
+    allowed.sort();
+    assert_eq!(
+        allowed,
+        ["DELETE /session", "POST /acls/check", "POST /session"]
+    );
 }
 
 #[tokio::test]

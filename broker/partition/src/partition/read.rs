@@ -255,6 +255,27 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(planned(self.read_outcome(spec.reader, until, None), plan))
     }
 
+    /// Plans a read for the admin API. It goes up to the high watermark, and its result lists the
+    /// aborted transactions.
+    ///
+    /// # Errors
+    /// `NotLeader`, `OffsetOutOfRange`, `Storage`.
+    pub fn plan_inspection(
+        &mut self,
+        from: Offset,
+        max_bytes: usize,
+        fx: &mut Effects<T>,
+    ) -> Result<PlannedRead<D>, ReadError> {
+        self.check_leader(None)?;
+        let (until, isolation) = (self.high_watermark, Isolation::ReadUncommitted);
+        let plan = self.log.plan_committed_read(from, until, max_bytes, true);
+        Ok(PlannedRead {
+            plan: plan.map_err(|error| self.read_failed(error.into(), fx))?,
+            outcome: self.read_outcome(Reader::Consumer { isolation }, until, None),
+            leader_epoch: self.known.leader_epoch,
+        })
+    }
+
     /// Completes a planned read with the data from disk. Returns `None` if the log was truncated or
     /// the leader epoch changed meanwhile, and the caller must then plan again.
     ///

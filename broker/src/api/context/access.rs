@@ -11,6 +11,7 @@ use kuorum_coordinator::transaction::{self, Partitions, Producer, Transaction};
 use kuorum_coordinator::{Commit, Committer, EffectsOf, Response, Settings, Shard};
 use kuorum_metadata::control::command::{Command, CommandReply, MeteredCommand};
 use kuorum_metadata::record::Actor;
+use kuorum_metadata::rpc::activity::TrafficCounts;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, TopicId};
 use tokio::sync::Notify;
@@ -176,6 +177,14 @@ impl Context {
     pub fn count_consumed(&self, topic: TopicId, index: PartitionIndex, bytes: usize, count: u64) {
         if let Some(hosted) = self.services.replicas.get(topic, index) {
             hosted.traffic.consumed(bytes, count);
+            let counts = TrafficCounts {
+                bytes_out: bytes as u64,
+                ..TrafficCounts::default()
+            };
+            self.services
+                .metrics
+                .activity
+                .count(&self.services.clock, topic, counts);
         }
     }
 

@@ -83,6 +83,7 @@ impl Shell for Hosts {
             fetched_throttled: AtomicBool::new(false),
             arriving: AtomicBool::new(false),
             traffic: self.sinks.metrics.topics.of(identity.topic_id),
+            takeover: Mutex::default(),
             awaits_dir_request: AtomicBool::new(comes && self.has_several_dirs),
             disk_threads,
             pulse,

@@ -84,6 +84,7 @@ mod tests {
                 super_user: false,
                 authorizer: authorizer.to_owned(),
                 csrf_token: None,
+                read_only: false,
             };
             let login = |address: &&str| AuditEntry {
                 event: "login".to_owned(),

@@ -28,6 +28,9 @@ settings! {
         /// The host names that the admin API accepts in the `Host` header, besides its own address and
         /// the names in its certificate. Kuorum only.
         admin_allowed_hosts: Vec<String> = "admin.allowed.hosts", List, "";
+        /// Whether this controller's admin API and web page refuse all changes. Kafka's protocol is not
+        /// affected. Kuorum only.
+        admin_read_only: bool = "admin.read.only", Boolean, "false";
         /// How long a browser session of the admin API may be idle. Kuorum only.
         admin_session_idle: Duration = "admin.session.idle.timeout.ms", long(1), "1800000";
         /// The maximum lifetime of a browser session. Kuorum only.

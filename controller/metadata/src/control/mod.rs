@@ -5,6 +5,7 @@
 //! such as the heartbeat tracker. A response may be sent only after its records are applied.
 
 pub mod activation;
+pub mod annotations;
 pub mod balance;
 pub mod brokers;
 pub mod configs;
@@ -133,6 +134,9 @@ pub fn decide(
             broker_id,
             draining,
         } => brokers::drain(image, soft, *broker_id, *draining).map(CommandReply::DrainBroker),
+        Command::Annotate(annotation) => {
+            annotations::add(image, annotation).map(CommandReply::Annotate)
+        }
         Command::CreateAcls(acls) => {
             security::create_acls(image, acls).map(CommandReply::CreateAcls)
         }

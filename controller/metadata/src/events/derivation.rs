@@ -319,6 +319,23 @@ impl Derivation {
                 };
                 self.found.push(PendingEvent::of("feature finalized", what));
             }
+            MetadataRecord::Annotation(annotation) => {
+                let what = EventKind::Annotation {
+                    text: annotation.text.clone(),
+                    controller: annotation.controller,
+                    happened_at_ms: annotation.at,
+                };
+                let topic = annotation
+                    .topic
+                    .as_deref()
+                    .and_then(|name| self.image.topic(name));
+                self.found.push(PendingEvent {
+                    topic: annotation.topic.clone(),
+                    topic_id: topic.map(|topic| topic.id),
+                    broker: annotation.broker,
+                    ..PendingEvent::of("noted by an operator", what)
+                });
+            }
             MetadataRecord::Acl(acl) => self.requested(EventKind::AclCreated(acl.clone())),
             MetadataRecord::RemoveAcl(acl) => self.requested(EventKind::AclDeleted(acl.clone())),
             MetadataRecord::ScramCredential(set) => self.requested(EventKind::ScramCredentialSet {

@@ -236,6 +236,7 @@ impl EventKind {
             Self::SalvageReplayed { item, records } => {
                 write!(f, "{item} was replayed, {records} records")
             }
+            Self::Annotation { text, .. } => f.write_str(text),
             Self::AclCreated(acl) => write!(f, "ACL created: {acl}"),
             Self::AclDeleted(acl) => write!(f, "ACL deleted: {acl}"),
             Self::ScramCredentialSet {

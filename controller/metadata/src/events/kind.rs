@@ -242,6 +242,12 @@ pub enum EventKind {
         value: Option<QuotaValue>,
         previous_value: Option<QuotaValue>,
     },
+    /// An operator's note; [`crate::record::Annotation`].
+    Annotation {
+        text: String,
+        controller: Option<u64>,
+        happened_at_ms: Timestamp,
+    },
     /// Events were dropped, because one metadata log entry produced more events than the 65,535 ids
     /// available per entry. `missing` is the number dropped.
     Gap { missing: usize },
@@ -260,7 +266,7 @@ pub struct IsrChange {
 
 impl EventKind {
     /// The names of all event kinds, as they appear in the JSON field `type`.
-    pub const NAMES: [&str; 43] = [
+    pub const NAMES: &[&str] = &[
         "controller_changed",
         "feature_finalized",
         "broker_registered",
@@ -303,6 +309,7 @@ impl EventKind {
         "scram_credential_set",
         "scram_credential_deleted",
         "quota_changed",
+        "annotation",
         "gap",
     ];
 
@@ -351,6 +358,7 @@ impl EventKind {
             Self::ScramCredentialSet { .. } => "scram_credential_set",
             Self::ScramCredentialDeleted { .. } => "scram_credential_deleted",
             Self::QuotaChanged { .. } => "quota_changed",
+            Self::Annotation { .. } => "annotation",
             Self::Gap { .. } => "gap",
         }
     }

@@ -247,6 +247,7 @@ impl MetadataImage {
             MetadataRecord::RecordsDeleted { .. }
             | MetadataRecord::GroupRebalanced { .. }
             | MetadataRecord::ProducerFenced { .. }
+            | MetadataRecord::Annotation(_)
             | MetadataRecord::CommandDecided { .. }
             | MetadataRecord::RequestedBy { .. } => {}
             MetadataRecord::Acl(acl) => {

@@ -10,12 +10,14 @@ mod notes;
 mod orphans;
 mod quorum;
 mod reason;
+pub(super) mod redaction;
 mod runtime;
 mod security;
 #[cfg(test)]
 mod tests;
 pub(super) mod voters;
 
+use axum::Extension;
 use axum::extract::State;
 use kuorum_admin_api::Health;
 
@@ -29,12 +31,17 @@ use runtime::{
 };
 
 use super::Admin;
+use super::access::Access;
 use super::context::Json;
 use super::extract::{NoParameters, Query};
 
-/// The state of the cluster.
+/// The state of the cluster. Topics that the caller may not describe are counted, but not named.
 #[utoipa::path(get, operation_id = "getHealth", tag = "health", path = "/api/v1/cluster/health", responses((status = 200, body = Health)))]
-pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> Json<Health> {
+pub(super) async fn get(
+    State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
+    _: Query<NoParameters>,
+) -> Json<Health> {
     let mut reasons = Vec::new();
     let image = admin.quorum.image();
     let (voters, (orphaned, unidentified), stuck, hanging, full_listeners, security, balancer) = tokio::join!(
@@ -72,9 +79,12 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
     notes.extend(balancer);
     notes.extend(unidentified);
     notes.extend(stuck_groups_note(stuck));
-    Json(Health {
+    let mut health = Health {
         healthy: reasons.is_empty(),
         reasons,
         notes,
-    })
+        filtered: false,
+    };
+    redaction::redact(&mut health, &access);
+    Json(health)
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
+use kuorum_metadata::rpc::activity::TrafficCounts;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -292,6 +293,14 @@ fn append_one(
     cx.metrics.bytes_in.inc_by(size as u64);
     cx.metrics.messages_in.inc_by(count);
     hosted.traffic.produced(size, count);
+    let counts = TrafficCounts {
+        records_in: count,
+        bytes_in: size as u64,
+        ..TrafficCounts::default()
+    };
+    cx.metrics
+        .activity
+        .count(&cx.clock, hosted.topic_id, counts);
     if awaits_flush {
         cx.pending_writes
             .add(topic.with(topic.id), index, appended.until);
@@ -303,6 +312,17 @@ fn append_one(
         Acks::All => State::Waiting(appended, receiver),
         Acks::None | Acks::Leader => State::Done(Ok(appended)),
     })
+}
+
+/// Counts a partition's failed write. The topic is `None` if it is unknown or forbidden.
+fn count_failure(cx: &Context, topic_id: Option<TopicId>) {
+    let counts = TrafficCounts {
+        failed_writes: 1,
+        ..TrafficCounts::default()
+    };
+    cx.metrics
+        .activity
+        .count(&cx.clock, topic_id.unwrap_or(TopicId::ZERO), counts);
 }
 
 /// Makes the batch mutable, copying it only if its buffer is shared.
@@ -482,6 +502,7 @@ impl Settled {
                         Ok(appended) => success(index, &appended),
                         Err(error) => {
                             failed += 1;
+                            count_failure(cx, topic.allowed.map(|id| *id));
                             let mut response =
                                 error.to_response(index, &image, &cx.listener, &mut endpoints);
                             if let Some(id) = topic.allowed

@@ -1,0 +1,143 @@
+//! Internal HTTP routes behind the admin API's rates, records, settings and clients.
+//!
+//! Invariant: responses are bounded, no secret leaves the broker, and a request that reads or
+//! deletes records must carry this cluster's id. The controller has checked the caller's ACLs.
+
+mod scan;
+mod truncate;
+mod view;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use axum::extract::{Query, State};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Json, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Router};
+use kuorum_metadata::rpc::activity::{ActivityCursor, BROKER_INTERVAL_MS, PATH_ACTIVITY};
+use kuorum_metadata::rpc::inspection::{
+    PATH_CLIENTS, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE, RecordScan, TruncateRequest,
+};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::http::common::{
+    HttpServices, WeakServices, has_cluster_id, shutting_down, wrong_cluster,
+};
+
+/// How long a request for activity waits for something new.
+const ACTIVITY_WAIT: Duration = Duration::from_secs(1);
+/// How many requests scan records at a time.
+const SCANS: usize = 2;
+
+/// Returns the routes. Requests that wait end when `shutdown` is cancelled.
+pub fn routes(shutdown: CancellationToken) -> Router<Weak<HttpServices>> {
+    Router::new()
+        .route(PATH_ACTIVITY, get(activity))
+        .route(PATH_SCAN, post(scan_records))
+        .route(PATH_TRUNCATE, post(truncate_records))
+        .route(PATH_SETTINGS, get(settings))
+        .route(PATH_CLIENTS, get(clients))
+        .layer(Extension(shutdown))
+        .layer(Extension(Arc::new(Semaphore::new(SCANS))))
+}
+
+async fn activity(
+    State(services): WeakServices,
+    Extension(shutdown): Extension<CancellationToken>,
+    Query(cursor): Query<ActivityCursor>,
+) -> Response {
+    // The services are not held while waiting, because that would keep the logs from closing.
+    let Some((metrics, clock)) = services
+        .upgrade()
+        .map(|it| (Arc::clone(&it.metrics), it.clock.clone()))
+    else {
+        return shutting_down();
+    };
+    let ready = async {
+        loop {
+            let changed = metrics.activity.changed.notified();
+            let (report, has_traffic) = metrics.activity.read(&clock, cursor);
+            if !report.entries.is_empty() {
+                return report;
+            }
+            if has_traffic {
+                let rest = BROKER_INTERVAL_MS - clock.wall().0.rem_euclid(BROKER_INTERVAL_MS);
+                clock
+                    .sleep(Duration::from_millis(rest.unsigned_abs()))
+                    .await;
+            } else {
+                changed.await;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        report = ready => return Json(report).into_response(),
+        () = clock.sleep(ACTIVITY_WAIT) => {}
+        () = shutdown.cancelled() => {}
+    }
+    Json(metrics.activity.read(&clock, cursor).0).into_response()
+}
+
+async fn scan_records(
+    State(services): WeakServices,
+    Extension(permits): Extension<Arc<Semaphore>>,
+    headers: HeaderMap,
+    Json(request): Json<RecordScan>,
+) -> Response {
+    let (Ok(_permit), Some(services)) = (permits.acquire().await, services.upgrade()) else {
+        return shutting_down();
+    };
+    if !has_cluster_id(&services, &headers) {
+        return wrong_cluster();
+    }
+    Json(scan::partitions(&services.replicas, request).await).into_response()
+}
+
+async fn truncate_records(
+    State(services): WeakServices,
+    headers: HeaderMap,
+    Json(request): Json<TruncateRequest>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    if !has_cluster_id(&services, &headers) {
+        return wrong_cluster();
+    }
+    Json(truncate::partitions(&services, &request).await).into_response()
+}
+
+async fn settings(State(services): WeakServices) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    let file = &services.config.given;
+    // Only documented keys are returned, because others, such as a listener's own, may be secrets.
+    let described = services
+        .metadata
+        .image()
+        .describe_broker(services.membership.id, file);
+    let given = described.iter().filter_map(|described| {
+        let (key, value) = (described.key, file.get(described.key.name)?);
+        Some((
+            key.name,
+            if key.is_sensitive() {
+                ""
+            } else {
+                value.as_str()
+            },
+        ))
+    });
+    Json(given.collect::<BTreeMap<_, _>>()).into_response()
+}
+
+async fn clients(State(services): WeakServices) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(services.metrics.open_connections.report()).into_response(),
+        None => shutting_down(),
+    }
+}

@@ -1,0 +1,230 @@
+//! The broker's recent traffic and takeovers, which the controllers copy for `/rates` and
+//! `/failovers`.
+//!
+//! No timer runs here. An interval is closed by the next count or read after its end.
+//!
+//! Invariant: memory is bounded. The oldest entries are dropped, and readers learn up to when.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kuorum_metadata::rpc::activity::{
+    ActivityCursor, ActivityEntry, ActivityReport, BROKER_INTERVAL_MS, TOPIC_INTERVAL_MS, Takeover,
+    TrafficCounts,
+};
+use kuorum_protocol::{Timestamp, TopicId};
+use kuorum_transport::Clock;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// How many entries are kept: an hour of continuous traffic on a few topics.
+const MAX_ENTRIES: usize = 40_000;
+/// How many entries one report holds.
+const MAX_REPORTED: usize = 10_000;
+
+/// The recent activity of this broker.
+#[derive(Debug, Default)]
+pub struct Activity {
+    feed: Mutex<Feed>,
+    /// Notified at a takeover and at the first traffic of an interval.
+    pub changed: Notify,
+}
+
+impl Activity {
+    /// Counts a client's traffic on a topic.
+    pub fn count(&self, clock: &Clock, topic_id: TopicId, counts: TrafficCounts) {
+        let is_first = {
+            let mut feed = self.feed.lock();
+            // Read the clock under the lock, so that nothing is added to an interval that was closed.
+            feed.count(clock.wall(), topic_id, counts)
+        };
+        if is_first {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Records that a replica began to lead, or wrote for the first time since.
+    pub fn took_over(&self, clock: &Clock, takeover: Takeover) {
+        {
+            let mut feed = self.feed.lock();
+            feed.advance(clock.wall());
+            feed.push(ActivityEntry::Takeover(takeover));
+        }
+        self.changed.notify_waiters();
+    }
+
+    /// Returns the entries after `cursor`, and whether the current interval has had traffic.
+    pub fn read(&self, clock: &Clock, cursor: ActivityCursor) -> (ActivityReport, bool) {
+        let mut feed = self.feed.lock();
+        (feed.read(clock.wall(), cursor), feed.total.is_some())
+    }
+}
+
+#[derive(Debug, Default)]
+struct Feed {
+    /// When the feed was first used. It also tells this process from earlier ones.
+    started: Option<Timestamp>,
+    /// The start of the current interval.
+    interval: i64,
+    /// The traffic in the current interval, if there was any.
+    total: Option<TrafficCounts>,
+    topics: BTreeMap<TopicId, TrafficCounts>,
+    /// Each entry, with the start of the interval in which it was added.
+    entries: VecDeque<(i64, ActivityEntry)>,
+    dropped: u64,
+    /// The end of the interval in which the last dropped entry was added.
+    dropped_until: i64,
+}
+
+impl Feed {
+    /// Returns whether this is the first traffic of the interval.
+    fn count(&mut self, now: Timestamp, topic_id: TopicId, counts: TrafficCounts) -> bool {
+        self.advance(now);
+        let is_first = self.total.is_none();
+        *self.total.get_or_insert_default() += counts;
+        *self.topics.entry(topic_id).or_default() += counts;
+        is_first
+    }
+
+    /// Closes the intervals that `now` is not in. The clock may also have been set back.
+    fn advance(&mut self, now: Timestamp) {
+        self.started.get_or_insert(now);
+        let (ended, current) = (self.interval, start_of(now.0, BROKER_INTERVAL_MS));
+        if current == ended {
+            return;
+        }
+        if let Some(counts) = self.total.take() {
+            let (at, topic_id) = (Timestamp(ended), None);
+            self.push(ActivityEntry::Traffic {
+                at,
+                topic_id,
+                counts,
+            });
+        }
+        let at = Timestamp(start_of(ended, TOPIC_INTERVAL_MS));
+        if at.0 != start_of(current, TOPIC_INTERVAL_MS) {
+            for (topic_id, counts) in std::mem::take(&mut self.topics) {
+                let topic_id = Some(topic_id);
+                self.push(ActivityEntry::Traffic {
+                    at,
+                    topic_id,
+                    counts,
+                });
+            }
+        }
+        self.interval = current;
+    }
+
+    fn push(&mut self, entry: ActivityEntry) {
+        if self.entries.len() == MAX_ENTRIES
+            && let Some((added, _)) = self.entries.pop_front()
+        {
+            self.dropped += 1;
+            self.dropped_until = added + BROKER_INTERVAL_MS;
+        }
+        self.entries.push_back((self.interval, entry));
+    }
+
+    fn read(&mut self, now: Timestamp, cursor: ActivityCursor) -> ActivityReport {
+        self.advance(now);
+        let process = self.started.unwrap_or(now).0;
+        let first = match cursor.process == process {
+            true => (cursor.next.saturating_sub(self.dropped) as usize).min(self.entries.len()),
+            false => 0,
+        };
+        let end = self.entries.len().min(first + MAX_REPORTED);
+        ActivityReport {
+            entries: self
+                .entries
+                .range(first..end)
+                .map(|(_, entry)| *entry)
+                .collect(),
+            cursor: ActivityCursor {
+                process,
+                next: self.dropped + end as u64,
+            },
+            since: Timestamp(start_of(process, BROKER_INTERVAL_MS).max(self.dropped_until)),
+            until: Timestamp(
+                self.entries
+                    .get(end)
+                    .map_or(self.interval, |(added, _)| *added),
+            ),
+        }
+    }
+}
+
+fn start_of(time: i64, interval: i64) -> i64 {
+    time - time.rem_euclid(interval)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(feed: &mut Feed, at: i64, records_in: u64) {
+        let counts = TrafficCounts {
+            records_in,
+            ..TrafficCounts::default()
+        };
+        feed.count(Timestamp(at), TopicId::ZERO, counts);
+    }
+
+    /// Returns each entry's time, whether it is about one topic, and its records.
+    fn traffic(report: &ActivityReport) -> Vec<(i64, bool, u64)> {
+        let entries = report.entries.iter().filter_map(|entry| match entry {
+            ActivityEntry::Traffic {
+                at,
+                topic_id,
+                counts,
+            } => Some((at.0, topic_id.is_some(), counts.records_in)),
+            ActivityEntry::Takeover(_) => None,
+        });
+        entries.collect()
+    }
+
+    #[test]
+    fn an_interval_is_reported_once_after_its_end() {
+        let mut feed = Feed::default();
+        for (at, records) in [(10_010, 1), (10_099, 2), (10_350, 4)] {
+            write(&mut feed, at, records);
+        }
+        let first = feed.read(Timestamp(10_399), ActivityCursor::default());
+        assert_eq!(traffic(&first), [(10_000, false, 3)]);
+        assert_eq!((first.since.0, first.until.0), (10_000, 10_300));
+        let second = feed.read(Timestamp(15_000), first.cursor);
+        assert_eq!(traffic(&second), [(10_300, false, 4), (10_000, true, 7)]);
+        assert_eq!(feed.read(Timestamp(99_000), second.cursor).entries, []);
+
+        let other = ActivityCursor {
+            process: 1,
+            next: 2,
+        };
+        assert_eq!(
+            feed.read(Timestamp(99_000), other).entries.len(),
+            3,
+            "the broker has restarted"
+        );
+    }
+
+    #[test]
+    fn old_entries_are_dropped_and_a_long_feed_is_read_in_parts() {
+        let mut feed = Feed::default();
+        let end = 50_000 * BROKER_INTERVAL_MS;
+        for at in (0..end).step_by(BROKER_INTERVAL_MS as usize) {
+            write(&mut feed, at, 1);
+        }
+        let (mut report, mut intervals) = (ActivityReport::default(), 0);
+        while report.until.0 < end {
+            report = feed.read(Timestamp(end), report.cursor);
+            intervals += traffic(&report)
+                .iter()
+                .filter(|(_, of_topic, _)| !of_topic)
+                .count() as i64;
+            assert_eq!(
+                intervals * BROKER_INTERVAL_MS,
+                report.until.0 - report.since.0
+            );
+        }
+        assert_eq!(feed.entries.len(), MAX_ENTRIES);
+        assert!(intervals > 36_000, "an hour is kept");
+    }
+}

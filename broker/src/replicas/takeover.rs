@@ -1,0 +1,84 @@
+//! Measures when writes to a replica stop and resume around the moment that it becomes the leader.
+
+use kuorum_metadata::rpc::activity::Takeover;
+use kuorum_partition::replica_set::Key;
+use kuorum_protocol::{LeaderEpoch, Timestamp};
+
+/// The times that one replica needs in order to report its takeovers.
+#[derive(Debug, Default)]
+pub(super) struct TakeoverTimer {
+    last_write: Option<Timestamp>,
+    /// The takeover of the current leader epoch, if this replica leads.
+    current: Option<Takeover>,
+}
+
+impl TakeoverTimer {
+    /// Observes a change of role or an append. `leads_in` is the leader epoch if this replica leads.
+    /// Returns the takeover if there is something new to report about it.
+    pub(super) fn observe(
+        &mut self,
+        (topic_id, partition): Key,
+        leads_in: Option<LeaderEpoch>,
+        appended: bool,
+        now: Timestamp,
+    ) -> Option<Takeover> {
+        let before = self.current;
+        // A partition's first leader takes over from nobody.
+        self.current = leads_in.filter(|epoch| epoch.0 > 0).map(|leader_epoch| {
+            let known = before.filter(|it| it.leader_epoch == leader_epoch);
+            known.unwrap_or(Takeover {
+                topic_id,
+                partition,
+                leader_epoch,
+                last_write: self.last_write,
+                at: now,
+                first_write: None,
+            })
+        });
+        if appended {
+            self.last_write = Some(now);
+            if let Some(current) = &mut self.current {
+                current.first_write.get_or_insert(now);
+            }
+        }
+        self.current.filter(|_| self.current != before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_protocol::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn a_takeover_is_reported_when_it_happens_and_at_its_first_write() {
+        let mut timer = TakeoverTimer::default();
+        for (now, leads_in, appended, expected) in [
+            (1, Some(0), true, None),
+            (2, None, false, None),
+            (3, None, true, None),
+            (4, Some(2), false, Some((Some(3), 4, None))),
+            (5, Some(2), false, None),
+            (6, Some(2), true, Some((Some(3), 4, Some(6)))),
+            (7, Some(2), true, None),
+            (8, Some(3), false, Some((Some(7), 8, None))),
+            (9, None, true, None),
+        ] {
+            let found = timer.observe(
+                (TopicId::ZERO, 0),
+                leads_in.map(LeaderEpoch),
+                appended,
+                Timestamp(now),
+            );
+            let found = found.map(|it| {
+                (
+                    it.last_write.map(|at| at.0),
+                    it.at.0,
+                    it.first_write.map(|at| at.0),
+                )
+            });
+            assert_eq!(found, expected, "at {now}");
+        }
+    }
+}

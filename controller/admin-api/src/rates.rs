@@ -1,0 +1,61 @@
+//! The traffic of the last hour.
+//!
+//! Invariant: an interval that a broker did not report is `null`, never 0.
+
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+/// The time range and resolution of rates.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RatesQuery {
+    /// The start, in epoch milliseconds. Seconds are also accepted. Defaults to five minutes before
+    /// `to`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<i64>,
+    /// The end. Defaults to now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<i64>,
+    /// The length of an interval. It is rounded up to a multiple of 100, or of 5000 with `topic`,
+    /// and so that there are at most 3,600 intervals. By default there are at most 600.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step_ms: Option<u32>,
+    /// Only the traffic of this topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
+}
+
+/// Traffic over time. Element `i` of each series covers the interval that starts at
+/// `from_ms + i * step_ms`. The series end with the last complete interval.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Rates {
+    pub from_ms: i64,
+    pub step_ms: i64,
+    /// The controller's clock.
+    pub now_ms: i64,
+    /// The sums over the brokers that reported the interval; `null` where none did.
+    #[serde(flatten)]
+    pub total: RateSeries,
+    pub brokers: Vec<BrokerRates>,
+}
+
+/// The traffic of one broker.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct BrokerRates {
+    pub id: i32,
+    #[serde(flatten)]
+    pub series: RateSeries,
+}
+
+/// Rates per second, for each interval.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct RateSeries {
+    /// Records that leaders appended for producers.
+    pub records_in: Vec<Option<f32>>,
+    pub bytes_in: Vec<Option<f32>>,
+    /// Bytes sent to consumers.
+    pub bytes_out: Vec<Option<f32>>,
+    /// Partitions that failed in Produce requests.
+    pub failed_writes: Vec<Option<f32>>,
+}

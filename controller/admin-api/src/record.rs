@@ -1,0 +1,149 @@
+//! Reading and deleting a topic's records.
+
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::EventOrder;
+
+/// Selects records. By default these are the newest of all partitions, merged by timestamp.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct RecordQuery {
+    /// The page size, from 1 to 500. Defaults to 50.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(minimum = 1, maximum = 500)]
+    pub page_size: Option<usize>,
+    /// The `next_page_token` of the previous page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub page_token: Option<String>,
+    /// Only this partition. Required if the topic has more than 256.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition: Option<i32>,
+    /// Starts at this offset. Use with `partition`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(minimum = 0)]
+    pub offset: Option<i64>,
+    /// Starts at this time, in epoch milliseconds. Seconds are also accepted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(minimum = 0)]
+    pub timestamp: Option<i64>,
+    /// Only records with exactly this key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// Like `key`, in hexadecimal digits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_hex: Option<String>,
+    /// Defaults to oldest first with `offset` or `timestamp`, and otherwise to newest first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(inline)]
+    pub order: Option<EventOrder>,
+}
+
+/// A page of records. A request reads a bounded part of the log, so a page may be short or empty
+/// and still be followed by another.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TopicRecords {
+    pub items: Vec<TopicRecord>,
+    pub next_page_token: Option<String>,
+    /// How many records the brokers read for this page.
+    pub scanned_records: u64,
+    /// How many batches were skipped, because they are damaged or expand to more than 64 MiB.
+    pub skipped_batches: u64,
+    /// Partitions that were not read, because they have no leader or it did not respond.
+    pub missing_partitions: Vec<i32>,
+}
+
+/// A record below the high watermark.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TopicRecord {
+    pub partition: i32,
+    pub offset: i64,
+    pub timestamp: i64,
+    pub leader_epoch: i32,
+    /// `null` unless the producer was idempotent.
+    pub producer_id: Option<i64>,
+    /// `null` if the record was written outside a transaction.
+    pub transaction: Option<RecordTransaction>,
+    pub key: Option<RecordData>,
+    pub value: Option<RecordData>,
+    /// The first 20 headers.
+    pub headers: Vec<RecordHeader>,
+    pub header_count: usize,
+}
+
+/// The state of the transaction that wrote a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RecordTransaction {
+    Open,
+    Committed,
+    /// `read_committed` consumers skip the record.
+    Aborted,
+}
+
+/// The start of a key or value, as `text` if it is printable UTF-8, and otherwise as `hex`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordData {
+    /// The full size in bytes.
+    pub size: usize,
+    /// Up to 4,096 bytes, or 256 in a header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    /// Up to 512 bytes, or 256 in a header.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hex: Option<String>,
+    /// Whether the end is left out; omitted if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
+}
+
+/// A header of a record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordHeader {
+    /// Up to 256 bytes of the name.
+    pub name: String,
+    pub value: Option<RecordData>,
+}
+
+/// The body of `POST /topics/{t}/truncate`. Without a bound, all records are deleted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TruncateTopic {
+    /// Only this partition.
+    #[serde(default)]
+    pub partition: Option<i32>,
+    /// Deletes the records before this offset. Use with `partition`.
+    #[serde(default)]
+    #[schema(minimum = 0)]
+    pub before_offset: Option<i64>,
+    /// Deletes everything before the first record at or after this time, in epoch milliseconds.
+    /// Seconds are also accepted.
+    #[serde(default)]
+    #[schema(minimum = 0)]
+    pub before_timestamp: Option<i64>,
+    /// Report the effect without deleting anything.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Repeat the topic's name here to confirm the deletion.
+    #[serde(default)]
+    pub confirm: Option<String>,
+}
+
+/// The result of a truncation, or of a dry run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TopicTruncated {
+    pub topic: String,
+    pub dry_run: bool,
+    pub items: Vec<PartitionTruncated>,
+}
+
+/// The result for one partition. It has either the offsets or an error.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PartitionTruncated {
+    pub partition: i32,
+    /// The first offset before the truncation.
+    pub log_start_offset: Option<i64>,
+    pub new_log_start_offset: Option<i64>,
+    pub error: Option<String>,
+}

@@ -1,0 +1,79 @@
+//! The feed through which controllers copy a broker's recent traffic and takeovers.
+//!
+//! The rules of [`super::internal`] apply. Times are by the broker's clock.
+
+use kuorum_protocol::{LeaderEpoch, PartitionIndex, Timestamp, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// GET [`ActivityCursor`] → [`ActivityReport`]. If there is nothing new, the broker waits for up to
+/// a second.
+pub const PATH_ACTIVITY: &str = "/internal/v1/activity";
+
+/// The length of the intervals in which a broker counts all its traffic.
+pub const BROKER_INTERVAL_MS: i64 = 100;
+/// The length of the intervals in which a broker counts each topic's traffic.
+pub const TOPIC_INTERVAL_MS: i64 = 5_000;
+
+/// A reader's position in the feed. The default is its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActivityCursor {
+    /// Identifies the broker's process, because entries are numbered anew after a restart.
+    pub process: i64,
+    /// The number of the next entry.
+    pub next: u64,
+}
+
+/// The entries after a cursor.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActivityReport {
+    pub entries: Vec<ActivityEntry>,
+    pub cursor: ActivityCursor,
+    /// The broker has kept all entries since this time.
+    pub since: Timestamp,
+    /// With this report, the reader has all intervals that end at or before this time.
+    pub until: Timestamp,
+}
+
+/// An entry of the feed. Intervals without traffic have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ActivityEntry {
+    /// The traffic of one topic or of all, in the interval that starts at `at`.
+    Traffic {
+        at: Timestamp,
+        topic_id: Option<TopicId>,
+        counts: TrafficCounts,
+    },
+    Takeover(Takeover),
+}
+
+/// What clients wrote and read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TrafficCounts {
+    pub records_in: u64,
+    pub bytes_in: u64,
+    pub bytes_out: u64,
+    pub failed_writes: u64,
+}
+
+impl std::ops::AddAssign for TrafficCounts {
+    fn add_assign(&mut self, other: Self) {
+        self.records_in += other.records_in;
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+        self.failed_writes += other.failed_writes;
+    }
+}
+
+/// A broker began to lead a partition. This is reported again at its first write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Takeover {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub leader_epoch: LeaderEpoch,
+    /// When the replica last appended before it began to lead.
+    pub last_write: Option<Timestamp>,
+    pub at: Timestamp,
+    pub first_write: Option<Timestamp>,
+}

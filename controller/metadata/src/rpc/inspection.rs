@@ -1,0 +1,87 @@
+//! The routes through which the admin API reaches a broker's records, settings and clients.
+//!
+//! The rules of [`super::internal`] apply.
+
+use std::net::IpAddr;
+
+use kuorum_protocol::{Offset, PartitionIndex, Timestamp, TopicId};
+use serde::{Deserialize, Serialize};
+
+use super::RpcError;
+
+/// POST [`RecordScan`] → an array of [`ScannedPartition`], without the partitions that the broker
+/// could not read.
+pub const PATH_SCAN: &str = "/internal/v1/records/scan";
+/// POST [`TruncateRequest`] → an array of [`Truncated`].
+pub const PATH_TRUNCATE: &str = "/internal/v1/records/truncate";
+/// GET → the settings in the broker's file, as an object. The values of secrets are empty.
+pub const PATH_SETTINGS: &str = "/internal/v1/settings";
+/// GET → [`ClientsReport`].
+pub const PATH_CLIENTS: &str = "/internal/v1/clients";
+
+/// A request to read records from partitions that the broker leads.
+///
+/// A *position* lies between two records, and is written as the offset of the later one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordScan {
+    pub topic_id: TopicId,
+    /// The partitions, with the position to start at if it is known.
+    pub partitions: Vec<(PartitionIndex, Option<Offset>)>,
+    /// Without a position, the scan starts at this time, or else at one end of the log.
+    pub timestamp: Option<Timestamp>,
+    pub newest_first: bool,
+    pub key: Option<Vec<u8>>,
+    /// The maximum number of records for each partition.
+    pub limit: usize,
+}
+
+/// The records that a scan found in one partition, in the order of the scan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScannedPartition<T> {
+    pub partition: PartitionIndex,
+    pub records: Vec<T>,
+    /// The position at which to continue; `None` if the scan reached the end of the log.
+    pub next: Option<Offset>,
+    pub scanned_records: u64,
+    pub skipped_batches: u64,
+}
+
+/// A request to delete the oldest records of partitions that the broker leads. Without a bound, it
+/// deletes up to the high watermark.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TruncateRequest {
+    pub topic_id: TopicId,
+    pub partitions: Vec<PartitionIndex>,
+    pub before_offset: Option<Offset>,
+    pub before_timestamp: Option<Timestamp>,
+    pub dry_run: bool,
+}
+
+/// The result of a [`TruncateRequest`] for one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Truncated {
+    pub partition: PartitionIndex,
+    /// The log start offset before and afterwards.
+    pub starts: Result<(Offset, Offset), RpcError>,
+}
+
+/// The clients that are connected to a broker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientsReport {
+    pub clients: Vec<ClientReport>,
+    /// How many more there are.
+    pub omitted: usize,
+}
+
+/// The connections of one client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientReport {
+    pub listener: String,
+    pub address: IpAddr,
+    pub principal: String,
+    pub client_id: Option<String>,
+    pub software: Option<String>,
+    pub connections: usize,
+    /// When the oldest connection was opened.
+    pub since: Timestamp,
+}

@@ -1,0 +1,372 @@
+//! Holds an hour of the brokers' traffic and their latest takeovers, and computes rates.
+//!
+//! Invariant: memory is bounded, and time that a broker has not reported is unknown, not idle.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::ops::Range;
+
+use kuorum_admin_api::{BrokerRates, RateSeries};
+use kuorum_metadata::rpc::activity::{
+    ActivityCursor, ActivityEntry, ActivityReport, BROKER_INTERVAL_MS, TOPIC_INTERVAL_MS, Takeover,
+    TrafficCounts,
+};
+use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionIndex, Timestamp, TopicId};
+
+/// How long traffic is kept.
+const RETENTION_MS: i64 = 3_600_000;
+/// How many intervals of a broker's total are kept, in case its clock is ahead.
+const MAX_INTERVALS: usize = (RETENTION_MS / BROKER_INTERVAL_MS) as usize + 100;
+/// How many intervals of single topics are kept for each broker: an hour of 50 busy topics.
+const MAX_TOPIC_INTERVALS: usize = 36_000;
+/// How many separate reported periods are kept for each broker.
+const MAX_PERIODS: usize = 1_000;
+/// How many takeovers are kept, which is as many as there are events by default.
+const MAX_TAKEOVERS: usize = 20_000;
+/// A broker that has reported this recently is expected to report again.
+const EXPECTED_WITHIN_MS: i64 = 1_500;
+
+/// Records in, bytes in, bytes out and failed writes. Floats halve the memory, and their precision
+/// is enough for rates.
+type Counts = [f32; 4];
+type TakeoverKey = (TopicId, PartitionIndex, LeaderEpoch);
+
+/// Consecutive intervals of equal length.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Intervals {
+    pub from: i64,
+    pub step: i64,
+    pub count: usize,
+}
+
+/// The activity of all brokers.
+#[derive(Debug, Default)]
+pub struct Store {
+    brokers: BTreeMap<BrokerId, BrokerTraffic>,
+    takeovers: HashMap<TakeoverKey, Takeover>,
+    /// The keys of `takeovers`, oldest first.
+    takeover_order: VecDeque<TakeoverKey>,
+}
+
+#[derive(Debug, Default)]
+struct BrokerTraffic {
+    cursor: ActivityCursor,
+    /// The periods that the broker has reported, oldest first.
+    periods: VecDeque<Range<i64>>,
+    total: BTreeMap<i64, Counts>,
+    topics: BTreeMap<(i64, TopicId), Counts>,
+    /// Intervals of single topics before this time have been dropped for lack of room.
+    topics_since: i64,
+}
+
+impl Store {
+    /// Returns where to continue reading a broker's feed.
+    pub fn cursor(&self, broker: BrokerId) -> ActivityCursor {
+        self.brokers
+            .get(&broker)
+            .map(|it| it.cursor)
+            .unwrap_or_default()
+    }
+
+    /// Adds a broker's report.
+    pub fn add(&mut self, broker: BrokerId, report: &ActivityReport) {
+        let traffic = self.brokers.entry(broker).or_default();
+        traffic.add_period(report);
+        for entry in &report.entries {
+            match *entry {
+                ActivityEntry::Traffic {
+                    at,
+                    topic_id,
+                    counts,
+                } => traffic.add_counts(at.0, topic_id, counts),
+                ActivityEntry::Takeover(takeover) => {
+                    let key = (takeover.topic_id, takeover.partition, takeover.leader_epoch);
+                    if self.takeovers.insert(key, takeover).is_none() {
+                        self.takeover_order.push_back(key);
+                    }
+                    if self.takeover_order.len() > MAX_TAKEOVERS
+                        && let Some(oldest) = self.takeover_order.pop_front()
+                    {
+                        self.takeovers.remove(&oldest);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Drops the traffic that is older than an hour, and the brokers that have reported none since.
+    pub fn expire(&mut self, now: Timestamp) {
+        let oldest = now.0 - RETENTION_MS;
+        self.brokers.retain(|_, traffic| {
+            while traffic
+                .total
+                .first_key_value()
+                .is_some_and(|(at, _)| *at < oldest)
+            {
+                traffic.total.pop_first();
+            }
+            while traffic
+                .topics
+                .first_key_value()
+                .is_some_and(|((at, _), _)| *at < oldest)
+            {
+                traffic.topics.pop_first();
+            }
+            traffic.periods.retain_mut(|period| {
+                period.start = period.start.max(oldest);
+                period.end >= oldest
+            });
+            !traffic.periods.is_empty()
+        });
+    }
+
+    /// Returns what the leader of this epoch reported about its takeover.
+    pub fn takeover(
+        &self,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        epoch: LeaderEpoch,
+    ) -> Option<Takeover> {
+        self.takeovers.get(&(topic_id, partition, epoch)).copied()
+    }
+
+    /// Returns the time up to which all live brokers have reported. A total beyond it would seem to
+    /// fall only because some reports are still to come.
+    pub fn complete_until(&self, now: Timestamp) -> i64 {
+        let ends = self
+            .brokers
+            .values()
+            .filter_map(|traffic| Some(traffic.periods.back()?.end));
+        ends.filter(|end| *end >= now.0 - EXPECTED_WITHIN_MS)
+            .fold(now.0, i64::min)
+    }
+
+    /// Returns the rates of one topic or all, in total and for each broker.
+    pub fn rates(
+        &self,
+        intervals: Intervals,
+        topic: Option<TopicId>,
+    ) -> (RateSeries, Vec<BrokerRates>) {
+        let mut total: Vec<Option<Counts>> = vec![None; intervals.count];
+        let mut brokers = Vec::new();
+        for (id, traffic) in &self.brokers {
+            let counts = traffic.counts(intervals, topic);
+            for (sum, counts) in total.iter_mut().zip(&counts) {
+                if let Some(counts) = counts {
+                    add(sum.get_or_insert_default(), *counts);
+                }
+            }
+            let series = per_second(&counts, intervals.step);
+            brokers.push(BrokerRates { id: id.0, series });
+        }
+        (per_second(&total, intervals.step), brokers)
+    }
+}
+
+impl BrokerTraffic {
+    fn add_period(&mut self, report: &ActivityReport) {
+        let is_same_process = self.cursor.process == report.cursor.process;
+        self.cursor = report.cursor;
+        match self.periods.back_mut() {
+            Some(last) if is_same_process && last.end >= report.since.0 => {
+                last.end = report.until.0
+            }
+            _ => self.periods.push_back(report.since.0..report.until.0),
+        }
+        if self.periods.len() > MAX_PERIODS {
+            self.periods.pop_front();
+        }
+    }
+
+    fn add_counts(&mut self, at: i64, topic_id: Option<TopicId>, counts: TrafficCounts) {
+        let counts = [
+            counts.records_in,
+            counts.bytes_in,
+            counts.bytes_out,
+            counts.failed_writes,
+        ];
+        let sum = match topic_id {
+            Some(topic_id) => self.topics.entry((at, topic_id)).or_default(),
+            None => self.total.entry(at).or_default(),
+        };
+        add(sum, counts.map(|count| count as f32));
+        if self.total.len() > MAX_INTERVALS {
+            self.total.pop_first();
+        }
+        if self.topics.len() > MAX_TOPIC_INTERVALS
+            && let Some(((dropped, _), _)) = self.topics.pop_first()
+        {
+            self.topics_since = dropped + TOPIC_INTERVAL_MS;
+        }
+    }
+
+    /// Returns the counts of each interval of which the broker has reported any part.
+    fn counts(&self, intervals: Intervals, topic: Option<TopicId>) -> Vec<Option<Counts>> {
+        let Intervals { from, step, count } = intervals;
+        let to = from + step * count as i64;
+        let mut found: Vec<Option<Counts>> = vec![None; count];
+        for period in &self.periods {
+            let (start, end) = match topic {
+                Some(_) => (
+                    period.start.max(self.topics_since),
+                    period.end - period.end.rem_euclid(TOPIC_INTERVAL_MS),
+                ),
+                None => (period.start, period.end),
+            };
+            let (start, end) = (start.max(from), end.min(to));
+            if start < end {
+                let (first, last) = ((start - from) / step, (end - 1 - from) / step);
+                found[first as usize..=last as usize].fill(Some(Counts::default()));
+            }
+        }
+        let mut count = |at: i64, counts: &Counts| {
+            if let Some(sum) = &mut found[((at - from) / step) as usize] {
+                add(sum, *counts);
+            }
+        };
+        match topic {
+            Some(topic) => {
+                let all = self
+                    .topics
+                    .range((from, TopicId::ZERO)..(to, TopicId::ZERO));
+                all.filter(|((_, id), _)| *id == topic)
+                    .for_each(|((at, _), counts)| count(*at, counts));
+            }
+            None => self
+                .total
+                .range(from..to)
+                .for_each(|(at, counts)| count(*at, counts)),
+        }
+        found
+    }
+}
+
+fn add(sum: &mut Counts, counts: Counts) {
+    sum.iter_mut()
+        .zip(counts)
+        .for_each(|(sum, count)| *sum += count);
+}
+
+fn per_second(counts: &[Option<Counts>], step_ms: i64) -> RateSeries {
+    let factor = 1_000.0 / step_ms as f32;
+    let [records_in, bytes_in, bytes_out, failed_writes] = [0, 1, 2, 3].map(|kind| {
+        counts
+            .iter()
+            .map(|counts| counts.map(|counts| counts[kind] * factor))
+            .collect()
+    });
+    RateSeries {
+        records_in,
+        bytes_in,
+        bytes_out,
+        failed_writes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn topic(number: u128) -> Option<TopicId> {
+        Some(TopicId(Uuid::from_u128(number)))
+    }
+
+    /// Builds a report of the process that started at the beginning of `period`.
+    fn report(period: Range<i64>, writes: &[(i64, Option<TopicId>, u64)]) -> ActivityReport {
+        let entries = writes
+            .iter()
+            .map(|&(at, topic_id, records_in)| ActivityEntry::Traffic {
+                at: Timestamp(at),
+                topic_id,
+                counts: TrafficCounts {
+                    records_in,
+                    ..TrafficCounts::default()
+                },
+            });
+        ActivityReport {
+            entries: entries.collect(),
+            cursor: ActivityCursor {
+                process: period.start,
+                next: 0,
+            },
+            since: Timestamp(period.start),
+            until: Timestamp(period.end),
+        }
+    }
+
+    fn records(
+        store: &Store,
+        from: i64,
+        step: i64,
+        count: usize,
+        topic: Option<TopicId>,
+    ) -> Vec<Option<f32>> {
+        store
+            .rates(Intervals { from, step, count }, topic)
+            .0
+            .records_in
+    }
+
+    #[test]
+    fn a_dead_broker_is_unknown_and_an_idle_one_is_zero() {
+        let mut store = Store::default();
+        store.add(BrokerId(1), &report(100..200, &[(100, None, 5)]));
+        store.add(BrokerId(1), &report(400..500, &[]));
+        store.add(BrokerId(2), &report(100..200, &[(100, None, 1)]));
+        store.add(BrokerId(2), &report(100..600, &[(300, None, 7)]));
+        let intervals = Intervals {
+            from: 0,
+            step: 100,
+            count: 7,
+        };
+        let (total, brokers) = store.rates(intervals, None);
+        assert_eq!(
+            total.records_in,
+            [
+                None,
+                Some(60.0),
+                Some(0.0),
+                Some(70.0),
+                Some(0.0),
+                Some(0.0),
+                None
+            ]
+        );
+        assert_eq!(
+            brokers[0].series.records_in,
+            [None, Some(50.0), None, None, Some(0.0), None, None]
+        );
+        assert_eq!(records(&store, 0, 500, 1, None), [Some(26.0)]);
+        assert_eq!(store.complete_until(Timestamp(700)), 500);
+        assert_eq!(
+            store.complete_until(Timestamp(2_050)),
+            600,
+            "broker 1 is no longer expected"
+        );
+
+        store.expire(Timestamp(RETENTION_MS + 550));
+        assert_eq!(store.brokers.len(), 1);
+        assert!(store.brokers[&BrokerId(2)].total.is_empty());
+    }
+
+    #[test]
+    fn what_was_dropped_for_lack_of_room_is_unknown() {
+        let mut store = Store::default();
+        let topics = 1..=MAX_TOPIC_INTERVALS as u128 / 2;
+        let writes =
+            [0, 5_000, 10_000].map(|at| topics.clone().map(move |number| (at, topic(number), 10)));
+        store.add(
+            BrokerId(1),
+            &report(0..19_000, &writes.into_iter().flatten().collect::<Vec<_>>()),
+        );
+        assert_eq!(
+            store.brokers[&BrokerId(1)].topics.len(),
+            MAX_TOPIC_INTERVALS
+        );
+        assert_eq!(
+            records(&store, 0, 5_000, 4, topic(3)),
+            [None, Some(2.0), Some(2.0), None]
+        );
+    }
+}

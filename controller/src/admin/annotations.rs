@@ -1,0 +1,46 @@
+//! `POST /events/annotations`: adds a note to the event history.
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::StatusCode;
+use kuorum_admin_api::{Annotation, moment};
+use kuorum_metadata::acl::{Operation, Resource};
+use kuorum_metadata::control::{Command, CommandReply};
+use kuorum_metadata::record;
+use kuorum_protocol::{BrokerId, Timestamp};
+
+use super::access::Access;
+use super::context::Json;
+use super::extract::Body;
+use super::problem::ApiError;
+use super::{Admin, mismatched};
+
+/// Adds a note to the event history, such as the start of a deployment. With `topic`, the caller also
+/// needs DESCRIBE on it.
+#[utoipa::path(post, operation_id = "createAnnotation", tag = "events", path = "/api/v1/events/annotations",
+    request_body = Annotation, responses((status = 201, body = Annotation, description = "Recorded"), (status = 404)))]
+pub(super) async fn create(
+    State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
+    Body(mut annotation): Body<Annotation>,
+) -> Result<(StatusCode, Json<Annotation>), ApiError> {
+    if let Some(topic) = &annotation.topic {
+        access.require(Operation::Describe, Resource::topic(topic))?;
+    }
+    let at = annotation
+        .at_ms
+        .map_or(admin.clock.wall().0, moment::milliseconds);
+    annotation.at_ms = Some(at);
+    let command = Command::Annotate(record::Annotation {
+        text: annotation.text.clone(),
+        at: Timestamp(at),
+        broker: annotation.broker.map(BrokerId),
+        controller: annotation.controller,
+        topic: annotation.topic.clone(),
+    });
+    let CommandReply::Annotate(outcome) = admin.decide(command).await? else {
+        return Err(mismatched());
+    };
+    ApiError::check(&outcome)?;
+    Ok((StatusCode::CREATED, Json(annotation)))
+}

@@ -1,0 +1,110 @@
+//! `GET /failovers` and `GET /unclean-elections`: summaries of the event history.
+
+mod failovers;
+mod unclean;
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::State;
+use kuorum_admin_api::{Failover, IncidentQuery, Page, PageQuery, UncleanElection, moment};
+use kuorum_metadata::Event;
+use kuorum_metadata::acl::{Operation, Resource, ResourceType};
+
+use super::Admin;
+use super::access::Access;
+use super::context::Json;
+use super::extract::Query;
+use super::page::page;
+use super::problem::ApiError;
+
+/// Lists failovers with their measured steps, newest first, without contacting brokers. Only
+/// partitions of topics that the caller may describe are considered.
+#[utoipa::path(get, operation_id = "listFailovers", tag = "events", path = "/api/v1/failovers", params(IncidentQuery),
+    responses((status = 200, body = Page<Failover>)))]
+pub(super) async fn list_failovers(
+    State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
+    Query(query): Query<IncidentQuery>,
+) -> Result<Json<Page<Failover>>, ApiError> {
+    let events = events(&admin, &access, &query)?;
+    let found = failovers::find(&events, &admin.activity.lock());
+    newest_first("failovers", &access, query, found, |it| {
+        (it.id, it.detected_ms)
+    })
+}
+
+/// Lists unclean elections with the records that they cut off, newest first, without contacting
+/// brokers.
+#[utoipa::path(get, operation_id = "listUncleanElections", tag = "events", path = "/api/v1/unclean-elections",
+    params(IncidentQuery), responses((status = 200, body = Page<UncleanElection>)))]
+pub(super) async fn list_unclean(
+    State(admin): State<Admin>,
+    Extension(access): Extension<Access>,
+    Query(query): Query<IncidentQuery>,
+) -> Result<Json<Page<UncleanElection>>, ApiError> {
+    let found = unclean::find(&events(&admin, &access, &query)?);
+    newest_first("unclean-elections", &access, query, found, |it| {
+        (it.id, it.at_ms)
+    })
+}
+
+/// Returns the events from `since` on that are about no topic, or about a wanted and visible one.
+fn events(
+    admin: &Admin,
+    access: &Access,
+    query: &IncidentQuery,
+) -> Result<Vec<Arc<Event>>, ApiError> {
+    if let Some(topic) = &query.topic {
+        access.require(Operation::Describe, Resource::topic(topic))?;
+    }
+    let since = query.since.map_or(i64::MIN, moment::milliseconds);
+    let mut events: Vec<Arc<Event>> = admin.quorum.published().with_history(|history| {
+        history
+            .events()
+            .skip_while(|event| event.at.0 < since)
+            .cloned()
+            .collect()
+    });
+    let is_wanted = |name: &String| query.topic.as_ref().is_none_or(|wanted| wanted == name);
+    events.retain(|event| {
+        event
+            .topic
+            .as_ref()
+            .is_none_or(|name| is_wanted(name) && access.may_describe_topic(name))
+    });
+    Ok(events)
+}
+
+/// Pages through `found`, which is oldest first. `id_and_time` returns an item's event id and time.
+fn newest_first<T>(
+    name: &str,
+    access: &Access,
+    query: IncidentQuery,
+    found: Vec<T>,
+    id_and_time: impl Fn(&T) -> (i64, i64),
+) -> Result<Json<Page<T>>, ApiError> {
+    let list = format!(
+        "{name} {:?} {:?} {:?}",
+        query.since, query.until, query.topic
+    );
+    let until = query.until.map_or(i64::MAX, moment::milliseconds);
+    let asked = PageQuery {
+        page_size: query.page_size,
+        page_token: query.page_token,
+    };
+    let items = found
+        .into_iter()
+        .rev()
+        .filter(|item| id_and_time(item).1 < until);
+    let page = page(&asked, &list, items, |item| {
+        format!("{:020}", i64::MAX - id_and_time(item).0)
+    })?;
+    Ok(Json(Page {
+        filtered: access.filters(Operation::Describe, ResourceType::Topic),
+        ..page
+    }))
+}
+
+#[cfg(test)]
+mod tests;
