@@ -4,6 +4,7 @@
 # HOSTS="ip=namespace ip=namespace ip=namespace" makes each node a host of its own, in a network namespace that is there already.
 # SINGLE_NODE=1 makes a new cluster of one node; SET must then lower the replication factors.
 # SECURE=1 makes a new cluster with TLS, passwords and ACLs on every port. It needs curl.
+# ANNOTATE=1 adds what kill, stop, start, pause and resume did to the cluster's event history.
 set -euo pipefail
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -394,6 +395,7 @@ up() {
 
   Kafka clients:  $(bootstrap)
   Admin API:      $(admins)$login
+  Web page:       $(admins | cut -d, -f1)/
 
 Try next:
 $where$first
@@ -470,6 +472,22 @@ logs() {
     done; done | sort -s -k1,1
 }
 
+# Adds an annotation through the controllers that can answer. A failure is only mentioned, because the action itself has succeeded.
+annotate() { # verb broker|controller|node id milliseconds
+    local n urls awake='' about=()
+    IFS=, read -ra urls <<<"$(admins)"
+    for n in "${NODES[@]}"; do ! running controller "$n" >/dev/null || paused controller "$n" || awake+=",${urls[n - 1]}"; done
+    [ -n "$awake" ] && [ -x "$BIN_DIR/kuorum" ] || return 0
+    [ "$2" = controller ] || about+=(--broker "$3")
+    [ "$2" = broker ] || about+=(--controller "$3")
+    ! is_secure || export KUORUM_COMMAND_CONFIG=$security/admin.properties
+    local kuorum=("$BIN_DIR/kuorum" --admin "${awake:1}" --timeout 3)
+    # The read waits until a controller is active. A change sent to one that has just stopped would not be retried.
+    { "${kuorum[@]}" events -n 1 && "${kuorum[@]}" events annotate "$1 $2 $3" --at "$4" "${about[@]}"; } >/dev/null 2>&1 ||
+        echo "note: no controller took the annotation, so the history will not show this" >&2
+}
+
+began=$(date +%s%3N)
 command=${1:-}; what=${2:-}; id=${3:-}
 case $command in kill|stop|start|pause|resume|wipe|replace|add)
     [[ "$what" =~ ^(broker|controller|node)$ ]] || die "$command what? Say broker, controller or node"
@@ -516,3 +534,4 @@ case $command in
           fi ;;
     *) die "usage: cluster.sh up|down|clean|status|logs|env|kill|stop|start|pause|resume|wipe|replace|add [broker|controller|node ID]" ;;
 esac
+case $command in kill|stop|start|pause|resume) [ -z "${ANNOTATE:-}" ] || annotate "$command" "$what" "$id" "$began" ;; esac

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use indicatif::{ProgressBar, ProgressStyle};
+use kuorum_chaos_tests::admin::Admin;
 use kuorum_chaos_tests::cluster::{ClusterOptions, LocalCluster, Process};
 use kuorum_chaos_tests::workload::{self, Stream};
 use kuorum_checks::history::History;
@@ -38,8 +39,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     );
 
     let admin = cluster.admin_client()?;
-    let seconds = std::time::SystemTime::UNIX_EPOCH.elapsed()?.as_secs();
-    let topic = format!("bank-transfers-{seconds}");
+    let began = now_ms()?;
+    let topic = format!("bank-transfers-{}", began / 1_000);
     admin
         .create_topic(&topic, PARTITIONS, &[("min.insync.replicas", "2")])
         .await?;
@@ -65,7 +66,9 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         tokio::time::sleep(Duration::from_millis(5)).await;
     };
     let before = admin.partition(&topic, 0).await?;
-    cluster.kill(Process::Broker(victim))?;
+    let ready = cluster.ready_to_kill(Process::Broker(victim))?;
+    let killed_at = now_ms()?;
+    ready.kill()?;
     let killed = Instant::now();
     say(
         &bar,
@@ -97,10 +100,12 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
             after.leader_epoch,
         ),
     );
+    annotate(&admin, "kill", victim, killed_at).await;
     let mut restarted = false;
     while !writer.is_finished() {
         bar.set_position(progress.acknowledged());
         if !restarted && progress.acknowledged() >= TRANSFERS * 3 / 4 {
+            annotate(&admin, "start", victim, now_ms()?).await;
             cluster.start(Process::Broker(victim))?;
             say(&bar, &format!("  broker {victim} is started again"));
             restarted = true;
@@ -110,6 +115,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     writer.end().await?;
     bar.finish_and_clear();
     if !restarted {
+        annotate(&admin, "start", victim, now_ms()?).await;
         cluster.start(Process::Broker(victim))?;
         println!("  broker {victim} is started again");
     }
@@ -117,6 +123,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         .wait_until_whole(&topic, Duration::from_secs(60))
         .await?;
     println!("  broker {victim} has caught up: all replicas are in sync\n");
+    let ended = now_ms()?;
 
     println!("Reading everything back …");
     let verdict =
@@ -137,6 +144,13 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     println!("  {folder}/kuorum consume -t {topic} -c 3");
     println!("  make kill-node ID=2{here}     # a broker and a controller at once");
     println!("  make down{here}               # stop it; `make up` brings it back with its data");
+    let controllers = cluster.admin()?;
+    let page = controllers
+        .first()
+        .context("the cluster has no controller")?;
+    println!(
+        "\nSee this failover, step by step:\n  {page}/#/history?from={began}&to={ended}&topic={topic}"
+    );
     Ok(
         if verdict.holds() && verdict.acknowledged as u64 == TRANSFERS {
             ExitCode::SUCCESS
@@ -145,6 +159,22 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
             ExitCode::FAILURE
         },
     )
+}
+
+/// Marks what was done to a broker in the event history. The demo goes on if that is refused, as it
+/// is by a cluster from before annotations.
+async fn annotate(admin: &Admin, verb: &str, broker: i32, at_ms: u64) {
+    let note = serde_json::json!({ "text": format!("{verb} broker {broker}"), "broker": broker, "at_ms": at_ms });
+    if let Err(error) = admin.post("/api/v1/events/annotations", &note).await {
+        eprintln!("  the history will not mark the {verb}: {error}");
+    }
+}
+
+fn now_ms() -> Result<u64> {
+    Ok(std::time::SystemTime::UNIX_EPOCH
+        .elapsed()?
+        .as_millis()
+        .try_into()?)
 }
 
 /// A line above the bar, or alone where there is no terminal to draw one on.
