@@ -57,9 +57,9 @@ env: ## where the cluster is, for kuorum: export $$(make -s env)
 
 VERBS := kill stop start pause resume
 .PHONY: $(foreach v,$(VERBS),$(v)-broker $(v)-controller $(v)-node) wipe-broker
-$(foreach v,$(VERBS),$(v)-broker): ; @$(CLUSTER) $(firstword $(subst -, ,$@)) broker $(ID)
-$(foreach v,$(VERBS),$(v)-controller): ; @$(CLUSTER) $(firstword $(subst -, ,$@)) controller $(ID)
-$(foreach v,$(VERBS),$(v)-node): ; @$(CLUSTER) $(firstword $(subst -, ,$@)) node $(ID)
+$(foreach v,$(VERBS),$(v)-broker): ; @ANNOTATE=1 $(CLUSTER) $(firstword $(subst -, ,$@)) broker $(ID)
+$(foreach v,$(VERBS),$(v)-controller): ; @ANNOTATE=1 $(CLUSTER) $(firstword $(subst -, ,$@)) controller $(ID)
+$(foreach v,$(VERBS),$(v)-node): ; @ANNOTATE=1 $(CLUSTER) $(firstword $(subst -, ,$@)) node $(ID)
 wipe-broker: ## delete a stopped broker's data: wipe-broker ID=n (likewise kill-, stop-, start-, pause-, resume- and -broker, -controller, -node)
 	@$(CLUSTER) wipe broker $(ID)
 
@@ -256,7 +256,7 @@ fuzz: ## every decoder against hostile bytes: SECONDS=n for each target
 
 # --- the code ---------------------------------------------------------------------------------------------------------
 
-.PHONY: verify fmt-check clippy lint deny layers links doc fix
+.PHONY: verify fmt-check clippy lint alerts deny layers links doc fix
 verify: fmt-check layers links clippy doc test ## the quick part of what CI runs (.ci/run is all of it); never edits a file
 
 fmt-check:
@@ -268,6 +268,10 @@ clippy:
 
 lint: ## ruff, mypy, shellcheck, ESLint, tsc and Prettier; needs Python 3, Node.js and shellcheck
 	deploy/lint/run.sh
+
+alerts: ## test the Prometheus alert rules; needs promtool
+	promtool check rules deploy/monitoring/alerts.yml
+	promtool test rules deploy/monitoring/alerts.test.yml
 
 deny: ## licences, sources and bans of dependencies; needs cargo-deny
 	cargo deny --locked check bans licenses sources

@@ -330,6 +330,16 @@ impl Admin {
         Ok(serde_json::from_slice(&answer)?)
     }
 
+    /// Puts a body.
+    ///
+    /// # Errors
+    /// When no controller answers, or it is refused.
+    pub async fn put(&self, path: &str, body: &serde_json::Value) -> Result<()> {
+        self.send(Method::PUT, path, Some(serde_json::to_vec(body)?))
+            .await
+            .map(drop)
+    }
+
     /// The text behind a URL.
     ///
     /// # Errors

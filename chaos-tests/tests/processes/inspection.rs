@@ -1,0 +1,331 @@
+//! What the web page and the monitoring files read from a real cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use kuorum_admin_api::{
+    ConfigEntry, ConfigSource, ConnectedClients, Failover, GroupLags, Page, Rates,
+    RecordTransaction, Sizes, TopicRecord, TopicRecords,
+};
+use kuorum_chaos_tests::admin::Admin;
+use kuorum_chaos_tests::brokers::Brokers;
+use kuorum_chaos_tests::cluster::{LocalCluster, Process};
+use kuorum_chaos_tests::transactional_producer::TransactionalProducer;
+use kuorum_client::{Producer, ProducerRecord};
+use serde_json::json;
+
+const SETTLE: Duration = Duration::from_secs(60);
+const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.yml");
+const BOARD: &str = include_str!("../../../deploy/monitoring/grafana.json");
+const RUNBOOK: &str = include_str!("../../../docs/operations.md");
+
+/// One cluster serves all checks, because starting it takes longer than they do. It is secure, so
+/// that it has the metrics of certificates, and secrets in its settings.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_admin_api_shows_what_a_cluster_holds_and_what_happened_to_it() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let cluster = LocalCluster::at(
+        folder.path().join("cluster"),
+        14_292,
+        LocalCluster::built_binaries()?,
+    );
+    let cluster = cluster.secure(true).for_test();
+    cluster.up("broker.session.timeout.ms=9000")?;
+    let admin = cluster.admin_client()?;
+    let producer = Producer::new(cluster.clients()?.producer()?)?;
+    admin.create_topic("orders", 3, &[]).await?;
+    for number in 0..30 {
+        let record = ProducerRecord::new("orders", format!("<b>{number}</b>"))
+            .with_key(format!("key-{}", number % 10));
+        producer.send(record).await?.await?;
+    }
+
+    records_are_paged_and_searched(&admin).await?;
+    transactions_are_marked_and_truncation_deletes(&cluster, &admin).await?;
+    settings_sizes_and_clients_are_listed(&admin).await?;
+    every_monitored_metric_exists(&cluster, &admin).await?;
+    a_failover_is_measured(&cluster, &admin, &producer).await
+}
+
+/// Returns the records of all pages.
+async fn read(admin: &Admin, topic: &str, query: &str) -> Result<Vec<TopicRecord>> {
+    let (mut records, mut token) = (Vec::new(), String::new());
+    loop {
+        let page: TopicRecords = admin
+            .get(&format!("/api/v1/topics/{topic}/records?{query}{token}"))
+            .await?;
+        assert_eq!(page.missing_partitions, [0; 0]);
+        records.extend(page.items);
+        match page.next_page_token {
+            Some(next) => token = format!("&page_token={next}"),
+            None => return Ok(records),
+        }
+    }
+}
+
+fn values(records: &[TopicRecord]) -> Vec<&str> {
+    records
+        .iter()
+        .filter_map(|record| record.value.as_ref()?.text.as_deref())
+        .collect()
+}
+
+async fn records_are_paged_and_searched(admin: &Admin) -> Result<()> {
+    let all = read(admin, "orders", "page_size=7").await?;
+    assert_eq!(
+        (all.len(), BTreeSet::from_iter(values(&all)).len()),
+        (30, 30)
+    );
+    assert!(all.is_sorted_by_key(|record| -record.timestamp), "{all:?}");
+    let found = read(admin, "orders", "key=key-3&page_size=2").await?;
+    assert_eq!(values(&found), ["<b>23</b>", "<b>13</b>", "<b>3</b>"]);
+    let (partition, offset) = (found[1].partition, found[1].offset);
+    for order in ["asc", "desc"] {
+        let from_offset = read(
+            admin,
+            "orders",
+            &format!("partition={partition}&offset={offset}&order={order}"),
+        )
+        .await?;
+        assert_eq!(from_offset[0], found[1]);
+    }
+    let time = found[1].timestamp;
+    let from_time = read(admin, "orders", &format!("timestamp={time}")).await?;
+    assert_eq!(
+        from_time.len(),
+        all.iter().filter(|record| record.timestamp >= time).count()
+    );
+    Ok(())
+}
+
+async fn transactions_are_marked_and_truncation_deletes(
+    cluster: &LocalCluster,
+    admin: &Admin,
+) -> Result<()> {
+    admin.create_topic("ledger", 1, &[]).await?;
+    let brokers = Arc::new(Brokers::new(cluster.clients()?));
+    let mut open =
+        TransactionalProducer::begin(Arc::clone(&brokers), Some("slow"), "ledger", 1).await?;
+    let mut ended = TransactionalProducer::begin(brokers, Some("fast"), "ledger", 1).await?;
+    open.write(0, &[vec![0xff; 100_000]]).await?;
+    for commits in [false, true] {
+        ended.write(0, &[b"a".to_vec()]).await?;
+        ended.end(commits).await?;
+    }
+    let expected = [
+        RecordTransaction::Committed,
+        RecordTransaction::Aborted,
+        RecordTransaction::Open,
+    ]
+    .map(Some);
+    let are_marked = async || {
+        Ok(read(admin, "ledger", "")
+            .await?
+            .iter()
+            .map(|it| it.transaction)
+            .eq(expected))
+    };
+    admin
+        .wait_until(SETTLE, "the markers are written", are_marked)
+        .await?;
+    let large = read(admin, "ledger", "offset=0")
+        .await?
+        .remove(0)
+        .value
+        .expect("a value");
+    assert_eq!(
+        (large.size, large.truncated, large.hex),
+        (100_000, true, Some("ff".repeat(512)))
+    );
+    open.end(true).await?;
+
+    let path = "/api/v1/topics/ledger/truncate";
+    for refused in [
+        json!({"before_offset": 1}),
+        json!({"before_offset": 99, "confirm": "ledger"}),
+    ] {
+        assert!(admin.post(path, &refused).await.is_err(), "{refused}");
+    }
+    for (dry_run, left) in [(true, 3), (false, 2)] {
+        let report = admin
+            .post(
+                path,
+                &json!({"before_offset": 1, "dry_run": dry_run, "confirm": "ledger"}),
+            )
+            .await?;
+        assert_eq!(report["items"][0]["new_log_start_offset"], 1);
+        assert_eq!(read(admin, "ledger", "").await?.len(), left);
+    }
+    Ok(())
+}
+
+async fn settings_sizes_and_clients_are_listed(admin: &Admin) -> Result<()> {
+    let settings: Page<ConfigEntry> = admin.get("/api/v1/brokers/2/configs").await?;
+    let id = settings
+        .items
+        .iter()
+        .find(|entry| entry.name == "node.id")
+        .expect("a setting");
+    assert_eq!(
+        (id.value.as_deref(), id.source),
+        (Some("2"), ConfigSource::BrokerFile)
+    );
+    let are_measured = async || {
+        let sizes: Sizes = admin.get("/api/v1/sizes?topic=ord*").await?;
+        let [orders] = &sizes.topics[..] else {
+            return Ok(false);
+        };
+        Ok(orders.log_bytes > 2_000
+            && orders.bytes == 3 * orders.log_bytes
+            && sizes.brokers.len() == 3)
+    };
+    admin
+        .wait_until(SETTLE, "all replicas are measured", are_measured)
+        .await?;
+    let clients: ConnectedClients = admin.get("/api/v1/clients").await?;
+    assert!(
+        clients
+            .items
+            .iter()
+            .any(|it| it.principal == "User:admin" && it.software.is_some()),
+        "{clients:?}"
+    );
+    assert!(
+        clients
+            .items
+            .iter()
+            .all(|it| !it.principal.contains("node")),
+        "{clients:?}"
+    );
+    Ok(())
+}
+
+async fn every_monitored_metric_exists(cluster: &LocalCluster, admin: &Admin) -> Result<()> {
+    // The metrics of groups and of errors appear only once there is one.
+    let brokers = Arc::new(Brokers::new(cluster.clients()?));
+    TransactionalProducer::begin(brokers, Some("group"), "ledger", 1)
+        .await?
+        .add_offsets("billing")
+        .await?;
+    let reset = json!({"to": "earliest", "topics": [{"topic": "orders"}]});
+    let lags = async || {
+        admin.put("/api/v1/groups/billing/offsets", &reset).await?;
+        let lags: GroupLags = admin.get("/api/v1/lag").await?;
+        Ok(lags
+            .items
+            .first()
+            .is_some_and(|group| group.lag == Some(30) && group.lag_ms.is_some()))
+    };
+    admin.wait_until(SETTLE, "the group lags", lags).await?;
+
+    let mut pages = admin
+        .text(&format!("{}/metrics", admin.controllers()[0]))
+        .await?;
+    for broker in admin.brokers().await? {
+        for path in ["/metrics", "/metrics/partitions"] {
+            pages += &admin.text(&(admin.url(&broker.http) + path)).await?;
+        }
+    }
+    let served: BTreeSet<&str> = pages
+        .lines()
+        .filter_map(|line| line.split(['{', ' ']).next())
+        .collect();
+    let words = [ALERTS, BOARD]
+        .into_iter()
+        .flat_map(|text| text.split(|it: char| !it.is_alphanumeric() && it != '_'));
+    let is_metric = |word: &&str| {
+        ["kafka_", "kuorum_", "process_"]
+            .iter()
+            .any(|prefix| word.starts_with(prefix))
+    };
+    let named: BTreeSet<&str> = words.filter(is_metric).collect();
+    assert!(named.len() > 30, "{named:?}");
+    assert_eq!(named.difference(&served).collect::<Vec<_>>(), [&""; 0]);
+    Ok(())
+}
+
+async fn a_failover_is_measured(
+    cluster: &LocalCluster,
+    admin: &Admin,
+    producer: &Producer,
+) -> Result<()> {
+    admin.create_topic("payments", 1, &[]).await?;
+    let write = async || {
+        anyhow::Ok(
+            producer
+                .send(ProducerRecord::new("payments", "p".to_owned()))
+                .await?
+                .await?,
+        )
+    };
+    let written = async || {
+        let rates: Rates = admin.get("/api/v1/rates?step_ms=1000").await?;
+        anyhow::Ok(rates.total.records_in.iter().flatten().sum::<f32>())
+    };
+    admin
+        .wait_until(SETTLE, "the rates add up to the writes", async || {
+            Ok(written().await? >= 33.0)
+        })
+        .await?;
+    let leader = admin
+        .partition("payments", 0)
+        .await?
+        .leader
+        .expect("a leader");
+    write().await?;
+    cluster.kill(Process::Broker(leader))?;
+    write().await?;
+    cluster.start(Process::Broker(leader))?;
+
+    let failovers = async || {
+        admin
+            .get::<Page<Failover>>("/api/v1/failovers?topic=payments")
+            .await
+    };
+    let is_over = async || {
+        Ok(failovers()
+            .await?
+            .items
+            .iter()
+            .any(|it| it.in_sync_ms.and(it.pause_ms).is_some()))
+    };
+    admin
+        .wait_until(SETTLE, "the failover has all its steps", is_over)
+        .await?;
+    let it = failovers().await?.items.remove(0);
+    let steps = [
+        it.last_write_ms,
+        Some(it.detected_ms),
+        it.elected_ms,
+        it.first_write_ms,
+        it.in_sync_ms,
+    ];
+    assert!(
+        steps.is_sorted() && it.broker == leader && !it.planned,
+        "{it:?}"
+    );
+    assert!(
+        written().await? >= 33.0,
+        "the killed broker's traffic is remembered"
+    );
+    Ok(())
+}
+
+#[test]
+fn every_alert_links_to_a_section_of_the_runbook() {
+    let headings = RUNBOOK.lines().filter_map(|line| line.strip_prefix("## "));
+    let anchors: Vec<String> = headings
+        .map(|it| it.to_lowercase().replace(' ', "-"))
+        .collect();
+    for rule in ALERTS.split("- alert: ").skip(1) {
+        let anchor = rule
+            .lines()
+            .find_map(|line| line.trim().strip_prefix("runbook: docs/operations.md#"));
+        assert!(
+            anchors.iter().any(|known| Some(known.as_str()) == anchor),
+            "{rule}"
+        );
+    }
+}

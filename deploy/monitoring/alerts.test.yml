@@ -1,0 +1,234 @@
+# For `promtool test rules`. Each fault begins at minute 10. Its alert must be silent until it is due, and fire then.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - series: up{job="kuorum",instance="a"}
+        values: 1x9 0x20
+    alert_rule_test:
+      - {alertname: KuorumNodeDown, eval_time: 11m}
+      - alertname: KuorumNodeDown
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, instance: a}
+            exp_annotations:
+              summary: a cannot be scraped.
+              description: Start the process, or restore its network.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kafka_controller_kafkacontroller_activecontrollercount{job="kuorum",instance="a"}
+        values: 1x9 0x20
+      - series: kafka_controller_kafkacontroller_activecontrollercount{job="kuorum",instance="b"}
+        values: 0x30
+    alert_rule_test:
+      - {alertname: KuorumNoActiveController, eval_time: 10m}
+      - alertname: KuorumNoActiveController
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum}
+            exp_annotations:
+              summary: The cluster does not have exactly one active controller.
+              description: Failed leaders are not replaced. Start a majority of the controllers.
+              runbook: docs/operations.md#without-a-controller-quorum
+
+  - interval: 1m
+    input_series:
+      - series: kafka_controller_kafkacontroller_offlinepartitionscount{job="kuorum",instance="a"}
+        values: 0x9 3x20
+    alert_rule_test:
+      - {alertname: KuorumOfflinePartitions, eval_time: 10m}
+      - alertname: KuorumOfflinePartitions
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum}
+            exp_annotations:
+              summary: 3 partitions have no leader.
+              description: Start a broker that `kuorum status` names.
+              runbook: docs/operations.md#forcing-an-unclean-election
+
+  - interval: 1m
+    input_series:
+      - series: kafka_server_replicamanager_underminisrpartitioncount{job="kuorum",instance="a"}
+        values: 0x9 3x20
+    alert_rule_test:
+      - {alertname: KuorumUnderMinIsr, eval_time: 10m}
+      - alertname: KuorumUnderMinIsr
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum}
+            exp_annotations:
+              summary: 3 partitions refuse writes with acks=all.
+              description: Too few replicas are in sync. Start the missing brokers.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kafka_server_replicamanager_underreplicatedpartitions{job="kuorum",instance="a"}
+        values: 0x9 3x20
+    alert_rule_test:
+      - {alertname: KuorumUnderReplicated, eval_time: 14m}
+      - alertname: KuorumUnderReplicated
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum}
+            exp_annotations:
+              summary: 3 partitions have a replica out of sync.
+              description: Do not stop another broker until it has caught up.
+              runbook: docs/operations.md#restarting-a-broker
+
+  - interval: 1m
+    input_series:
+      - series: kafka_controller_kafkacontroller_fencedbrokercount{job="kuorum",instance="a"}
+        values: 0x9 3x20
+    alert_rule_test:
+      - {alertname: KuorumFencedBrokers, eval_time: 14m}
+      - alertname: KuorumFencedBrokers
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum}
+            exp_annotations:
+              summary: 3 brokers are fenced.
+              description: Start them, or remove those that are gone for good.
+              runbook: docs/operations.md#adding-and-removing-brokers
+
+  - interval: 1m
+    input_series:
+      - series: kafka_log_logmanager_offlinelogdirectorycount{job="kuorum",instance="a"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumOfflineLogDirectory, eval_time: 10m}
+      - alertname: KuorumOfflineLogDirectory
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum, instance: a}
+            exp_annotations:
+              summary: A log directory of a is offline.
+              description: Free space or replace the disk, then restart the broker.
+              runbook: docs/operations.md#replacing-a-disk
+
+  - interval: 1m
+    input_series:
+      - series: kafka_controller_controllerstats_uncleanleaderelections_total{job="kuorum",instance="a"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumUncleanElection, eval_time: 9m}
+      - alertname: KuorumUncleanElection
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum}
+            exp_annotations:
+              summary: An unclean election may have lost acknowledged records.
+              description: Start the old replicas, then run `kuorum salvage list`.
+              runbook: docs/operations.md#forcing-an-unclean-election
+
+  - interval: 1m
+    input_series:
+      - series: kafka_server_replicamanager_isrshrinks_total{job="kuorum",instance="a"}
+        values: 0x9 1+1x20
+    alert_rule_test:
+      - {alertname: KuorumIsrFlapping, eval_time: 24m}
+      - alertname: KuorumIsrFlapping
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum}
+            exp_annotations:
+              summary: Replicas keep falling out of sync.
+              description: "`kuorum events --type isr_shrunk` names the broker. Check its disk and network."
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kafka_server_brokertopicmetrics_failedproducerequests_total{job="kuorum",instance="a"}
+        values: 0x9 50+50x20
+      - series: kafka_server_brokertopicmetrics_totalproducerequests_total{job="kuorum",instance="a"}
+        values: 0+100x30
+    alert_rule_test:
+      - {alertname: KuorumWritesFailing, eval_time: 19m}
+      - alertname: KuorumWritesFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum}
+            exp_annotations:
+              summary: More than 1 % of Produce requests fail.
+              description: kafka_network_requestmetrics_errors_total has the error codes.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kafka_server_replicamanager_partitionswithlatetransactionscount{job="kuorum",instance="a"}
+        values: 0x9 3x20
+    alert_rule_test:
+      - {alertname: KuorumHangingTransactions, eval_time: 14m}
+      - alertname: KuorumHangingTransactions
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum}
+            exp_annotations:
+              summary: Open transactions block read_committed consumers in 3 partitions.
+              description: Run `kuorum transactions find-hanging`.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_consumergroup_unread_age_seconds{job="kuorum",instance="a",consumergroup="g",topic="t"}
+        values: 900x9 901x20
+    alert_rule_test:
+      - {alertname: KuorumGroupBehind, eval_time: 14m}
+      - alertname: KuorumGroupBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, consumergroup: g, topic: t}
+            exp_annotations:
+              summary: Group g is more than 15 minutes behind on t.
+              description: Run `kuorum groups describe`, and read the consumers' logs.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_broker_connections{job="kuorum",instance="a",listener="CLIENT"}
+        values: 90x9 91x20
+      - series: kuorum_broker_connections_limit{job="kuorum",instance="a",listener="CLIENT",set_by="max.connections"}
+        values: 100x30
+    alert_rule_test:
+      - {alertname: KuorumConnectionLimitNear, eval_time: 14m}
+      - alertname: KuorumConnectionLimitNear
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, instance: a, listener: CLIENT}
+            exp_annotations:
+              summary: Listener CLIENT of a is near its connection limit.
+              description: At the limit, new clients hang. Close idle clients or raise the limit.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_certificate_expiry_timestamp_seconds{job="kuorum",instance="a",listener="CLIENT"}
+        values: 1210170x30
+    alert_rule_test:
+      - {alertname: KuorumCertificateExpiring, eval_time: 9m}
+      - alertname: KuorumCertificateExpiring
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, instance: a, listener: CLIENT}
+            exp_annotations:
+              summary: The certificate of listener CLIENT of a expires within 14 days.
+              description: Replace the key store file. It is reloaded without a restart.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_certificate_reload_failed{job="kuorum",instance="a",listener="CLIENT"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumCertificateNotReloaded, eval_time: 14m}
+      - alertname: KuorumCertificateNotReloaded
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, instance: a, listener: CLIENT}
+            exp_annotations:
+              summary: a cannot load the changed certificate of listener CLIENT.
+              description: Repair the file before you restart the node.
+              runbook: docs/operations.md#when-something-breaks

@@ -1,0 +1,140 @@
+# Prometheus alert rules for Kuorum. `make alerts` tests them.
+# Scrape all nodes of a cluster in one job whose name starts with `kuorum` (docs/monitoring.md).
+# Each `runbook` is a path in Kuorum's repository.
+groups:
+  - name: kuorum
+    rules:
+      - alert: KuorumNodeDown
+        expr: up{job=~"kuorum.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+          description: Start the process, or restore its network.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumNoActiveController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster does not have exactly one active controller.
+          description: Failed leaders are not replaced. Start a majority of the controllers.
+          runbook: docs/operations.md#without-a-controller-quorum
+
+      - alert: KuorumOfflinePartitions
+        expr: max by (job) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader."
+          description: Start a broker that `kuorum status` names.
+          runbook: docs/operations.md#forcing-an-unclean-election
+
+      - alert: KuorumUnderMinIsr
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions refuse writes with acks=all."
+          description: Too few replicas are in sync. Start the missing brokers.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumUnderReplicated
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions have a replica out of sync."
+          description: Do not stop another broker until it has caught up.
+          runbook: docs/operations.md#restarting-a-broker
+
+      - alert: KuorumFencedBrokers
+        expr: max by (job) (kafka_controller_kafkacontroller_fencedbrokercount) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} brokers are fenced."
+          description: Start them, or remove those that are gone for good.
+          runbook: docs/operations.md#adding-and-removing-brokers
+
+      - alert: KuorumOfflineLogDirectory
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A log directory of {{ $labels.instance }} is offline.
+          description: Free space or replace the disk, then restart the broker.
+          runbook: docs/operations.md#replacing-a-disk
+
+      - alert: KuorumUncleanElection
+        expr: sum by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total[15m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: An unclean election may have lost acknowledged records.
+          description: Start the old replicas, then run `kuorum salvage list`.
+          runbook: docs/operations.md#forcing-an-unclean-election
+
+      - alert: KuorumIsrFlapping
+        expr: sum by (job) (rate(kafka_server_replicamanager_isrshrinks_total[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Replicas keep falling out of sync.
+          description: "`kuorum events --type isr_shrunk` names the broker. Check its disk and network."
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumWritesFailing
+        expr: |-
+          sum by (job) (rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m]))
+            / sum by (job) (rate(kafka_server_brokertopicmetrics_totalproducerequests_total[5m])) > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 1 % of Produce requests fail.
+          description: kafka_network_requestmetrics_errors_total has the error codes.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumHangingTransactions
+        expr: sum by (job) (kafka_server_replicamanager_partitionswithlatetransactionscount) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Open transactions block read_committed consumers in {{ $value }} partitions.
+          description: Run `kuorum transactions find-hanging`.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumGroupBehind
+        expr: max by (job, consumergroup, topic) (kuorum_consumergroup_unread_age_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Group {{ $labels.consumergroup }} is more than 15 minutes behind on {{ $labels.topic }}.
+          description: Run `kuorum groups describe`, and read the consumers' logs.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumConnectionLimitNear
+        expr: kuorum_broker_connections / ignoring (set_by) kuorum_broker_connections_limit > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Listener {{ $labels.listener }} of {{ $labels.instance }} is near its connection limit.
+          description: At the limit, new clients hang. Close idle clients or raise the limit.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumCertificateExpiring
+        expr: kuorum_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of listener {{ $labels.listener }} of {{ $labels.instance }} expires within 14 days.
+          description: Replace the key store file. It is reloaded without a restart.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumCertificateNotReloaded
+        expr: kuorum_certificate_reload_failed > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load the changed certificate of listener {{ $labels.listener }}."
+          description: Repair the file before you restart the node.
+          runbook: docs/operations.md#when-something-breaks
