@@ -82,10 +82,11 @@ configs:
       global: { scrape_interval: 5s, evaluation_interval: 5s }
       rule_files: [alerts.yml]
       scrape_configs:
-        - job_name: kuorum-brokers
-          static_configs: [{ targets: ["kuorum-1:9112", "kuorum-2:9112", "kuorum-3:9112"] }]
-        - job_name: kuorum-controllers
-          static_configs: [{ targets: ["kuorum-1:9132", "kuorum-2:9132", "kuorum-3:9132"] }]
+        # The alert rules and the board take one job for one cluster.
+        - job_name: kuorum
+          static_configs:
+            - targets: ["kuorum-1:9112", "kuorum-2:9112", "kuorum-3:9112"]
+            - targets: ["kuorum-1:9132", "kuorum-2:9132", "kuorum-3:9132"]
   datasource:
     content: |
       apiVersion: 1
