@@ -13,7 +13,8 @@ need_programs "$from" "${all_programs[@]}"
 version=$(version_of "$from")
 day=$(date -u -d "@$(source_date)" +%F)
 
-for directory in "$prefix"/{bin,share/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}}; do
+completions=("$prefix"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d})
+for directory in "$prefix"/{bin,share/man/man1} "${completions[@]}"; do
     if ! mkdir -p "$directory" || [[ ! -w $directory ]]; then
         die "cannot write to $directory: choose another PREFIX, such as ~/.local, or use sudo"
     fi

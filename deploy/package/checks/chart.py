@@ -1,4 +1,7 @@
-"""Installs the Helm chart against a real API server, and runs its pods."""
+"""Installs the Helm chart against a real API server, and runs its pods.
+
+CHART_VALUES names a file of further values, such as longer timeouts for a busy machine.
+"""
 
 import os
 import subprocess
@@ -23,7 +26,9 @@ REFUSED = {
 
 
 def helm(namespace: str, *options: str) -> list[str]:
-    return ["helm", "upgrade", "--install", "kuorum", CHART, f"--namespace={namespace}", *options]
+    command = ["helm", "upgrade", "--install", "kuorum", CHART, f"--namespace={namespace}"]
+    extra = os.environ.get("CHART_VALUES")
+    return [*command, *([f"--values={extra}"] if extra else []), *options]
 
 
 def create_namespace(name: str) -> None:

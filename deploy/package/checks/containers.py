@@ -45,6 +45,9 @@ class Container:
         )["Docker"]["config"]
         limit = "nofile=16384:16384"
         self.id = run("buildah", "from", "--pull-never", "--ulimit", limit, image).strip()
+        # Otherwise buildah would put a volume of its own over the one that is mounted there.
+        for path in self.config["Volumes"]:
+            run("buildah", "config", f"--volume={path}-", self.id)
         self.root = Path(run("buildah", "mount", self.id).strip())
         self.options = [f"--env={key}={value}" for key, value in variables.items()]
 

@@ -65,6 +65,10 @@ def without_settings(work: Path, network: Network) -> None:
     clients.commit_a_transaction(LOCAL)
     node.execute("kuorum", "status")
     node.stop(signal.SIGKILL)
+    # A new container has only the volume.
+    node = Container(network, work, "bare", {})
+    node.mount(work / "bare", DATA)
+    network.publish(("127.0.0.1", 9092), (node.address, 9092))
     node.start()
     node.wait_until_healthy()
     clients.read_back(LOCAL)

@@ -23,8 +23,8 @@ run_example() { # what bin-directory
     : >"$work/addresses"
     "${alone[@]}" kuorum dev --port 0 >"$work/addresses" 2>"$work/log" &
     node=$!
-    until mapfile -t addresses < <(grep -E '^KUORUM_(BOOTSTRAP|ADMIN)=' "$work/addresses") && ((${#addresses[@]} == 2)); do
-        if ((SECONDS > deadline)) || [[ ! -e /proc/$node ]]; then die "$1: kuorum dev did not start: $(<"$work/log")"; fi
+    until mapfile -t addresses <"$work/addresses" && ((${#addresses[@]} == 2)); do
+        [[ $SECONDS -lt $deadline && -e /proc/$node ]] || die "$1: kuorum dev did not start: $(<"$work/log")"
         sleep 0.1
     done
     "${alone[@]}" "${addresses[@]}" timeout 120 bash -eo pipefail example.sh >"$work/output" 2>&1 ||

@@ -149,7 +149,8 @@ def main(tools: list[str], check: Callable[[Path, Path, Network], None]) -> None
     work = tempfile.mkdtemp(prefix=f"kuorum-{name}-")
     unshare = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
     again = [sys.executable, "-u", sys.argv[0], os.path.abspath(sys.argv[1]), work]
-    if subprocess.run(unshare + again).returncode != 0:
+    # The first process of a PID namespace ignores SIGTERM, so it is killed when this one ends.
+    if subprocess.run(["setpriv", "--pdeathsig=KILL", *unshare, *again]).returncode != 0:
         shutil.rmtree(Path(work, "storage"), ignore_errors=True)
         sys.exit(f"{name}: failed; the logs are in {work}")
     shutil.rmtree(work)
