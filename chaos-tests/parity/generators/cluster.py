@@ -51,6 +51,9 @@ def features(s: Script) -> None:
 
 def unregister(s: Script) -> None:
     s.add("UnregisterBroker", BrokerId=s.pick(7, -1))
+    # These name another cluster, because all sequences share the one quorum.
+    s.add("AddRaftVoter", ClusterId="another", VoterId=7, TimeoutMs=1000)
+    s.add("RemoveRaftVoter", ClusterId="another", VoterId=7)
 
 
 def acls(s: Script) -> None:

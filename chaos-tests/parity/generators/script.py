@@ -33,6 +33,7 @@ VERSIONS = {
     "ExpireDelegationToken": (1, 2), "DescribeDelegationToken": (1, 3),
     "DescribeClientQuotas": (0, 1), "AlterClientQuotas": (0, 1),
     "DescribeUserScramCredentials": (0, 0), "AlterUserScramCredentials": (0, 0),
+    "AddRaftVoter": (0, 1), "RemoveRaftVoter": (0, 0),
 }  # fmt: skip
 TIMEOUT_MS = 60_000
 
