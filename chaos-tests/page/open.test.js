@@ -36,6 +36,30 @@ test('a new cluster and wrong addresses have their own states', async () => {
   await inspect(page, 'empty')
 })
 
+test('lanes cover only the time that a partition existed and that events are known for', async () => {
+  const event = (at_ms, type, partition, details) => ({ at_ms, type, topic: 'a', partition, details })
+  const created = at => event(at, 'topic_created', null, { partitions: 1 })
+  const deleted = at => event(at, 'topic_deleted', null, { partitions: 1 })
+  const lost = at =>
+    event(at, 'leader_changed', 0, { previous_leader: 1, previous_leader_epoch: 0, leader: null, leader_epoch: 1 })
+  const topic = { name: 'a', partitions: [0], leaders: [3], leader_epochs: [0], replicas: [[3]], isr: [[3]] }
+  for (const [events, to, expected] of [
+    [[], 99, ['3 from 10 to 99']],
+    [[created(20)], 99, ['3 from 20 to 99']],
+    [[created(20)], 15, []],
+    [[created(20), lost(30)], 99, ['1 from 20 to 30', 'null from 30 to 99']],
+    [[lost(30), deleted(40), created(50)], 99, ['3 from 50 to 99']],
+    [[lost(30), deleted(40), created(50)], 45, ['1 from 10 to 30', 'null from 30 to 40']],
+  ]) {
+    const lanes = await page.evaluate(
+      async parameters => (await import('/page/lib/lanes.js')).partitionLanes(...parameters).lanes,
+      [events, { from: 10, to: 99 }, { topics: [topic] }, { from: 0, to, topic: '', limit: 8 }],
+    )
+    const periods = lanes.flatMap(({ leaders }) => leaders.map(({ node, from, to }) => `${node} from ${from} to ${to}`))
+    assert.deepEqual(periods, expected, JSON.stringify(events))
+  }
+})
+
 test('a topic is created with the keyboard alone', async () => {
   await visit(page, '/topics')
   await page.keyboard.press('Tab')

@@ -135,7 +135,6 @@ declare namespace Api {
     first_write_ms: Known
     in_sync_ms: Known
     pause_ms: Known
-    partitions: { topic: string; partition: number; last_write_ms: Known; first_write_ms: Known }[]
   }
   interface UncleanElection {
     id: number
@@ -224,6 +223,11 @@ declare namespace Api {
     value: Data | null
     headers: { name: string; value: Data | null }[]
     header_count: number
+  }
+
+  interface Records extends List<LogRecord> {
+    scanned_records: number
+    skipped_batches: number
   }
 
   interface Group {
@@ -339,7 +343,7 @@ declare namespace Api {
     size_bytes: Known
     bytes_remaining: Known
   }
-  interface Balancer {
+  interface Balancer extends Gaps {
     mode: string
     replace_after_ms: number
     throttle: Known

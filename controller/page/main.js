@@ -3,7 +3,7 @@
 import { Problem, caller, get } from './lib/api.js'
 import { patch } from './lib/dom.js'
 import { currentRoute, match } from './lib/route.js'
-import { closeView, noteEvent, pollSources, redraw, screen } from './lib/screen.js'
+import { closeView, freshness, noteEvent, pollSources, redraw, screen } from './lib/screen.js'
 import { Stream } from './lib/stream.js'
 import { empty, loading } from './parts/panel.js'
 import { shell } from './parts/shell.js'
@@ -111,7 +111,7 @@ function tick() {
   if (document.hidden || !caller.session) return stream.close()
   stream.keepOpen()
   pollSources()
-  if (Date.now() - drawnAt >= 1000) redraw()
+  if (freshness().stale && Date.now() - drawnAt >= 1000) redraw()
 }
 
 caller.expired = logIn

@@ -3,6 +3,7 @@
 import { h } from '../lib/dom.js'
 import { CHARACTER_WIDTH, box, canvas, fitted, legend, text } from './canvas.js'
 
+/** @import { Child } from '../lib/dom.js' */
 /** @typedef {{topic: Api.MatrixTopic, first: number, count: number, x: number, width: number}} Block */
 
 const [CELL, LEFT, HEAD, GAP, WIDEST_LABEL] = [22, 64, 38, 18, 220]
@@ -84,34 +85,39 @@ function drawBlock(matrix, { topic, first, count, x, width }) {
   return h('g', h('a', { href }, text('ink strong', x + 3, 14, fitted(topic.name, width))), columns)
 }
 
-/** @param {Api.Matrix} matrix @param {number} width @param {{top: number, bottom: number}} sight */
-export function drawMatrix(matrix, width, sight) {
-  /** @type {[import('../lib/dom.js').Child, string][]} */
+/** @param {Api.Matrix} matrix @param {number} width */
+function layOut(matrix, width) {
+  /** @type {[Child, string][]} */
   const symbols = Object.entries(SYMBOLS).map(([state, symbol]) => [symbol, state])
   symbols.push(
     [h('circle.preferred', { r: 2.5 }), 'preferred leader'],
     [box('leaderless', -8, -8, 16, 16), 'no leader'],
   )
   const key = legend(symbols, { left: 2, top: 0, right: width })
-  const bands = bandsOf(matrix.topics, width)
-  const [top, pitch] = [key.bottom + 12, HEAD + matrix.brokers.length * CELL + 14]
-  const [first, last] = [sight.top, sight.bottom].map(y => Math.floor((y - top) / pitch))
-  return canvas(
-    'Partitions by broker',
-    width,
-    top + bands.length * pitch - 10,
-    h('g', key.shapes),
-    bands.flatMap((band, index) =>
-      index < first - 1 || index > last + 1
-        ? []
-        : [
-            h(
-              'g',
-              { transform: `translate(0 ${top + index * pitch})` },
-              matrix.brokers.map((broker, row) => text('', 0, HEAD + row * CELL + 15, `broker ${broker}`)),
-              band.map(block => drawBlock(matrix, block)),
-            ),
-          ],
-    ),
-  )
+  return { width, key, bands: bandsOf(matrix.topics, width), drawn: /** @type {Child[]} */ ([]) }
+}
+
+/**
+ * Draws only the bands in sight, and describes each of them only once, so that thousands of partitions scroll smoothly.
+ * @param {Api.Matrix} matrix
+ * @returns {import('../parts/figure.js').Draw}
+ */
+export function matrixDrawing(matrix) {
+  /** @type {ReturnType<typeof layOut> | undefined} */
+  let layout
+  return (width, sight) => {
+    if (layout?.width !== width) layout = layOut(matrix, width)
+    const { key, bands, drawn } = layout
+    const [top, pitch] = [key.bottom + 12, HEAD + matrix.brokers.length * CELL + 14]
+    const [first, last] = [sight.top - pitch, sight.bottom + pitch].map(y => Math.max(0, Math.floor((y - top) / pitch)))
+    const drawBand = (/** @type {number} */ index) =>
+      h(
+        'g',
+        { key: index, transform: `translate(0 ${top + index * pitch})` },
+        matrix.brokers.map((broker, row) => text('', 0, HEAD + row * CELL + 15, `broker ${broker}`)),
+        bands[index].map(block => drawBlock(matrix, block)),
+      )
+    const shown = bands.slice(first, last + 1).map((_, index) => (drawn[first + index] ??= drawBand(first + index)))
+    return canvas('Partitions by broker', width, top + bands.length * pitch - 10, h('g', key.shapes), h('g', shown))
+  }
 }

@@ -37,8 +37,12 @@ export function h(selector, first, ...rest) {
   return new Tag(name, attributes, leaves(hasAttributes ? rest : [/** @type {Child} */ (first), rest]))
 }
 
-/** @param {Child} child @returns {Leaf[]} */
-const leaves = child => (Array.isArray(child) ? child.flatMap(leaves) : [child])
+/** @param {Child} child @param {Leaf[]} found */
+function leaves(child, found = []) {
+  if (Array.isArray(child)) for (const inner of child) leaves(inner, found)
+  else found.push(child)
+  return found
+}
 
 /**
  * Spells out the characters that cannot be shown, such as `\u0000`.
@@ -54,25 +58,49 @@ export const printable = text =>
 const described = new WeakMap()
 
 /**
- * Makes `content` the children of `parent`. Elements are reused by position, which preserves focus, selection and
- * scrolling. An element whose `key` attribute changes is replaced.
+ * Makes `content` the children of `parent`. Elements are reused by their `key` attribute or else by position, which
+ * preserves focus, selection and scrolling.
  * @param {Element} parent
  * @param {Child} content
  */
 export function patch(parent, content) {
+  const all = leaves(content)
+  const keys = all.map(leaf => (leaf instanceof Tag ? leaf.attributes.key : undefined))
   let node = parent.firstChild
-  for (const leaf of leaves(content)) {
+  /** @param {Node?} end */
+  const removeUntil = end => {
+    while (node && node !== end) {
+      const next = node.nextSibling
+      node.remove()
+      node = next
+    }
+  }
+  all.forEach((leaf, index) => {
+    const kept = keys[index] !== undefined && withKey(node, keys[index])
+    if (kept) removeUntil(kept)
     const wanted = leaf instanceof Tag ? elementFor(parent, node, leaf) : textFor(node, leaf)
-    if (!node) parent.append(wanted)
-    else if (wanted !== node) node.replaceWith(wanted)
+    if (wanted !== node) {
+      const key = keyOf(node)
+      if (node && (key === undefined || !keys.includes(key, index + 1))) node.replaceWith(wanted)
+      else parent.insertBefore(wanted, node)
+    }
     if (leaf instanceof Tag) update(/** @type {HTMLElement} */ (wanted), leaf)
     node = wanted.nextSibling
-  }
-  while (node) {
-    const next = node.nextSibling
-    node.remove()
-    node = next
-  }
+  })
+  removeUntil(null)
+}
+
+/** @param {Node?} node */
+const keyOf = node => (node ? described.get(node)?.attributes.key : undefined)
+
+/**
+ * Searches `node` and its later siblings.
+ * @param {Node?} node
+ * @param {unknown} key
+ */
+function withKey(node, key) {
+  while (node && keyOf(node) !== key) node = node.nextSibling
+  return node
 }
 
 /**
@@ -97,6 +125,7 @@ function elementFor(parent, node, tag) {
 
 /** @param {HTMLElement} element @param {Tag} tag */
 function update(element, tag) {
+  if (described.get(element) === tag) return
   const before = described.get(element)?.attributes ?? {}
   described.set(element, tag)
   // Custom elements draw their own children. Others get theirs first, because a `select` needs them for its value.

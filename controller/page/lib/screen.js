@@ -36,6 +36,20 @@ export function watch(load, schedule = {}) {
   return source
 }
 
+/**
+ * Repeats the last result of a costly `draw` while the address and the given values stay the same.
+ * @param {() => import('./dom.js').Child} draw
+ */
+export function remembered(draw) {
+  /** @type {{inputs: unknown[], result: import('./dom.js').Child} | undefined} */
+  let last
+  return (/** @type {unknown[]} */ ...values) => {
+    const inputs = [location.hash, ...values]
+    if (!last?.inputs.every((input, index) => input === inputs[index])) last = { inputs, result: draw() }
+    return last.result
+  }
+}
+
 export function closeView() {
   sources = []
   screen.permalink = () => location.hash

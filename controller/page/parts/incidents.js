@@ -24,15 +24,9 @@ export const incidentsOf = (failovers, elections) =>
     ...failovers.map(failover => ({ id: `failover-${failover.id}`, at: failover.detected_ms, failover })),
   ].sort((a, b) => b.at - a.at)
 
-/**
- * The longest time for which one of its partitions took no writes.
- * @param {Api.Failover} failover
- */
-export const pauseOf = ({ partitions }) =>
-  partitions
-    .flatMap(({ last_write_ms: from, first_write_ms: to }) => (from === null || to === null ? [] : [{ from, to }]))
-    .sort((a, b) => b.to - b.from - (a.to - a.from))
-    .slice(0, 1)
+/** @param {Api.Failover} failover */
+export const pauseOf = ({ first_write_ms: end, pause_ms: length }) =>
+  end === null || length === null ? [] : [{ from: end - length, to: end }]
 
 /** @param {Api.Failover} failover */
 const failoverTitle = ({ broker, planned }) => (planned ? `Broker ${broker} handed over` : `Broker ${broker} failed`)

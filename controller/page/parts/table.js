@@ -50,12 +50,18 @@ class DataTable extends HTMLElement {
   #rows = []
   /** @type {Column<unknown>[]} */
   #columns = []
+  /**
+   * Scrolling then only has to describe the rows that come into sight.
+   * @type {Child[]}
+   */
+  #drawn = []
 
   /** @param {{rows: unknown[], columns: Column<unknown>[]}} props */
   set props({ rows, columns }) {
     const column = columns.find(({ name, sort }) => sort && name === chosen('sort'))
     this.#rows = column ? sorted(rows, column, Boolean(chosen('reverse'))) : rows
     this.#columns = columns
+    this.#drawn = []
     this.onscroll = this.#draw
     this.#draw()
   }
@@ -75,44 +81,26 @@ class DataTable extends HTMLElement {
     const count = isLong ? LONG_HEIGHT / ROW_HEIGHT + 2 * SPARE_ROWS : rows.length
     const first = isLong ? Math.min(Math.floor(this.scrollTop / ROW_HEIGHT) - SPARE_ROWS, rows.length - count) : 0
     const [start, end] = [Math.max(0, first), Math.max(0, first) + count]
-    const spacer = (/** @type {number} */ skipped) =>
-      isLong && h('tr', { 'aria-hidden': 'true', style: { height: `${skipped * ROW_HEIGHT}px` } })
-    const focused = document.activeElement
-    const focusedRow = this.contains(focused) && focused?.closest('tbody tr')?.ariaRowIndex
+    const spacer = (/** @type {string} */ key, /** @type {number} */ skipped) =>
+      isLong && h('tr', { key, 'aria-hidden': 'true', style: { height: `${skipped * ROW_HEIGHT}px` } })
+    const row = (/** @type {number} */ index) =>
+      (this.#drawn[index] ??= h(
+        'tr',
+        { key: index, 'aria-rowindex': index + 2 },
+        columns.map(({ cell, kind }) => h('td', { class: kind }, cell(rows[index]))),
+      ))
     this.classList.toggle('long', isLong)
-    patch(
-      this,
+    const head = h(
+      'thead',
       h(
-        'table',
-        { 'aria-rowcount': rows.length + 1 },
-        h(
-          'thead',
-          h(
-            'tr',
-            { 'aria-rowindex': 1 },
-            columns.map(column => this.#header(column)),
-          ),
-        ),
-        h(
-          'tbody',
-          spacer(start),
-          rows.slice(start, end).map((row, index) =>
-            h(
-              'tr',
-              { 'aria-rowindex': start + index + 2 },
-              columns.map(({ cell, kind }) => h('td', { class: kind }, cell(row))),
-            ),
-          ),
-          spacer(rows.length - end),
-        ),
+        'tr',
+        { 'aria-rowindex': 1 },
+        columns.map(column => this.#header(column)),
       ),
     )
-    // Scrolling reuses each element for another row, so the focus has to follow its own row.
-    if (focusedRow && focused?.closest('tr')?.ariaRowIndex !== focusedRow) {
-      const control = this.querySelector(`[aria-rowindex="${focusedRow}"] :is(a, button)`)
-      const target = control instanceof HTMLElement ? control : this
-      target.focus({ preventScroll: true })
-    }
+    const shown = Array.from({ length: count }, (_, index) => row(start + index))
+    const body = h('tbody', spacer('above', start), shown, spacer('below', rows.length - end))
+    patch(this, h('table', { 'aria-rowcount': rows.length + 1 }, head, body))
   }
 }
 

@@ -7,7 +7,7 @@ import { watch } from '../lib/screen.js'
 import { brokerLink, largest, meter, partitionLink } from '../parts/cells.js'
 import { action } from '../parts/dialog.js'
 import { selectField } from '../parts/fields.js'
-import { badge, card, empty, heading, loaded, notice, prose, tiles } from '../parts/panel.js'
+import { badge, card, empty, gaps, heading, loaded, notice, prose, tiles } from '../parts/panel.js'
 import { table } from '../parts/table.js'
 
 /** @type {Record<string, string>} */
@@ -107,7 +107,7 @@ export default function balancer() {
         ['A broker is lost after', duration(data.replace_after_ms)],
         ['Throttle', bytes(data.throttle), '/s'],
       ]),
-      card('Moves', data.moves.length ? moveTable(data.moves) : empty('Nothing is moving')),
+      card('Moves', data.moves.length ? moveTable(data.moves) : empty('Nothing is moving'), gaps(data)),
       card('Brokers', brokerTable(data.brokers)),
     ]
   }

@@ -7,7 +7,7 @@ import { EventLog, timeOf } from '../lib/event-log.js'
 import { HOUR, counted, moment } from '../lib/format.js'
 import { brokerLanes, controllerLane, groupLanes, isWithin, partitionLanes } from '../lib/lanes.js'
 import { choose, chosen, chosenNumber } from '../lib/route.js'
-import { screen, watch } from '../lib/screen.js'
+import { remembered, screen, watch } from '../lib/screen.js'
 import { action } from '../parts/dialog.js'
 import { eventsCard } from '../parts/event-list.js'
 import { field, valueOf } from '../parts/fields.js'
@@ -22,6 +22,8 @@ import { chosenRange, noteClusterStart, rangeControls, rangeLink, zoomable } fro
 
 const [FEWEST_LANES, MOST_LANES] = [8, 128]
 const INCIDENTS = 100
+/** Without new events, the list changes only by old ones leaving the range. */
+const EVENTS_REDRAW_MS = 10_000
 const RATE_POINTS = 300
 
 /** @returns {import('../parts/dialog.js').Change} */
@@ -79,6 +81,7 @@ export default function history() {
   const failovers = watch(() => get('/failovers', filter()), schedule)
   /** @type {Source<Api.List<Api.UncleanElection>>} */
   const elections = watch(() => get('/unclean-elections', filter()), schedule)
+  const drawEvents = remembered(() => eventsCard(eventLog.events, chosenRange()))
   screen.permalink = () => rangeLink(chosenRange().from, chosenRange().to)
 
   /** @param {EventLog} log @param {Api.Matrix} partitions */
@@ -174,7 +177,7 @@ export default function history() {
           ),
         ),
       ),
-      eventsCard(events.events, range),
+      drawEvents(eventLog.events.length, Math.floor(range.to / EVENTS_REDRAW_MS)),
     ]
   }
 }

@@ -1,11 +1,11 @@
 // `#/`: health, nodes, throughput, partitions and the groups that lag most.
 
-import { drawMatrix } from '../drawings/matrix.js'
+import { matrixDrawing } from '../drawings/matrix.js'
 import { get } from '../lib/api.js'
 import { h } from '../lib/dom.js'
 import { UNKNOWN, bytes, compact, counted, number } from '../lib/format.js'
 import { chosen, linkWith } from '../lib/route.js'
-import { watch } from '../lib/screen.js'
+import { remembered, watch } from '../lib/screen.js'
 import { groupColumns } from '../parts/cells.js'
 import { search, searched, toggle } from '../parts/fields.js'
 import { exportButton, figure } from '../parts/figure.js'
@@ -30,44 +30,40 @@ const STATES = {
 const trouble = ({ leaders, isr, replicas }) =>
   leaders.includes(null) ? 2 : Number(isr.some((inSync, index) => inSync.length < replicas[index].length))
 
+/** @param {Api.Matrix} matrix */
+function matrixBody(matrix) {
+  const isFiltered = Boolean(chosen('state') || chosen('q'))
+  const topics = searched(matrix.topics, ({ name }) => name)
+    .filter(topic => !topic.internal || isFiltered || chosen('internal') || trouble(topic) === 2)
+    .map(topic => ({ topic, rank: trouble(topic) }))
+    .sort((a, b) => b.rank - a.rank)
+    .map(({ topic }) => topic)
+  const states = Object.entries(STATES).filter(([state]) => matrix.counts[state] || state === chosen('state'))
+  const none = isFiltered
+    ? empty('No partition matches')
+    : empty('No topics to show', h('a', { href: '#/topics' }, 'Create a topic'))
+  return [
+    states.length > 0 &&
+      h(
+        'div.body',
+        tabs(
+          'Partition state',
+          [['', 'All'], ...states].map(([state, name]) => [
+            `${name} ${number(matrix.counts[state || 'total'])}`,
+            linkWith({ state }),
+            state === chosen('state'),
+          ]),
+        ),
+      ),
+    topics.length ? h('div.body', figure('matrix', matrixDrawing({ ...matrix, topics }), 'tall')) : none,
+    gaps(matrix),
+  ]
+}
+
 /** @param {Source<Api.Matrix>} source */
 function matrixCard(source) {
   const actions = source.data && [toggle('Internal topics', 'internal'), search('Find a topic'), exportButton('matrix')]
-  return card(
-    { title: 'Partitions', actions },
-    loaded(source, matrix => {
-      const isFiltered = Boolean(chosen('state') || chosen('q'))
-      const topics = searched(matrix.topics, ({ name }) => name)
-        .filter(topic => !topic.internal || isFiltered || chosen('internal') || trouble(topic) === 2)
-        .map(topic => ({ topic, rank: trouble(topic) }))
-        .sort((a, b) => b.rank - a.rank)
-        .map(({ topic }) => topic)
-      const states = Object.entries(STATES).filter(([state]) => matrix.counts[state] || state === chosen('state'))
-      return [
-        states.length > 0 &&
-          h(
-            'div.body',
-            tabs(
-              'Partition state',
-              [['', 'All'], ...states].map(([state, name]) => [
-                `${name} ${number(matrix.counts[state || 'total'])}`,
-                linkWith({ state }),
-                state === chosen('state'),
-              ]),
-            ),
-          ),
-        topics.length
-          ? h(
-              'div.body',
-              figure('matrix', (width, sight) => drawMatrix({ ...matrix, topics }, width, sight), 'tall'),
-            )
-          : isFiltered
-            ? empty('No partition matches')
-            : empty('No topics to show', h('a', { href: '#/topics' }, 'Create a topic')),
-        gaps(matrix),
-      ]
-    }),
-  )
+  return card({ title: 'Partitions', actions }, loaded(source, matrixBody))
 }
 
 /** @param {Source<Api.List<Api.Group>>} source */
@@ -94,6 +90,7 @@ export default function now() {
   const throughput = watchThroughput()
   /** @type {Source<Api.List<Api.Group>>} */
   const lag = watch(() => get('/lag', { limit: LAGGING_GROUPS }), { everyMs: 10_000, onEvents: false })
+  const drawMatrix = remembered(() => matrixCard(matrix))
 
   return () => {
     const brokers = nodes.brokers.data?.items
@@ -124,7 +121,7 @@ export default function now() {
           nodes.draw(),
         ),
       ),
-      matrixCard(matrix),
+      drawMatrix(matrix.data, matrix.problem),
       lagCard(lag),
     ]
   }

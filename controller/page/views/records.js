@@ -30,7 +30,7 @@ function searchField(by) {
 /** @param {string} name */
 export default function records(name) {
   const route = path`/topics/${name}/records`
-  /** @type {import('../lib/source.js').Source<Api.List<Api.LogRecord> & {scanned_records: number}>} */
+  /** @type {import('../lib/source.js').Source<Api.Records>} */
   const page = watch(() => get(route, query()), {
     everyMs: Infinity,
     onEvents: false,
@@ -83,9 +83,11 @@ export default function records(name) {
     card(
       'Records',
       form(),
-      loaded(page, ({ items, next_page_token, scanned_records, missing_partitions = [] }) => [
+      loaded(page, ({ items, next_page_token, scanned_records, skipped_batches, missing_partitions = [] }) => [
         missing_partitions.length > 0 &&
           notice('warn', `These partitions could not be read: ${missing_partitions.join(', ')}.`),
+        skipped_batches > 0 &&
+          notice('warn', `Batches left out because they are damaged or too large: ${skipped_batches}.`),
         items.length
           ? recordList(items)
           : empty(
