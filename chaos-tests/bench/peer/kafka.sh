@@ -61,6 +61,9 @@ controller.quorum.bootstrap.servers=$quorum
 log.dirs=$(home "$1")/data
 default.replication.factor=$replicas
 min.insync.replicas=$in_sync
+offsets.topic.replication.factor=$replicas
+transaction.state.log.replication.factor=$replicas
+transaction.state.log.min.isr=$in_sync
 group.initial.rebalance.delay.ms=0
 TXT
     tr ' ' '\n' <<<"${SET:-}"

@@ -4,6 +4,7 @@
 mod client;
 mod cluster;
 mod compaction;
+mod dev;
 mod failover;
 mod groups;
 mod limits;
@@ -35,6 +36,8 @@ enum Command {
     Metadata(metadata::Arguments),
     /// How long writes stop when a whole node dies or a broker freezes.
     Node(node::Arguments),
+    /// How soon `kuorum dev` is usable, and what it takes when idle.
+    Dev(dev::Arguments),
     /// The speed and memory of compaction.
     Compaction(compaction::Arguments),
     /// The cost of consumer groups.
@@ -63,6 +66,7 @@ fn main() -> Result<ExitCode> {
         Command::Partitions(arguments) => partitions::run(&arguments),
         Command::Metadata(arguments) => metadata::run(&arguments),
         Command::Node(arguments) => node::run(&arguments),
+        Command::Dev(arguments) => dev::run(&arguments),
         Command::Compaction(arguments) => compaction::run(&arguments),
         Command::Groups(arguments) => groups::run(&arguments),
         Command::Transactions(arguments) => transactions::run(&arguments),

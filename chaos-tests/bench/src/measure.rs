@@ -100,6 +100,20 @@ impl Peer {
         Ok(peer)
     }
 
+    /// Starts a single node instead, with the verb `single`.
+    ///
+    /// # Errors
+    /// With the program's own words.
+    pub fn begin_single(program: &Path, folder: &Path, port: u16) -> Result<Self> {
+        let peer = Self {
+            program: program.to_owned(),
+            folder: folder.to_owned(),
+            bootstrap: format!("127.0.0.1:{port}"),
+        };
+        peer.run("single", &port.to_string())?;
+        Ok(peer)
+    }
+
     /// Its processes.
     ///
     /// # Errors
