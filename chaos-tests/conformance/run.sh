@@ -10,6 +10,7 @@
 # `CLIENT:LOGIN` runs a story on a secure cluster, with one of the logins of security/setup.py. `logins` and
 # `security-tools` try every login, and wrong ones; the latter also manages users, ACLs and quotas.
 # What kills a broker, adds one or changes settings is done to a cluster of this script's own only.
+# DEV=1 uses `kuorum dev`, without the stories that need several brokers or the secure cluster.
 set -uo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -33,6 +34,17 @@ export CLUSTER_DIR="$work/cluster" PORT_BASE=${CONFORMANCE_PORT_BASE:-19092} BIN
 BIN_DIR=$(realpath -m "${BIN_DIR:-${CARGO_TARGET_DIR:-$root/target}/release}")
 cluster() { "$root/deploy/cluster.sh" "$@"; }
 
+if [ -n "${DEV:-}" ]; then
+    export RF=1 DATA_DIRS="$work/dev"
+    rm -rf "$DATA_DIRS"
+    exec 3< <(exec "$BIN_DIR/kuorum" dev --port "$PORT_BASE" --data "$DATA_DIRS" 2>"$work/dev.log")
+    dev=$!
+    trap 'kill "$dev" 2>/dev/null; cat <&3; rm -rf "$work/dev"' EXIT
+    if ! { IFS='=' read -rt 60 _ KUORUM_BOOTSTRAP && IFS='=' read -rt 60 _ KUORUM_ADMIN; } <&3; then
+        cat "$work/dev.log" >&2
+        exit 1
+    fi
+fi
 if [ -n "${KUORUM_BOOTSTRAP:-}" ]; then
     running=given
     clients=$(tr ' ' '\n' <<<"$clients" | grep -vE ':|^(truncation|compaction|admin-api|mirror)$')

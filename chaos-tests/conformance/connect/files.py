@@ -17,6 +17,7 @@ PORT = int(os.environ["CONNECT_PORT"])
 JARS = os.environ["JARS"]
 WORK = pathlib.Path(os.environ["WORK"])
 NAME = os.environ.get("NAME", f"files-{int(time.time())}")
+RF = int(os.environ.get("RF", "3"))
 # The worker and each kind of client that it creates have their own security settings.
 LOGIN = pathlib.Path(os.environ.get("CLIENT_PROPERTIES", os.devnull)).read_text().splitlines()
 SECURITY = "\n".join(prefix + line for prefix in ("", "producer.", "consumer.", "admin.") for line in LOGIN)
@@ -58,6 +59,9 @@ config.storage.topic={NAME}-configs
 offset.storage.topic={NAME}-offsets
 status.storage.topic={NAME}-status
 offset.storage.partitions=3
+config.storage.replication.factor={RF}
+offset.storage.replication.factor={RF}
+status.storage.replication.factor={RF}
 offset.flush.interval.ms=1000
 scheduled.rebalance.max.delay.ms=1000
 exactly.once.source.support=enabled
