@@ -34,11 +34,15 @@ pub struct FormatOptions {
     pub no_initial_controllers: bool,
     /// A user that the new cluster starts with: 'SCRAM-SHA-512=[name=NAME,password=PASSWORD]'.
     /// Repeatable. Give every controller the same users, because any of them may found the quorum.
-    #[arg(long, short = 'S', value_name = "CREDENTIAL", value_parser = |text: &str| Ok::<_, Infallible>(Secret::<String>::from(text)))]
+    #[arg(long, short = 'S', value_name = "CREDENTIAL", value_parser = secret)]
     pub add_scram: Vec<Secret>,
     /// A file with one --add-scram value per line, which keeps them out of the process list.
     #[arg(long, value_name = "FILE")]
     pub add_scram_file: Option<PathBuf>,
+}
+
+fn secret(text: &str) -> Result<Secret, Infallible> {
+    Ok(text.into())
 }
 
 impl FormatOptions {

@@ -107,7 +107,8 @@ impl Settings {
             draft.origins.remove(key.trim());
         }
         draft.resolve_references()?;
-        let is_unconfigured = [ROLES, VOTERS, BOOTSTRAP_SERVERS]
+        // An empty or truncated file must not start a cluster of its own.
+        let is_unconfigured = sources.file.is_none() && [ROLES, VOTERS, BOOTSTRAP_SERVERS]
             .iter()
             .all(|key| draft.get(key).is_none());
         let roles = draft.take_roles(is_unconfigured)?;
@@ -215,7 +216,7 @@ impl Draft {
             match role {
                 "broker" => roles.broker = true,
                 "controller" => roles.controller = true,
-                _ => bail!("{ROLES}: `{role}` is neither broker nor controller"),
+                _ => bail!("{ROLES}: `{role}` is neither broker nor controller; write them without quotes"),
             }
         }
         ensure!(

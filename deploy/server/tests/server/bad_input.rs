@@ -44,6 +44,15 @@ fn bad_variables_format_nothing() {
 }
 
 #[test]
+fn an_empty_file_starts_no_cluster() {
+    let sandbox = Sandbox::new();
+    let file = sandbox.path("server.properties");
+    std::fs::write(&file, "").unwrap();
+    let output = Process::spawn(sandbox.command("", "").arg("settings").arg(file)).exits_with(1);
+    assert!(output.contains("missing key process.roles"), "{output}");
+}
+
+#[test]
 fn a_taken_port_formats_nothing() {
     let sandbox = Sandbox::new();
     for (port, key) in [
