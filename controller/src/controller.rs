@@ -229,7 +229,12 @@ impl Controller {
         });
         supervisor.spawn_until_shutdown(
             "ticker",
-            ticker::run(active.clone(), clock.clone(), rebalance),
+            ticker::run(
+                active.clone(),
+                clock.clone(),
+                config.quorum_heartbeat_interval,
+                rebalance,
+            ),
         );
         supervisor.spawn_until_shutdown("broker probe", probe::run(active.clone(), clock.clone()));
         supervisor.spawn_until_shutdown(

@@ -10,8 +10,10 @@ use crate::active::Active;
 use crate::broker_client::BrokerClient;
 use crate::quorum::Quorum;
 
-/// The tick interval, which bounds the delay in handling an expired session.
-const INTERVAL: Duration = Duration::from_millis(25);
+/// The bounds of the tick interval, which is the longest delay in handling an expired session. The
+/// upper one is below the gap that counts as a stall.
+const MIN_INTERVAL: Duration = Duration::from_millis(25);
+const MAX_INTERVAL: Duration = Duration::from_millis(200);
 /// Delay between batches of preferred leader elections, when one batch is not enough.
 const NEXT_BATCH: Duration = Duration::from_secs(1);
 /// How often the active controller polls brokers for partition offsets.
@@ -27,12 +29,21 @@ pub struct Rebalancing {
 }
 
 /// Runs the tick loop until dropped. `rebalance` is `None` if automatic elections are disabled.
-pub async fn run(active: Active, clock: Clock, rebalance: Option<Rebalancing>) {
+///
+/// There are four ticks per `heartbeat` of the quorum, so that a controller that is configured to
+/// notice failures slowly also wakes up rarely.
+pub async fn run(
+    active: Active,
+    clock: Clock,
+    heartbeat: Duration,
+    rebalance: Option<Rebalancing>,
+) {
+    let tick = (heartbeat / 4).clamp(MIN_INTERVAL, MAX_INTERVAL);
     let mut epoch = active.epoch();
     let mut due = rebalance.map(|it| clock.now().monotonic + it.interval);
     let mut returns = None;
     loop {
-        clock.sleep(INTERVAL).await;
+        clock.sleep(tick).await;
         active.tick();
         let Some(Rebalancing {
             interval,

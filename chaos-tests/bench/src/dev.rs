@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use kuorum_chaos_tests::cluster::resident_bytes;
-use kuorum_client::{ConsumerConfig, GroupConsumer, ProducerConfig, ProducerRecord, TransactionalProducer};
+use kuorum_client::{
+    ConsumerConfig, GroupConsumer, ProducerConfig, ProducerRecord, TransactionalProducer,
+};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::measure::{Peer, Table, processor_time};
@@ -64,14 +66,30 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     };
     let mut table = Table::default();
     let mut row = |what: &str, unit: &str, limit: f64, get: fn(&Figures) -> f64| {
-        let beside = theirs.as_ref().map(|it| format!("; Kafka: {:.2} {unit}", get(it)));
+        let beside = theirs
+            .as_ref()
+            .map(|it| format!("; Kafka: {:.2} {unit}", get(it)));
         let target = format!("at most {limit} {unit}{}", beside.unwrap_or_default());
-        table.row(what, &format!("{:.2} {unit}", get(&ours)), &target, get(&ours) <= limit);
+        table.row(
+            what,
+            &format!("{:.2} {unit}", get(&ours)),
+            &target,
+            get(&ours) <= limit,
+        );
     };
     row("kuorum dev: ready, median", "s", 0.3, |it| it.ready_seconds);
-    row("kuorum dev: a first transaction read through a group, median", "s", 1.5, |it| it.transaction_seconds);
-    row("kuorum dev: resident memory when idle", "MB", 40.0, |it| it.idle_megabytes);
-    row("kuorum dev: share of a core when idle", "%", 0.5, |it| it.idle_percent);
+    row(
+        "kuorum dev: a first transaction read through a group, median",
+        "s",
+        1.5,
+        |it| it.transaction_seconds,
+    );
+    row("kuorum dev: resident memory when idle", "MB", 40.0, |it| {
+        it.idle_megabytes
+    });
+    row("kuorum dev: share of a core when idle", "%", 0.5, |it| {
+        it.idle_percent
+    });
     Ok(table.verdict("bench-dev"))
 }
 
@@ -80,11 +98,17 @@ async fn measure_dev(arguments: &Arguments) -> Result<Figures> {
     let (mut ready, mut transaction, mut idle) = (Vec::new(), Vec::new(), (0.0, 0.0));
     for round in 0..arguments.rounds {
         let began = Instant::now();
-        let child = Command::new(&program).args(["dev", "--port", "0"]).stdout(Stdio::piped()).spawn();
+        let child = Command::new(&program)
+            .args(["dev", "--port", "0"])
+            .stdout(Stdio::piped())
+            .spawn();
         let mut dev = Dev(child.with_context(|| format!("cannot run {}", program.display()))?);
         let mut line = String::new();
         BufReader::new(dev.0.stdout.take().context("stdout is piped")?).read_line(&mut line)?;
-        let bootstrap = line.trim().strip_prefix("KUORUM_BOOTSTRAP=").context("kuorum dev did not start")?;
+        let bootstrap = line
+            .trim()
+            .strip_prefix("KUORUM_BOOTSTRAP=")
+            .context("kuorum dev did not start")?;
         ready.push(began.elapsed().as_secs_f64());
         first_transaction(bootstrap).await?;
         transaction.push(began.elapsed().as_secs_f64());
@@ -126,7 +150,11 @@ async fn first_transaction(bootstrap: &str) -> Result<()> {
     let config = ProducerConfig::new(bootstrap)?.with("transactional.id", "first")?;
     let mut producer = TransactionalProducer::new(config).await?;
     let transaction = producer.begin().await?;
-    drop(transaction.send(ProducerRecord::new("payments", "50000")).await?);
+    drop(
+        transaction
+            .send(ProducerRecord::new("payments", "50000"))
+            .await?,
+    );
     transaction.commit().await?;
     let mut consumer = GroupConsumer::new(ConsumerConfig::new(bootstrap)?.with_all([
         ("group.id", "billing"),
@@ -136,7 +164,10 @@ async fn first_transaction(bootstrap: &str) -> Result<()> {
     consumer.subscribe(["payments"])?;
     let deadline = Instant::now() + TIMEOUT;
     while consumer.poll(Duration::from_secs(1)).await?.is_empty() {
-        ensure!(Instant::now() < deadline, "the committed record was not read");
+        ensure!(
+            Instant::now() < deadline,
+            "the committed record was not read"
+        );
     }
     Ok(consumer.close(TIMEOUT).await?)
 }

@@ -72,6 +72,11 @@ impl DevNode {
             // The first group and the first transaction would wait for 50 logs each.
             "offsets.topic.num.partitions=1".to_owned(),
             "transaction.state.log.num.partitions=1".to_owned(),
+            // No other node could take over, so fast timers would only cost CPU time.
+            "broker.heartbeat.interval.ms=2000".to_owned(),
+            "quorum.heartbeat.interval.ms=1000".to_owned(),
+            "quorum.election.timeout.min.ms=2500".to_owned(),
+            "quorum.election.timeout.max.ms=5000".to_owned(),
         ];
         settings.extend(ONE_REPLICA.map(|key| format!("{key}=1")));
         settings.extend_from_slice(overrides);

@@ -168,7 +168,8 @@ fn run(settings: Settings, dev: Option<&DevNode>) -> Result<()> {
     let signals = runtime.block_on(async { StopSignals::listen() });
     let mut signals = signals.context("cannot listen for signals")?;
     let node = Node::start(settings, loggers)?;
-    if let Some(runtime) = node.broker_runtime() {
+    // This thread guards against a hung disk. A development node saves its frequent wake-ups.
+    if let Some(runtime) = node.broker_runtime().filter(|_| dev.is_none()) {
         disk_threads::keep_driver_polled(runtime.clone())
             .context("cannot start a thread that watches the runtime")?;
     }

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use axum::Router;
 use kuorum_controller::active::Active;
-use kuorum_controller::quorum::{ControllerId, Identity, Next, Published, Quorum, Threads};
+use kuorum_controller::quorum::{
+    ControllerId, Identity, Next, Published, Quorum, QuorumConfig, Threads,
+};
 use kuorum_controller::rpc::{self, Rpc};
 use kuorum_controller::ticker;
 use kuorum_metadata::control::heartbeats::Timings;
@@ -111,7 +113,8 @@ async fn start(
     tokio::spawn(active.clone().run());
     let (founder, voters) = (quorum.clone(), voters());
     tokio::spawn(async move { founder.bootstrap(voters).await });
-    tokio::spawn(ticker::run(active.clone(), clock.clone(), None));
+    let heartbeat = QuorumConfig::default().heartbeat_interval;
+    tokio::spawn(ticker::run(active.clone(), clock.clone(), heartbeat, None));
     tokio::spawn(watch_log(
         Arc::clone(cluster),
         id,

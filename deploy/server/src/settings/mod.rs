@@ -108,9 +108,10 @@ impl Settings {
         }
         draft.resolve_references()?;
         // An empty or truncated file must not start a cluster of its own.
-        let is_unconfigured = sources.file.is_none() && [ROLES, VOTERS, BOOTSTRAP_SERVERS]
-            .iter()
-            .all(|key| draft.get(key).is_none());
+        let is_unconfigured = sources.file.is_none()
+            && [ROLES, VOTERS, BOOTSTRAP_SERVERS]
+                .iter()
+                .all(|key| draft.get(key).is_none());
         let roles = draft.take_roles(is_unconfigured)?;
         kafka::translate(&mut draft)?;
         if is_unconfigured {
@@ -216,7 +217,9 @@ impl Draft {
             match role {
                 "broker" => roles.broker = true,
                 "controller" => roles.controller = true,
-                _ => bail!("{ROLES}: `{role}` is neither broker nor controller; write them without quotes"),
+                _ => bail!(
+                    "{ROLES}: `{role}` is neither broker nor controller; write them without quotes"
+                ),
             }
         }
         ensure!(
