@@ -51,7 +51,7 @@ impl Status {
 
 fn lacks_a_controller(health: &Health) -> bool {
     let mut reasons = health.reasons.iter();
-    reasons.any(|reason| reason.code == "NO_ACTIVE_CONTROLLER")
+    reasons.any(|reason| matches!(&*reason.code, "NO_ACTIVE_CONTROLLER" | "NOT_A_VOTER"))
 }
 
 /// Joins the items in `shown` with commas. If the total `count` is larger, appends `and N more`.

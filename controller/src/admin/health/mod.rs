@@ -61,6 +61,17 @@ pub(super) async fn get(
         silent.map(voters::Checked::name).collect(),
     ));
     reasons.extend(voters::reasons(&admin, &voters));
+    // A controller outside the quorum has no metadata or stale metadata, so it reports only that.
+    let is_excluded = reasons.iter().any(|it| it.code == "NOT_A_VOTER");
+    if is_excluded || voters.is_empty() {
+        reasons.retain(|it| !is_excluded || it.code == "NOT_A_VOTER");
+        return Json(Health {
+            healthy: false,
+            reasons,
+            notes: Vec::new(),
+            filtered: false,
+        });
+    }
     reasons.extend(orphaned);
     reasons.extend(metadata_reasons(&image));
     reasons.extend(damaged_logs(&image, admin.broker_client.damaged(&image)));
