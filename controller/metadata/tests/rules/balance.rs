@@ -833,16 +833,16 @@ fn nothing_moves_back_and_forth_when_racks_and_disks_disagree() {
     cluster.topic("a", "1,2 1,3", 10, 200);
     cluster.other_files.insert(1, 4_100);
     cluster.settle();
-    let moved = cluster
-        .started
-        .iter()
-        .filter(|it| !it.split(' ').nth(1).unwrap().contains('1'));
-    assert_eq!(
-        (moved.count(), cluster.percent_full(1)),
-        (6, 69),
-        "{:?}",
-        cluster.started
-    );
+    let mut moved_off = BTreeSet::new();
+    for started in &cluster.started {
+        let (partition, target) = started.split_once(' ').unwrap();
+        if target.contains('1') {
+            assert!(!moved_off.contains(partition), "{:?}", cluster.started);
+        } else {
+            moved_off.insert(partition);
+        }
+    }
+    assert_eq!((moved_off.len(), cluster.percent_full(1)), (6, 69));
     // Once there is room again, the partitions return to two racks.
     cluster.other_files.clear();
     cluster.settle();

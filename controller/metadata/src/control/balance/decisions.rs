@@ -20,7 +20,7 @@ const MAX_NAMED: usize = 5;
 ///
 /// Planning does not hold up other decisions, so the image may have changed since. Moves of
 /// partitions that have changed are left to the next plan, and so is everything if brokers or
-/// settings have changed.
+/// settings have changed. Nothing is done during a recovery, when the image may be out of date.
 pub fn start(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -28,7 +28,8 @@ pub fn start(
     plan: &Plan,
     now: Now,
 ) -> Decision<usize> {
-    if image.brokers != planned.brokers || Settings::of(image) != Settings::of(planned) {
+    let is_stale = image.brokers != planned.brokers || Settings::of(image) != Settings::of(planned);
+    if is_stale || image.recovery().is_some() {
         return Decision::unchanged(0);
     }
     let begin = |wanted: &super::Move| {
