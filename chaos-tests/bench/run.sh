@@ -34,6 +34,7 @@ CLUSTER_DIR="$work/partitions" "$target/release/bench" partitions || missed=1
 CLUSTER_DIR="$work/metadata" "$target/release/bench" metadata || missed=1
 CLUSTER_DIR="$work/node" "$target/release/bench" node || missed=1
 "$target/release/bench" dev --folder "$work/dev" || missed=1
+"$target/release/bench" balancer || missed=1
 CLUSTER_DIR="$work/compaction" "$target/release/bench" compaction || missed=1
 CLUSTER_DIR="$work/groups" "$target/release/bench" groups || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench" transactions || missed=1

@@ -1,6 +1,7 @@
 //! `bench`: the benchmarks behind `make bench`. `run.sh` runs them in order.
 #![allow(clippy::print_stdout, reason = "the figures are this program's output")]
 
+mod balancer;
 mod client;
 mod cluster;
 mod compaction;
@@ -38,6 +39,8 @@ enum Command {
     Node(node::Arguments),
     /// How soon `kuorum dev` is usable, and what it takes when idle.
     Dev(dev::Arguments),
+    /// How long the balancer takes to plan for a large cluster.
+    Balancer,
     /// The speed and memory of compaction.
     Compaction(compaction::Arguments),
     /// The cost of consumer groups.
@@ -67,6 +70,7 @@ fn main() -> Result<ExitCode> {
         Command::Metadata(arguments) => metadata::run(&arguments),
         Command::Node(arguments) => node::run(&arguments),
         Command::Dev(arguments) => dev::run(&arguments),
+        Command::Balancer => Ok(balancer::run()),
         Command::Compaction(arguments) => compaction::run(&arguments),
         Command::Groups(arguments) => groups::run(&arguments),
         Command::Transactions(arguments) => transactions::run(&arguments),
