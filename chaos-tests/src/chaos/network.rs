@@ -1,4 +1,4 @@
-//! Three hosts on one machine: network namespaces on a bridge, with this process as the clients'
+//! Several hosts on one machine: network namespaces on a bridge, with this process as the clients'
 //! host.
 //!
 //! A link is cut by giving it an unused hardware address, which drops packets silently in one
@@ -13,7 +13,10 @@ const NOBODY: &str = "02:00:00:00:00:99";
 /// The host of the clients.
 pub const CLIENTS: &str = "10.77.0.254";
 
-/// The hosts 1 to 3.
+/// One for each node, and one for a broker that a scenario may add.
+const HOSTS: i32 = 4;
+
+/// The hosts, numbered from 1.
 #[derive(Debug)]
 pub struct Network {
     prefix: String,
@@ -31,7 +34,7 @@ impl Network {
         ip(&format!("link add {BRIDGE} type bridge"))?;
         ip(&format!("addr add {CLIENTS}/24 dev {BRIDGE}"))?;
         ip(&format!("link set {BRIDGE} up"))?;
-        for id in 1..=3 {
+        for id in 1..=HOSTS {
             let (name, address) = (network.namespace(id), address(id));
             ip(&format!("netns add {name}"))?;
             ip(&format!(
@@ -48,7 +51,7 @@ impl Network {
     /// What `deploy/cluster.sh` is told of the hosts.
     #[must_use]
     pub fn hosts(&self) -> String {
-        let words: Vec<String> = (1..=3)
+        let words: Vec<String> = (1..=HOSTS)
             .map(|id| format!("{}={}", address(id), self.namespace(id)))
             .collect();
         words.join(" ")
@@ -82,7 +85,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        for id in 1..=3 {
+        for id in 1..=HOSTS {
             let name = self.namespace(id);
             // What is not there any more need not be deleted.
             drop(ip(&format!("link del kuorum-v{id}")));

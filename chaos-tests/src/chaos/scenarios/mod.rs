@@ -15,6 +15,7 @@ use super::lab::Lab;
 mod controllers;
 mod disks;
 mod groups;
+mod healing;
 mod leaders;
 mod power_cut;
 mod racks;
@@ -96,6 +97,7 @@ pub const ALL: &[Scenario] = &[
     controllers::REPLACE_EACH,
     leaders::BACK_TO_BACK,
     racks::NEAREST_REPLICA,
+    healing::SELF_HEALING,
     unclean::THE_CRISIS,
     unclean::BOTH_SETTINGS,
     unclean::THREE_UNCLEAN_ELECTIONS,

@@ -1,0 +1,137 @@
+//! The balancer gives a new broker its share, waits out restarts and outages, and replaces a broker
+//! that is gone for good.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use kuorum_admin_api::{Balancer, BrokerState};
+
+use super::{Lab, Mutation, NOTHING, Needs, Scenario};
+use crate::chaos::lab::SETTLE;
+use crate::cluster::Process;
+use crate::workload::Stream;
+
+const TOPIC: &str = "bank-transfers";
+const RATE: u64 = 500;
+/// The scenario's `balancer.replace.after.ms`.
+const DELAY: Duration = Duration::from_secs(15);
+
+pub(super) const SELF_HEALING: Scenario = Scenario {
+    name: "self-healing",
+    story: "A fourth broker joins and gets its share. All four are restarted in turn, two are cut \
+            off for longer than the balancer waits, and then one dies for good.",
+    guards: "only the replicas of a broker that stays out are replaced, and none while half are out",
+    without: "replicas move during the restarts, or while half of the brokers are cut off",
+    fails_without: &[Mutation::BalancerDoesNotWait, Mutation::BalancerIgnoresMassOutage],
+    checkers: &["replicas-identical"],
+    needs: Needs {
+        open_cluster: true,
+        ..NOTHING
+    },
+    smoke: false,
+    set: "balancer.replace.after.ms=15000 broker.session.timeout.ms=3000 \
+          broker.heartbeat.interval.ms=500 replica.lag.time.max.ms=4000",
+    run: |lab| Box::pin(self_healing(lab)),
+};
+
+async fn self_healing(lab: &Lab) -> Result<()> {
+    // With two replicas, the brokers that are left could take over those of two that are cut off.
+    lab.topic("pairs", 8, 2, &[("min.insync.replicas", "1")]).await?;
+    lab.topic(TOPIC, 8, 3, &[("min.insync.replicas", "2")]).await?;
+    let stream = lab.write(Stream::endless("transfers", TOPIC, RATE));
+    lab.flow(&stream, RATE).await?;
+    give_a_share(lab).await?;
+    let moved = moves_started(lab).await?;
+
+    lab.step("the brokers are restarted in turn");
+    for broker in (1..=4).map(Process::Broker) {
+        lab.faults.stop(broker)?;
+        lab.flow(&stream, RATE / 2).await?;
+        lab.faults.start(broker)?;
+        until_in_sync(lab).await?;
+    }
+    ensure!(moves_started(lab).await? == moved, "replicas moved during a rolling restart");
+    stream.stop().await?;
+
+    cut_off_half(lab).await?;
+    ensure!(moves_started(lab).await? == moved, "replicas moved while half of the brokers were cut off");
+
+    let stream = lab.write(Stream {
+        first: 1_000_000_000,
+        ..Stream::endless("more transfers", TOPIC, RATE)
+    });
+    lab.flow(&stream, RATE).await?;
+    lose_a_broker(lab).await?;
+    lab.flow(&stream, RATE).await?;
+    stream.stop().await?;
+
+    let refusal = lab.kuorum(&["brokers", "decommission", "3"]).err();
+    let refusal = refusal.context("one of three brokers was decommissioned")?.to_string();
+    ensure!(refusal.contains("nowhere to go"), "{refusal}");
+    lab.kuorum(&["brokers", "decommission", "4"])?;
+    lab.until("the cluster is healthy", async || Ok(lab.admin.health().await?.healthy)).await?;
+    lab.ensure_no_failed_write()
+}
+
+async fn give_a_share(lab: &Lab) -> Result<()> {
+    let set_mode = |mode: &str| {
+        let entity = ["configs", "--entity-type", "brokers", "--entity-default"];
+        lab.kuorum(&[&entity[..], &["--alter", "--add-config", &format!("balancer.mode={mode}")]].concat())
+    };
+    tokio::task::block_in_place(|| lab.faults.cluster.add_broker(4))?;
+    set_mode("balance")?;
+    lab.until("each of four brokers has ten replicas", async || {
+        let balancer = balancer(lab).await?;
+        let even = balancer.brokers.iter().filter(|broker| broker.replicas == 10);
+        Ok(even.count() == 4 && balancer.moves.is_empty())
+    })
+    .await?;
+    set_mode("heal")?;
+    lab.step("a fourth broker has got its share");
+    Ok(())
+}
+
+async fn cut_off_half(lab: &Lab) -> Result<()> {
+    lab.step("brokers 3 and 4 are cut off");
+    lab.faults.separate(3)?;
+    lab.faults.separate(4)?;
+    lab.until("both are fenced", async || {
+        let brokers = lab.admin.brokers().await?;
+        Ok(brokers.iter().filter(|broker| broker.state == BrokerState::Fenced).count() == 2)
+    })
+    .await?;
+    tokio::time::sleep(DELAY + Duration::from_secs(3)).await;
+    let Balancer { moves, blockers, .. } = balancer(lab).await?;
+    let is_held_back = blockers.iter().any(|blocker| blocker.code == "TOO_MANY_BROKERS_OUT");
+    ensure!(is_held_back, "the balancer is not held back: {moves:?}, {blockers:?}");
+    lab.faults.join(3)?;
+    lab.faults.join(4)?;
+    until_in_sync(lab).await
+}
+
+async fn lose_a_broker(lab: &Lab) -> Result<()> {
+    let died = Instant::now();
+    lab.faults.kill(Process::Broker(4))?;
+    lab.until("broker 4 has no replicas", async || {
+        let brokers = lab.admin.brokers().await?;
+        Ok(brokers.iter().any(|broker| broker.id == 4 && broker.replicas == 0))
+    })
+    .await?;
+    let took = died.elapsed();
+    ensure!(took >= DELAY, "broker 4 was replaced after only {took:?}");
+    lab.step(format!("the cluster has healed {took:.1?} after broker 4 died"));
+    lab.whole().await
+}
+
+async fn until_in_sync(lab: &Lab) -> Result<()> {
+    lab.admin.wait_until_whole("pairs", SETTLE).await?;
+    lab.admin.wait_until_whole(TOPIC, SETTLE).await
+}
+
+async fn balancer(lab: &Lab) -> Result<Balancer> {
+    lab.admin.get("/api/v1/balancer").await
+}
+
+async fn moves_started(lab: &Lab) -> Result<usize> {
+    Ok(lab.admin.events("reassignment_started").await?.len())
+}
