@@ -22,7 +22,7 @@ kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuoru
 kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
 kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
 kuorum-server: kuorum-broker kuorum-controller kuorum-metadata kuorum-security kuorum-storage kuorum-transport
-kuorum-checks: kuorum-protocol kuorum-coordinator kuorum-mutations
+kuorum-checks: kuorum-protocol kuorum-metadata kuorum-coordinator kuorum-mutations
 kuorum-sim: kuorum-checks kuorum-partition kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator
 kuorum-chaos-tests: kuorum-security kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-storage kuorum-coordinator kuorum-mutations
 kuorum-bench: kuorum-metadata kuorum-chaos-tests kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-coordinator

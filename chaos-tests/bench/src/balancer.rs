@@ -33,12 +33,36 @@ struct Case {
 }
 
 const CASES: [Case; 4] = [
-    Case { name: "ten lost", topics: 1_000, racks: [34, 33, 33], lost: 10, has_moves: true },
-    Case { name: "ten new", topics: 1_000, racks: [30, 30, 30], lost: 0, has_moves: true },
-    Case { name: "100,000 topics", topics: PARTITIONS, racks: [30, 30, 30], lost: 0, has_moves: true },
+    Case {
+        name: "ten lost",
+        topics: 1_000,
+        racks: [34, 33, 33],
+        lost: 10,
+        has_moves: true,
+    },
+    Case {
+        name: "ten new",
+        topics: 1_000,
+        racks: [30, 30, 30],
+        lost: 0,
+        has_moves: true,
+    },
+    Case {
+        name: "100,000 topics",
+        topics: PARTITIONS,
+        racks: [30, 30, 30],
+        lost: 0,
+        has_moves: true,
+    },
     // Every broker of the small racks has too many replicas, and none of them may move, so the
     // planner tries them all.
-    Case { name: "uneven racks", topics: 1, racks: [80, 10, 10], lost: 0, has_moves: false },
+    Case {
+        name: "uneven racks",
+        topics: 1,
+        racks: [80, 10, 10],
+        lost: 0,
+        has_moves: false,
+    },
 ];
 
 pub fn run() -> ExitCode {
@@ -46,13 +70,22 @@ pub fn run() -> ExitCode {
     for case in &CASES {
         let image = image(case);
         let (standings, usage) = (standings(&image), usage(&image));
-        let settings = Settings { mode: Mode::Balance, replace_after: DELAY };
+        let settings = Settings {
+            mode: Mode::Balance,
+            replace_after: DELAY,
+        };
         let began = Instant::now();
         let plan = balance::plan(&image, &standings, &usage, settings);
         let took = began.elapsed();
-        let copies = plan.moves.iter().any(|it| it.goal != balance::BalancerGoal::Leaders);
+        let copies = plan
+            .moves
+            .iter()
+            .any(|it| it.goal != balance::BalancerGoal::Leaders);
         table.row(
-            &format!("a plan for 100 brokers and 100,000 partitions, {}", case.name),
+            &format!(
+                "a plan for 100 brokers and 100,000 partitions, {}",
+                case.name
+            ),
             &format!("{} ms, {} moves", took.as_millis(), plan.moves.len()),
             "≤ 1 s",
             took <= LIMIT && copies == case.has_moves,
@@ -92,7 +125,10 @@ fn image(case: &Case) -> MetadataImage {
         let (topic, index) = (number / per_topic, number % per_topic);
         let topic_id = TopicId(Uuid::from_u128(1_000 + topic as u128));
         if index == 0 {
-            records.push(MetadataRecord::Topic { name: format!("topic-{topic}"), topic_id });
+            records.push(MetadataRecord::Topic {
+                name: format!("topic-{topic}"),
+                topic_id,
+            });
         }
         let in_rack = |rack: usize| BrokerId(firsts[rack] + number % case.racks[rack]);
         let mut replicas: Vec<BrokerId> = (0..3).map(in_rack).collect();
@@ -121,12 +157,18 @@ fn usage(image: &MetadataImage) -> Usage {
     for (topic, index, partition) in image.partitions() {
         for broker in &partition.isr {
             let replicas = &mut reports.entry(*broker).or_default().replicas;
-            replicas.entry(topic.id).or_default().push((index, PARTITION_BYTES));
+            replicas
+                .entry(topic.id)
+                .or_default()
+                .push((index, PARTITION_BYTES));
         }
     }
     let mut usage = Usage::default();
     for broker in image.brokers().filter(|broker| !broker.fenced) {
-        let empty = DiskUsage { used_bytes: 0, available_bytes: DISK_BYTES };
+        let empty = DiskUsage {
+            used_bytes: 0,
+            available_bytes: DISK_BYTES,
+        };
         let disk = Some(empty.plus(image.load(broker.id).replicas as u64 * PARTITION_BYTES));
         let report = reports.remove(&broker.id).unwrap_or_default();
         usage.add(image, broker.id, UsageReport { disk, ..report });

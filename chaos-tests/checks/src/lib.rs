@@ -1,6 +1,7 @@
 //! Histories of test runs and the checkers that judge them, shared by the simulations and by the
 //! tests with real processes. A checker sees only the history, never the system that produced it.
 
+pub mod balancer;
 pub mod checkers;
 pub mod history;
 pub mod member;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_checks::balancer::{self, BalancerAudit};
 use kuorum_controller::quorum::ControllerId;
 use kuorum_metadata::{MetadataImage, MetadataRecord};
 use kuorum_protocol::{ControllerEpoch, ProducerId, TopicId};
@@ -46,12 +47,15 @@ kuorum_checks::tally! {
     records: "records acknowledged",
     lost_sight_of: "records with unknown outcome",
     elections: "leader epochs",
+    balanced: "moves of the balancer",
 }
 
 /// Everything that is known of a run.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     log: BTreeMap<i64, Arc<[MetadataRecord]>>,
+    /// When each entry was first applied.
+    applied_at: BTreeMap<i64, Duration>,
     offices: BTreeMap<ControllerEpoch, ControllerId>,
     told: Vec<Answer>,
     pub(crate) tally: Tally,
@@ -69,6 +73,10 @@ impl History {
         match self.log.get(&offset) {
             None => {
                 self.tally.entries += 1;
+                self.tally.balanced +=
+                    records.iter().filter(|it| balancer::is_move(it)).count() as u64;
+                self.applied_at
+                    .insert(offset, turmoil::sim_elapsed().unwrap_or_default());
                 self.log.insert(offset, records);
             }
             Some(known) if *known == records => {}
@@ -113,8 +121,19 @@ impl History {
         image
     }
 
-    /// Compares what was told with the log.
+    fn check_balancer(&self) -> Result<(), String> {
+        let (mut audit, mut image) = (BalancerAudit::default(), MetadataImage::default());
+        for (offset, records) in &self.log {
+            let verdict = audit.entry(&image, records, self.applied_at[offset]);
+            verdict.map_err(|what| format!("{}: {what}", balancer::NAME))?;
+            image.apply_records(*offset, records);
+        }
+        Ok(())
+    }
+
+    /// Compares what was told with the log, and checks the balancer's moves.
     pub(crate) fn check(&self) -> Result<(), String> {
+        self.check_balancer()?;
         let mut topics: BTreeMap<&str, Vec<(i64, TopicId)>> = BTreeMap::new();
         let mut blocks: BTreeMap<ProducerId, Vec<i64>> = BTreeMap::new();
         for (offset, records) in &self.log {

@@ -11,6 +11,8 @@ use rand::{RngExt, SeedableRng};
 pub(crate) const CONTROLLERS: [ControllerId; 3] = [1, 2, 3];
 /// The brokers.
 pub(crate) const BROKERS: [i32; 3] = [1, 2, 3];
+/// The brokers of a run with the balancer. With only three, one that is out would be too many.
+const BALANCED_BROKERS: [i32; 4] = [1, 2, 3, 4];
 /// The clients of the brokers.
 pub(crate) const CLIENTS: [u64; 2] = [1, 2];
 
@@ -96,6 +98,8 @@ pub(crate) struct Plan {
     pub(crate) linger: Duration,
     /// How many requests a producer may have under way on one connection.
     pub(crate) in_flight: u32,
+    /// Whether the balancer runs, in the mode `balance`.
+    pub(crate) has_balancer: bool,
 }
 
 /// One thing that goes wrong, or is mended.
@@ -186,6 +190,7 @@ impl Plan {
             checkpoints,
             linger,
             in_flight: 1 + (seed % 5) as u32,
+            has_balancer: kind == Kind::Brokers && seed % 4 >= 2,
         };
         (plan, random)
     }
@@ -193,6 +198,16 @@ impl Plan {
     /// Whether an operator replaces controllers during the faults.
     pub(crate) fn replaces_controllers(&self) -> bool {
         self.seed.is_multiple_of(2)
+    }
+
+    /// The brokers that run. Faults are aimed at [`BROKERS`] only.
+    pub(crate) fn brokers(&self) -> impl Iterator<Item = i32> + use<> {
+        let brokers: &[i32] = if self.has_balancer {
+            &BALANCED_BROKERS
+        } else {
+            &BROKERS
+        };
+        brokers.iter().copied()
     }
 }
 
@@ -213,6 +228,9 @@ impl fmt::Display for Plan {
         }
         if self.shuffled {
             f.write_str(", turns shuffled")?;
+        }
+        if self.has_balancer {
+            f.write_str(", four brokers and the balancer")?;
         }
         if self.kind == Kind::Brokers {
             write!(

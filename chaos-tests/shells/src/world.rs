@@ -117,7 +117,7 @@ impl Cluster {
             disks.insert(Machine::Controller(id), disk);
         }
         if plan.kind == Kind::Brokers {
-            for id in BROKERS {
+            for id in plan.brokers() {
                 let disk = Disk::new(seed.wrapping_add(10 + id as u64), of_brokers);
                 broker::format(&disk, id).map_err(|error| error.to_string())?;
                 disks.insert(Machine::Broker(id), disk);
@@ -209,7 +209,7 @@ impl Cluster {
         if offices != 1 {
             return Some(format!("{offices} controllers are in office"));
         }
-        for id in BROKERS {
+        for id in self.plan.brokers() {
             let reached = match self.plan.kind {
                 Kind::Controllers => inner.followed.get(&id).map(|followed| followed.0),
                 Kind::Brokers => {
@@ -405,7 +405,7 @@ impl<'a> World<'a> {
                 controller::run(Arc::clone(&cluster), id)
             });
         }
-        for id in BROKERS {
+        for id in plan.brokers() {
             let (kind, cluster) = (plan.kind, Arc::clone(&cluster));
             sim.host(broker_host(id), move || match kind {
                 Kind::Controllers => outsider::run(Arc::clone(&cluster), id).boxed_local(),

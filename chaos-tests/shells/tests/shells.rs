@@ -43,6 +43,32 @@ fn nothing_is_found_in_brokers() {
     assert!(total.elections > 20 * seeds, "{total}");
     assert!(total.crashes > 6 * seeds, "{total}");
     assert!(total.cuts > 2 * seeds, "{total}");
+    assert!(total.balanced > 0, "{total}");
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+fn mutation_of_the_balancer_is_caught() {
+    use kuorum_metadata::mutation::{Mutation, without};
+
+    let options = Options {
+        kind: Kind::Brokers,
+        ..Options::default()
+    };
+    for rule in [
+        Mutation::BalancerDoesNotWait,
+        Mutation::BalancerIgnoresMassOutage,
+    ] {
+        let with_balancer = |seed: &u64| seed % 4 >= 2;
+        let noticed = (1..=40).filter(with_balancer).find_map(|seed| {
+            let violation = without(Some(rule), || run(seed, options)).violation?;
+            violation
+                .starts_with(kuorum_checks::balancer::NAME)
+                .then_some((seed, violation))
+        });
+        let (seed, violation) = noticed.unwrap_or_else(|| panic!("{rule:?}: no seed misses it"));
+        println!("{rule:?}: seed {seed}: {violation}");
+    }
 }
 
 /// A disk that says something is durable before it is: entries that were acknowledged are missed,

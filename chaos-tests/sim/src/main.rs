@@ -69,6 +69,7 @@ fn main() -> ExitCode {
                 ..arguments.options()
             };
             replay("replication", &replication::run(seed, options))
+                && replay("balancer", &replication::run_with_balancer(seed, options))
                 && replay("consumer groups", &groups::run(seed, options))
                 && replay("transactions", &transactions::run(seed, options))
         }
@@ -119,6 +120,7 @@ fn search(arguments: &Arguments) -> bool {
     let (failed, explored) = thread::scope(|scope| {
         let explored = scope.spawn(|| orders::explore(arguments.mishaps));
         let failed = search_world("replication", replication::run, arguments)
+            + search_world("balancer", replication::run_with_balancer, arguments)
             + search_world("consumer groups", groups::run, arguments)
             + search_world("transactions", transactions::run, arguments);
         (failed, explored.join())

@@ -3,6 +3,7 @@
 //! A run has four phases. The cluster starts, suffers faults under load, heals and must converge,
 //! and is then probed and compared record by record.
 
+mod balancer;
 mod broker;
 mod clients;
 mod controller;
@@ -64,17 +65,28 @@ kuorum_checks::tally! {
     deposed: "batches of deposed controllers",
     moves: "reassignments completed",
     taken_back: "reassignments cancelled",
+    balanced: "moves of the balancer",
     set_aside: "truncations salvaged",
 }
 
 /// Runs one seed to its end or to its first violation.
 #[must_use]
 pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
+    run_plan(&Plan::from_seed(seed), options)
+}
+
+/// Like [`run`], on more brokers and with the balancer.
+#[must_use]
+pub fn run_with_balancer(seed: u64, options: Options) -> Outcome<Tally> {
+    run_plan(&Plan::with_balancer(seed), options)
+}
+
+fn run_plan(plan: &Plan, options: Options) -> Outcome<Tally> {
     let trace = Trace::default();
-    let play = || World::new(Plan::from_seed(seed), options, Trace::clone(&trace)).play();
-    let outcome = runner::run(seed, options, play);
+    let play = || World::new(plan.clone(), options, Trace::clone(&trace)).play();
+    let outcome = runner::run(plan.seed, options, play);
     Outcome {
-        plan: Plan::from_seed(seed).to_string(),
+        plan: plan.to_string(),
         trace: trace.take().into(),
         ..outcome
     }
@@ -437,6 +449,7 @@ impl World {
                 self.decided(|controller, _| controller.former_ticks(now));
                 self.look_for_missing(now);
                 self.decided(|controller, _| controller.tick(now));
+                self.run_balancer();
             }
             WorldEvent::FormerLearns => self.controller.former_learns(),
             WorldEvent::ControllerBack => {
@@ -518,6 +531,7 @@ impl World {
                 });
             }
         }
+        self.watch_balancer(before.clone(), end);
         self.watch_moves(before, end);
         self.look();
         result

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use axum::Router;
 use kuorum_controller::active::Active;
+use kuorum_controller::broker_client::BrokerClient;
 use kuorum_controller::quorum::{
     ControllerId, Identity, Next, Published, Quorum, QuorumConfig, Threads,
 };
 use kuorum_controller::rpc::{self, Rpc};
-use kuorum_controller::ticker;
+use kuorum_controller::{balancer, ticker};
 use kuorum_metadata::control::heartbeats::Timings;
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::Dir;
@@ -91,7 +92,7 @@ async fn start(
         quorum.clone(),
         clock.clone(),
         TIMINGS,
-        BTreeMap::new(),
+        settings(cluster),
         Vec::new(),
     );
     let going_down = CancellationToken::new();
@@ -115,6 +116,10 @@ async fn start(
     tokio::spawn(async move { founder.bootstrap(voters).await });
     let heartbeat = QuorumConfig::default().heartbeat_interval;
     tokio::spawn(ticker::run(active.clone(), clock.clone(), heartbeat, None));
+    if cluster.plan.has_balancer {
+        let brokers = BrokerClient::new(Client::with_transport(Roads::default()), clock.clone());
+        tokio::spawn(balancer::run(active.clone(), brokers, clock.clone()));
+    }
     tokio::spawn(watch_log(
         Arc::clone(cluster),
         id,
@@ -134,6 +139,19 @@ async fn start(
 
 pub(crate) fn directory_id(id: ControllerId, generation: u64) -> DirectoryId {
     DirectoryId(Uuid::from_u64_pair(generation, id))
+}
+
+/// The cluster-wide settings of the controllers' files. The balancer waits less than many outages
+/// last.
+fn settings(cluster: &Cluster) -> BTreeMap<String, String> {
+    let settings = [
+        ("balancer.mode", "balance"),
+        ("balancer.replace.after.ms", "1000"),
+    ];
+    let settings = settings.into_iter().filter(|_| cluster.plan.has_balancer);
+    settings
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
 }
 
 fn voters() -> BTreeMap<ControllerId, String> {

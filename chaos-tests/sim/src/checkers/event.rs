@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_metadata::image::PartitionImage;
+use kuorum_metadata::{MetadataImage, MetadataRecord};
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
 use super::{Logged, PartitionNumber, SetAside};
@@ -126,6 +127,12 @@ pub enum Event {
         cancelled: bool,
         /// The topic prefers being there to being complete.
         may_lose: bool,
+    },
+    /// An entry of the metadata log was applied, in a run with the balancer.
+    Applied {
+        before: Arc<MetadataImage>,
+        records: Vec<MetadataRecord>,
+        at: Duration,
     },
     /// A consumer that had read up to `position` was told that there is nothing there.
     OutOfRange {

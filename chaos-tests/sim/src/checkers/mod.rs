@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 mod acked_is_durable;
+mod balancer_keeps_its_rules;
 mod consistent_read;
 mod convergence;
 mod empty_logs_lead_last;
@@ -156,6 +157,7 @@ impl Default for Checkers {
                 Box::<sequences_are_kept::SequencesAreKept>::default(),
                 Box::<failover_after_both_died::FailoverAfterBothDied>::default(),
                 Box::<moves_give_nothing_up::MovesGiveNothingUp>::default(),
+                Box::<balancer_keeps_its_rules::BalancerKeepsItsRules>::default(),
                 Box::<given_up_is_salvaged::GivenUpIsSalvaged>::default(),
             ],
             cuts: BTreeMap::new(),

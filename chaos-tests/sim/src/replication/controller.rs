@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kuorum_metadata::control;
+use kuorum_metadata::control::balance::{self, Settings, Standings};
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource, ConfigOp, ConfigOpKind, CreateTopics, ElectLeaders,
     ElectionType, NewTopic, Reassign, ReassignPartition,
@@ -22,6 +23,7 @@ use kuorum_metadata::rpc::{
     AlterPartitionRequest, AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest,
     RegisterRequest,
 };
+use kuorum_metadata::usage::{Usage, UsageReport};
 use kuorum_protocol::{
     BrokerEpoch, BrokerId, ErrorCode, Now, PartitionIndex, QuorumId, Timestamp, TopicId,
 };
@@ -42,6 +44,9 @@ pub(super) struct Controller {
     image: MetadataImage,
     soft: Heartbeats,
     timings: Timings,
+    /// The cluster-wide settings in every controller's file.
+    file: BTreeMap<String, String>,
+    standings: Standings,
     /// Who is in office; `None` between two.
     active: Option<u64>,
     next_id: u64,
@@ -65,7 +70,17 @@ impl Controller {
             session_timeout: Some(plan.session_timeout),
             disconnect_grace: Duration::from_millis(250),
         };
+        let settings = plan.balancer.into_iter().flat_map(|(mode, delay)| {
+            [
+                (balance::MODE, mode.to_owned()),
+                (balance::REPLACE_AFTER, delay.to_string()),
+            ]
+        });
         let mut controller = Self {
+            file: settings
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+            standings: Standings::default(),
             log: Vec::new(),
             image: MetadataImage::default(),
             soft: Heartbeats::new(timings),
@@ -174,11 +189,11 @@ impl Controller {
         }
         self.next_id += 1;
         self.active = Some(id);
-        let batch =
-            activation::activate(&self.image, id, &BTreeMap::new(), &BTreeMap::new(), QUORUM);
+        let batch = activation::activate(&self.image, id, &self.file, &BTreeMap::new(), QUORUM);
         self.append(batch);
         self.soft = Heartbeats::new(self.timings);
         self.soft.activate(&self.image, now);
+        self.standings = Standings::default();
         self.sessions.clear();
     }
 
@@ -277,6 +292,51 @@ impl Controller {
         while let Some(decision) = tick::tick(&self.image, &self.soft, now) {
             self.commit(decision);
         }
+    }
+
+    /// Plans once and starts the moves.
+    pub(super) fn balance(&mut self, now: Now) {
+        if self.active.is_none() {
+            return;
+        }
+        self.standings
+            .observe(&self.image, &self.soft, now.monotonic);
+        let settings = Settings::of(&self.image);
+        let mut plan = balance::plan(&self.image, &self.standings, &self.usage(), settings);
+        // The simulated brokers do not register again while they run.
+        plan.unregister.clear();
+        let decision = balance::start(&self.image, &self.soft, &self.image, &plan, now);
+        self.commit(decision);
+    }
+
+    /// Begins or cancels a decommission. A refusal changes nothing.
+    pub(super) fn decommission(&mut self, broker: BrokerId, wanted: bool) {
+        let decision = match wanted {
+            true => balance::decommission(&self.image, &self.standings, &self.usage(), broker),
+            false => balance::cancel_decommission(&self.image, broker),
+        };
+        if let (Some(_), Ok(decision)) = (self.active, decision) {
+            self.commit(decision);
+        }
+    }
+
+    /// Reports from all brokers, also from those that have died since. Space is never short.
+    fn usage(&self) -> Usage {
+        let mut usage = Usage::default();
+        for broker in self.image.brokers() {
+            let mut report = UsageReport::default();
+            for (topic, index, partition) in self.image.partitions() {
+                if partition.replicas.contains(&broker.id) {
+                    report
+                        .replicas
+                        .entry(topic.id)
+                        .or_default()
+                        .push((index, 1));
+                }
+            }
+            usage.add(&self.image, broker.id, report);
+        }
+        usage
     }
 
     /// Creates the topics, all with the same placement; whether that went well.

@@ -29,6 +29,8 @@ pub struct Plan {
     pub rough: Duration,
     pub faults: Faults,
     pub network: Network,
+    /// `balancer.mode` and `balancer.replace.after.ms`, if the balancer runs.
+    pub balancer: Option<(&'static str, u64)>,
 }
 
 /// One topic of a run.
@@ -74,6 +76,8 @@ pub struct Faults {
     pub unclean_election: usize,
     /// Replicas are moved to other brokers, and moves are taken back.
     pub reassign: usize,
+    /// A broker's decommission begins or is cancelled.
+    pub decommission: usize,
 }
 
 /// How messages travel while the cluster is hurt.
@@ -152,6 +156,7 @@ impl Plan {
             policy: if telemetry { maybe(2) } else { 0 },
             unclean_election: if telemetry { maybe(2) } else { 0 },
             reassign: 0,
+            decommission: 0,
         };
         let faults = Faults {
             every: pick(
@@ -194,12 +199,30 @@ impl Plan {
             rough: Duration::from_secs(pick(random, &[8, 15, 25])),
             faults,
             network,
+            balancer: None,
         };
         if random.below(2) == 0 {
             plan.faults.reassign = 4;
             // A move needs somewhere to go.
             plan.brokers = plan.brokers.max(plan.replication_factor + 1);
         }
+        plan
+    }
+
+    /// The plan of a seed with spare brokers, and a balancer that waits less than many outages last.
+    #[must_use]
+    pub fn with_balancer(seed: u64) -> Self {
+        let random = &mut Random::new(seed ^ 0x6261_6c61_6e63);
+        let mut plan = Self::from_seed(seed);
+        plan.brokers = pick(random, &[4, 4, 5, 7]);
+        plan.topics[0].partitions = 3;
+        plan.faults.kill = 4;
+        plan.faults.drain = pick(random, &[0, 2]);
+        plan.faults.decommission = pick(random, &[0, 2]);
+        plan.balancer = Some((
+            pick(random, &["heal", "balance"]),
+            pick(random, &[300, 800]),
+        ));
         plan
     }
 
@@ -239,6 +262,7 @@ impl Plan {
                 policy: 0,
                 unclean_election: 0,
                 reassign: 0,
+                decommission: 0,
             },
             network: Network {
                 lost: 0,
@@ -246,6 +270,7 @@ impl Plan {
                 late: 0,
                 latest: Duration::from_millis(1),
             },
+            balancer: None,
         }
     }
 
@@ -279,7 +304,11 @@ impl fmt::Display for Plan {
             self.rough,
             self.faults,
             self.network
-        )
+        )?;
+        match self.balancer {
+            Some((mode, delay)) => write!(f, ", balancer in mode {mode} after {delay} ms"),
+            None => Ok(()),
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use kuorum_checks::MUTATIONS_OF_REAL_PROCESSES;
 use kuorum_replication::{Mutation, mutation};
 use kuorum_sim::checkers::{self, Checkers};
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::replication::run;
+use kuorum_sim::replication::{run, run_with_balancer};
 use kuorum_sim::{Options, transactions};
 
 /// A rule, how many seeds it may take, and the properties that may be the first to notice.
@@ -172,6 +172,35 @@ const ROWS: &[Row] = &[
     (Mutation::CutWithoutSalvage, 100, &["given-up-is-salvaged"]),
 ];
 
+/// Rules of the balancer, which the runs with it must notice.
+const OF_BALANCER: &[Row] = &[
+    (
+        Mutation::BalancerDoesNotWait,
+        200,
+        &["balancer-keeps-its-rules"],
+    ),
+    (
+        Mutation::BalancerIgnoresMassOutage,
+        200,
+        &["balancer-keeps-its-rules"],
+    ),
+    (
+        Mutation::BalancerIgnoresDraining,
+        200,
+        &["balancer-keeps-its-rules"],
+    ),
+    (
+        Mutation::BalancerTakesOperatorMoves,
+        200,
+        &["balancer-keeps-its-rules"],
+    ),
+    (
+        Mutation::BalancerMovesLeaderless,
+        200,
+        &["balancer-keeps-its-rules"],
+    ),
+];
+
 /// Rules of consumer groups, which the world of groups must notice.
 const OF_GROUPS: &[Row] = &[
     (
@@ -256,6 +285,17 @@ fn every_rule_is_missed() {
 }
 
 #[test]
+fn every_rule_of_the_balancer_is_missed() {
+    for (rule, seeds, guards) in OF_BALANCER {
+        let found = (1..=*seeds)
+            .find_map(|seed| Some((seed, run_with_balancer(seed, without(*rule)).violation?)));
+        let (seed, found) = found.unwrap_or_else(|| panic!("{rule:?}: no seed misses it"));
+        assert!(guards.contains(&found.checker), "{rule:?}: {found}");
+        println!("{rule:?}: seed {seed}: {found}");
+    }
+}
+
+#[test]
 fn every_rule_of_groups_is_missed() {
     for (rule, seeds, guards) in OF_GROUPS {
         let mut found = (1..=*seeds).filter_map(|seed| groups::run(seed, without(*rule)).violation);
@@ -288,6 +328,7 @@ fn an_order_of_events_misses_a_rule() {
 fn every_rule_has_a_row() {
     let rows: BTreeSet<String> = ROWS
         .iter()
+        .chain(OF_BALANCER)
         .chain(OF_GROUPS)
         .chain(OF_TRANSACTIONS)
         .map(|(rule, ..)| *rule)
@@ -307,10 +348,13 @@ fn every_rule_has_a_row() {
 /// that it refuses.
 #[test]
 fn every_property_is_seen_to_refuse() {
-    let sure = ROWS.iter().filter_map(|(.., guards)| match guards {
-        [only] => Some(*only),
-        _ => None,
-    });
+    let sure = ROWS
+        .iter()
+        .chain(OF_BALANCER)
+        .filter_map(|(.., guards)| match guards {
+            [only] => Some(*only),
+            _ => None,
+        });
     let seen: BTreeSet<&str> = sure
         .chain(checkers::SHOWN_BY_HISTORIES.iter().copied())
         .collect();

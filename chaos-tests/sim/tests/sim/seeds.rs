@@ -1,7 +1,7 @@
 //! A few seeds of each world pass and replay exactly. `make sim SEEDS=n` runs more.
 
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::replication::{Tally, run};
+use kuorum_sim::replication::{Tally, run, run_with_balancer};
 use kuorum_sim::{Options, transactions};
 
 /// Seeds enough to meet every kind of fault, and few enough for every build.
@@ -32,6 +32,22 @@ fn nothing_is_found() {
     assert!(total.moves > 5, "{total}");
     assert!(total.taken_back > 0, "{total}");
     assert!(total.set_aside > 0, "{total}");
+}
+
+#[test]
+fn nothing_is_found_with_the_balancer() {
+    let mut total = Tally::default();
+    for seed in 1..=8 {
+        let outcome = run_with_balancer(seed, Options::default());
+        total += outcome.tally;
+        if let Some(violation) = outcome.violation {
+            panic!(
+                "{violation}\n{}\nreplay with: make sim SEED={seed}",
+                outcome.plan
+            );
+        }
+    }
+    assert!(total.balanced > 10, "{total}");
 }
 
 /// A run follows from its seed alone, event by event: not from what else runs, nor from whether it

@@ -22,7 +22,10 @@ pub(super) const SELF_HEALING: Scenario = Scenario {
             off for longer than the balancer waits, and then one dies for good.",
     guards: "only the replicas of a broker that stays out are replaced, and none while half are out",
     without: "replicas move during the restarts, or while half of the brokers are cut off",
-    fails_without: &[Mutation::BalancerDoesNotWait, Mutation::BalancerIgnoresMassOutage],
+    fails_without: &[
+        Mutation::BalancerDoesNotWait,
+        Mutation::BalancerIgnoresMassOutage,
+    ],
     checkers: &["replicas-identical"],
     needs: Needs {
         open_cluster: true,
@@ -36,8 +39,10 @@ pub(super) const SELF_HEALING: Scenario = Scenario {
 
 async fn self_healing(lab: &Lab) -> Result<()> {
     // With two replicas, the brokers that are left could take over those of two that are cut off.
-    lab.topic("pairs", 8, 2, &[("min.insync.replicas", "1")]).await?;
-    lab.topic(TOPIC, 8, 3, &[("min.insync.replicas", "2")]).await?;
+    lab.topic("pairs", 8, 2, &[("min.insync.replicas", "1")])
+        .await?;
+    lab.topic(TOPIC, 8, 3, &[("min.insync.replicas", "2")])
+        .await?;
     let stream = lab.write(Stream::endless("transfers", TOPIC, RATE));
     lab.flow(&stream, RATE).await?;
     give_a_share(lab).await?;
@@ -50,11 +55,17 @@ async fn self_healing(lab: &Lab) -> Result<()> {
         lab.faults.start(broker)?;
         until_in_sync(lab).await?;
     }
-    ensure!(moves_started(lab).await? == moved, "replicas moved during a rolling restart");
+    ensure!(
+        moves_started(lab).await? == moved,
+        "replicas moved during a rolling restart"
+    );
     stream.stop().await?;
 
     cut_off_half(lab).await?;
-    ensure!(moves_started(lab).await? == moved, "replicas moved while half of the brokers were cut off");
+    ensure!(
+        moves_started(lab).await? == moved,
+        "replicas moved while half of the brokers were cut off"
+    );
 
     let stream = lab.write(Stream {
         first: 1_000_000_000,
@@ -66,23 +77,37 @@ async fn self_healing(lab: &Lab) -> Result<()> {
     stream.stop().await?;
 
     let refusal = lab.kuorum(&["brokers", "decommission", "3"]).err();
-    let refusal = refusal.context("one of three brokers was decommissioned")?.to_string();
+    let refusal = refusal
+        .context("one of three brokers was decommissioned")?
+        .to_string();
     ensure!(refusal.contains("nowhere to go"), "{refusal}");
     lab.kuorum(&["brokers", "decommission", "4"])?;
-    lab.until("the cluster is healthy", async || Ok(lab.admin.health().await?.healthy)).await?;
+    lab.until("the cluster is healthy", async || {
+        Ok(lab.admin.health().await?.healthy)
+    })
+    .await?;
     lab.ensure_no_failed_write()
 }
 
 async fn give_a_share(lab: &Lab) -> Result<()> {
     let set_mode = |mode: &str| {
         let entity = ["configs", "--entity-type", "brokers", "--entity-default"];
-        lab.kuorum(&[&entity[..], &["--alter", "--add-config", &format!("balancer.mode={mode}")]].concat())
+        lab.kuorum(
+            &[
+                &entity[..],
+                &["--alter", "--add-config", &format!("balancer.mode={mode}")],
+            ]
+            .concat(),
+        )
     };
     tokio::task::block_in_place(|| lab.faults.cluster.add_broker(4))?;
     set_mode("balance")?;
     lab.until("each of four brokers has ten replicas", async || {
         let balancer = balancer(lab).await?;
-        let even = balancer.brokers.iter().filter(|broker| broker.replicas == 10);
+        let even = balancer
+            .brokers
+            .iter()
+            .filter(|broker| broker.replicas == 10);
         Ok(even.count() == 4 && balancer.moves.is_empty())
     })
     .await?;
@@ -97,13 +122,24 @@ async fn cut_off_half(lab: &Lab) -> Result<()> {
     lab.faults.separate(4)?;
     lab.until("both are fenced", async || {
         let brokers = lab.admin.brokers().await?;
-        Ok(brokers.iter().filter(|broker| broker.state == BrokerState::Fenced).count() == 2)
+        Ok(brokers
+            .iter()
+            .filter(|broker| broker.state == BrokerState::Fenced)
+            .count()
+            == 2)
     })
     .await?;
     tokio::time::sleep(DELAY + Duration::from_secs(3)).await;
-    let Balancer { moves, blockers, .. } = balancer(lab).await?;
-    let is_held_back = blockers.iter().any(|blocker| blocker.code == "TOO_MANY_BROKERS_OUT");
-    ensure!(is_held_back, "the balancer is not held back: {moves:?}, {blockers:?}");
+    let Balancer {
+        moves, blockers, ..
+    } = balancer(lab).await?;
+    let is_held_back = blockers
+        .iter()
+        .any(|blocker| blocker.code == "TOO_MANY_BROKERS_OUT");
+    ensure!(
+        is_held_back,
+        "the balancer is not held back: {moves:?}, {blockers:?}"
+    );
     lab.faults.join(3)?;
     lab.faults.join(4)?;
     until_in_sync(lab).await
@@ -114,12 +150,16 @@ async fn lose_a_broker(lab: &Lab) -> Result<()> {
     lab.faults.kill(Process::Broker(4))?;
     lab.until("broker 4 has no replicas", async || {
         let brokers = lab.admin.brokers().await?;
-        Ok(brokers.iter().any(|broker| broker.id == 4 && broker.replicas == 0))
+        Ok(brokers
+            .iter()
+            .any(|broker| broker.id == 4 && broker.replicas == 0))
     })
     .await?;
     let took = died.elapsed();
     ensure!(took >= DELAY, "broker 4 was replaced after only {took:?}");
-    lab.step(format!("the cluster has healed {took:.1?} after broker 4 died"));
+    lab.step(format!(
+        "the cluster has healed {took:.1?} after broker 4 died"
+    ));
     lab.whole().await
 }
 
