@@ -472,19 +472,21 @@ logs() {
     done; done | sort -s -k1,1
 }
 
-# Adds an annotation through the controllers that can answer. A failure is only mentioned, because the action itself has succeeded.
+# Adds an annotation through the controllers that can answer. A failure does not fail the action itself.
 annotate() { # verb broker|controller|node id milliseconds
     local n urls awake='' about=()
     IFS=, read -ra urls <<<"$(admins)"
-    for n in "${NODES[@]}"; do ! running controller "$n" >/dev/null || paused controller "$n" || awake+=",${urls[n - 1]}"; done
+    for n in "${NODES[@]}"; do
+        ! running controller "$n" >/dev/null || paused controller "$n" || awake+=",${urls[n - 1]}"
+    done
     [ -n "$awake" ] && [ -x "$BIN_DIR/kuorum" ] || return 0
     [ "$2" = controller ] || about+=(--broker "$3")
     [ "$2" = broker ] || about+=(--controller "$3")
     ! is_secure || export KUORUM_COMMAND_CONFIG=$security/admin.properties
     local kuorum=("$BIN_DIR/kuorum" --admin "${awake:1}" --timeout 3)
     # The read waits until a controller is active. A change sent to one that has just stopped would not be retried.
-    { "${kuorum[@]}" events -n 1 && "${kuorum[@]}" events annotate "$1 $2 $3" --at "$4" "${about[@]}"; } >/dev/null 2>&1 ||
-        echo "note: no controller took the annotation, so the history will not show this" >&2
+    { "${kuorum[@]}" events -n 1 && "${kuorum[@]}" events annotate "$1 $2 $3" --at "$4" "${about[@]}"; } \
+        >/dev/null 2>&1 || echo "note: no controller took the annotation, so the history will not show this" >&2
 }
 
 began=$(date +%s%3N)
@@ -534,4 +536,6 @@ case $command in
           fi ;;
     *) die "usage: cluster.sh up|down|clean|status|logs|env|kill|stop|start|pause|resume|wipe|replace|add [broker|controller|node ID]" ;;
 esac
-case $command in kill|stop|start|pause|resume) [ -z "${ANNOTATE:-}" ] || annotate "$command" "$what" "$id" "$began" ;; esac
+case $command in
+    kill|stop|start|pause|resume) [ -z "${ANNOTATE:-}" ] || annotate "$command" "$what" "$id" "$began" ;;
+esac
