@@ -6,15 +6,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use kuorum_admin_api::{Balancer, BrokerState};
 
-use super::{Lab, Mutation, NOTHING, Needs, Scenario};
+use super::{Lab, Mutation, NOTHING, Needs, QUICK, Scenario};
 use crate::chaos::lab::SETTLE;
 use crate::cluster::Process;
 use crate::workload::Stream;
 
 const TOPIC: &str = "bank-transfers";
 const RATE: u64 = 500;
-/// The scenario's `balancer.replace.after.ms`.
-const DELAY: Duration = Duration::from_secs(15);
+/// The `balancer.replace.after.ms` while the scenario waits for it to pass. Otherwise the default
+/// applies, so that a slow restart on a busy machine does not count as a loss.
+const DELAY: Duration = Duration::from_secs(8);
 
 pub(super) const SELF_HEALING: Scenario = Scenario {
     name: "self-healing",
@@ -32,8 +33,7 @@ pub(super) const SELF_HEALING: Scenario = Scenario {
         ..NOTHING
     },
     smoke: false,
-    set: "balancer.replace.after.ms=15000 broker.session.timeout.ms=3000 \
-          broker.heartbeat.interval.ms=500 replica.lag.time.max.ms=4000",
+    set: QUICK,
     run: |lab| Box::pin(self_healing(lab)),
 };
 
@@ -90,18 +90,8 @@ async fn self_healing(lab: &Lab) -> Result<()> {
 }
 
 async fn give_a_share(lab: &Lab) -> Result<()> {
-    let set_mode = |mode: &str| {
-        let entity = ["configs", "--entity-type", "brokers", "--entity-default"];
-        lab.kuorum(
-            &[
-                &entity[..],
-                &["--alter", "--add-config", &format!("balancer.mode={mode}")],
-            ]
-            .concat(),
-        )
-    };
     tokio::task::block_in_place(|| lab.faults.cluster.add_broker(4))?;
-    set_mode("balance")?;
+    set(lab, "balancer.mode=balance")?;
     lab.until("each of four brokers has ten replicas", async || {
         let balancer = balancer(lab).await?;
         let even = balancer
@@ -111,7 +101,7 @@ async fn give_a_share(lab: &Lab) -> Result<()> {
         Ok(even.count() == 4 && balancer.moves.is_empty())
     })
     .await?;
-    set_mode("heal")?;
+    set(lab, "balancer.mode=heal")?;
     lab.step("a fourth broker has got its share");
     Ok(())
 }
@@ -129,6 +119,7 @@ async fn cut_off_half(lab: &Lab) -> Result<()> {
             == 2)
     })
     .await?;
+    set_delay(lab, DELAY)?;
     tokio::time::sleep(DELAY + Duration::from_secs(3)).await;
     let Balancer {
         moves, blockers, ..
@@ -140,12 +131,14 @@ async fn cut_off_half(lab: &Lab) -> Result<()> {
         is_held_back,
         "the balancer is not held back: {moves:?}, {blockers:?}"
     );
+    set_delay(lab, Duration::from_secs(900))?;
     lab.faults.join(3)?;
     lab.faults.join(4)?;
     until_in_sync(lab).await
 }
 
 async fn lose_a_broker(lab: &Lab) -> Result<()> {
+    set_delay(lab, DELAY)?;
     let died = Instant::now();
     lab.faults.kill(Process::Broker(4))?;
     lab.until("broker 4 has no replicas", async || {
@@ -161,6 +154,19 @@ async fn lose_a_broker(lab: &Lab) -> Result<()> {
         "the cluster has healed {took:.1?} after broker 4 died"
     ));
     lab.whole().await
+}
+
+fn set(lab: &Lab, setting: &str) -> Result<()> {
+    let command = "configs --entity-type brokers --entity-default --alter --add-config";
+    let arguments: Vec<&str> = command.split(' ').chain([setting]).collect();
+    lab.kuorum(&arguments).map(drop)
+}
+
+fn set_delay(lab: &Lab, delay: Duration) -> Result<()> {
+    set(
+        lab,
+        &format!("balancer.replace.after.ms={}", delay.as_millis()),
+    )
 }
 
 async fn until_in_sync(lab: &Lab) -> Result<()> {
