@@ -41,8 +41,8 @@ fn large_decisions_are_cut_stepwise_or_refused_by_level() {
         (3, change, 7, Some((1, 2))),
         (3, config, 1_800, Some((1, 300))),
         (2, change, 60, Some((1, 1))),
-        (2, change, 1_800, Some((300, 300))),
-        (2, config, 600, Some((1, 1))),
+        (2, change, 120, Some((20, 20))),
+        (2, config, 120, Some((1, 1))),
         (2, config, 900, None),
     ];
     for (level, record, count, expected) in rows {
