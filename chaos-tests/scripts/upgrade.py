@@ -296,8 +296,8 @@ class Load:
         print(f"ok: each of {self.written} records was copied exactly once", flush=True)
 
 
-def rolling(cluster: Cluster, before: Path) -> None:
-    cluster.script(before, "up", settings=SETTINGS)
+def rolling(cluster: Cluster, before: Path, settings: str) -> None:
+    cluster.script(before, "up", settings=f"{SETTINGS} {settings}")
     with closing(Load(cluster)) as load:
         workload = Workload(cluster)
 
@@ -326,7 +326,8 @@ def upgrade_and_roll_back(cluster: Cluster, before: Path, stage: Callable[[str],
     cluster.roll(before, "broker")
     cluster.roll(before, "controller")
     stage("rolled back")
-    cluster.ask("topics", "delete", "up-wide-before", "--yes")
+    deleted = cluster.kuorum("topics", "delete", "up-wide-before", "--yes")
+    expect(f"deleting up-wide-before: {deleted.stderr}", deleted.returncode, 0)
 
 
 def upgrade_and_finalize(cluster: Cluster, before: Path, stage: Callable[[str], None]) -> None:
@@ -409,6 +410,7 @@ def main() -> None:
     parser.add_argument("--before", type=Path, help="the programs of the previous release")
     parser.add_argument("--stored", type=Path, help="a directory of archived clusters")
     parser.add_argument("--port-base", type=int, default=19092)
+    parser.add_argument("--set", default="", help='settings for --before: "key=value …"')
     options = parser.parse_args()
     if options.before is None and options.stored is None:
         parser.error("give --before, --stored or both")
@@ -426,7 +428,7 @@ def main() -> None:
         cluster = Cluster(folder, options.programs, port_base)
         try:
             if archive is None:
-                rolling(cluster, options.before)
+                rolling(cluster, options.before, options.set)
             else:
                 stored(cluster, archive, options.before)
         finally:
