@@ -148,10 +148,12 @@ fn millis_of(timestamp: &str) -> Option<f64> {
 pub fn read_logs(cluster: &LocalCluster, history: &History, wall: f64) -> Result<()> {
     for id in 1..=3 {
         for home in cluster.homes(Process::Broker(id)) {
-            for line in log_lines(&home)? {
+            let lines = log_lines(&home)?;
+            for (index, line) in lines.iter().enumerate() {
                 if line.message == "a partition's leader changed"
+                    && !is_topic_deleted(line, &lines[index..])
                     && line.fields.get("leads") == Some(&Value::Bool(true))
-                    && let Some(event) = led(id, &line)
+                    && let Some(event) = led(id, line)
                 {
                     history.note_at(line.at - wall, event);
                 }
@@ -168,6 +170,15 @@ pub fn read_logs(cluster: &LocalCluster, history: &History, wall: f64) -> Result
         }
     }
     Ok(())
+}
+
+/// Whether a later line says that the topic of `line` was deleted. A new topic of the same name
+/// counts its epochs from zero again, so the leaders of the two must not be compared.
+fn is_topic_deleted(line: &LogLine, later: &[LogLine]) -> bool {
+    later.iter().any(|other| {
+        other.text("cause") == Some("its topic was deleted")
+            && other.text("topic") == line.text("topic")
+    })
 }
 
 fn led(broker: i32, line: &LogLine) -> Option<Event> {
