@@ -17,7 +17,7 @@ test('a killed leader appears with its lane, its pause and its steps', async t =
   const page = await newPage(browser, cluster.admins[0])
   await visit(page, '/')
   await shows(page, 'The cluster is healthy')
-  await visit(page, '/history?last=60000')
+  await visit(page, '/history')
   const lane = page.locator('[data-lane="payments-0"] title')
   await lane.filter({ hasText: `broker ${leader} leads in epoch 0` }).waitFor({ state: 'attached' })
 

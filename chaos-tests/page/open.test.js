@@ -97,7 +97,7 @@ test('records are found by offset, key and time', async () => {
   await shows(page.locator('.record').first(), '"transfer": 117')
   assert.equal(await page.locator('.record').count(), 17)
   await page.getByLabel('Show').selectOption('timestamp')
-  await page.getByLabel('Time').fill('2099-01-01T00:00')
+  await page.getByRole('textbox', { name: 'Time' }).fill('2099-01-01T00:00')
   await button(page, 'Search').click()
   await shows(page, 'No records found')
 })
@@ -106,6 +106,7 @@ test('markup stays text, and binary, large and aborted records are marked', asyn
   await cluster.api('POST', '/topics', { name: 'hostile', partitions: 1 })
   const producer = kafka(MARKUP).producer({
     transactionalId: MARKUP,
+    transactionTimeout: 600_000,
     maxInFlightRequests: 1,
     createPartitioner,
     retry: { retries: 10 },
@@ -188,7 +189,7 @@ test('settings are changed, and records and topics deleted', async () => {
 
 test('an unclean election shows what was cut off, and the salvage is replayed', async () => {
   const item = await cluster.loseRecords('telemetry', transfers(40))
-  await visit(page, '/history?last=60000')
+  await visit(page, '/history')
   await shows(page.locator('#divergence'), 'Cut off: 40 records')
   assert.match(await exported(page, 'divergence'), /offsets 2 to 41/)
   await inspect(page, 'unclean')
@@ -230,7 +231,7 @@ test('every view is accessible and fits a phone, also while a broker is down', a
   )
   for (const [name, route, text] of [
     ['now', '/', /^No: /],
-    ['history', '/history?last=60000', `Broker ${leader} failed at`],
+    ['history', '/history', `Broker ${leader} failed at`],
     ['topics', '/topics', '6 under-replicated'],
     ['topic', '/topics/payments', `${leader} offline`],
     ['partition', '/topics/payments/partitions/3', /^Broker \d has led since \d\d:/],

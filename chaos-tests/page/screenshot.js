@@ -6,7 +6,7 @@ import { Cluster } from './cluster.js'
 
 const FILE = 'docs/page.png'
 
-const [cluster, browser] = await Promise.all([Cluster.start(), launch()])
+const [cluster, browser] = await Promise.all([Cluster.start({ ANNOTATE: '1' }), launch()])
 try {
   await cluster.api('POST', '/topics', { name: 'payments', partitions: 4 })
   await cluster.load('payments', 2000)

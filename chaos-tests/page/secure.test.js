@@ -110,7 +110,7 @@ test('a user without rights sees nothing of a topic', async () => {
 test('a killed leader appears, and a group is reset', async () => {
   const writer = await cluster.load('stock', 200)
   const { leader } = await cluster.api('GET', '/topics/stock/partitions/0')
-  await visit(admin, '/history?last=60000')
+  await visit(admin, '/history')
   await cluster.control('kill', 'broker', leader)
   await admin.locator('[data-lane="stock-0"] title', { hasText: 'leads in epoch 1' }).waitFor({ state: 'attached' })
   await shows(admin.locator('#timeline'), /^writes paused/)

@@ -156,7 +156,7 @@ function drawPauses(axis, pauses, top, bottom) {
       if (hasRoom) labelledUntil = start + labelWidth
       return {
         band: titled(label, box('pause', x, top, width, bottom - top, 0)),
-        label: hasRoom && text('alarm halo', start, bottom - 8, label),
+        label: hasRoom && text('alarm halo', start, top + 14, label),
       }
     })
   return [drawn.map(({ band }) => band), drawn.map(({ label }) => label)]

@@ -5,6 +5,8 @@
 import { Problem } from './api.js'
 
 const RETRY_MS = 2000
+/** Each forbidden request is written to the audit log, which an open page must not flood. */
+const FORBIDDEN_RETRY_MS = 5 * 60_000
 /** A request that has waited this long counts as an outage, because a frozen controller never refuses. */
 const OVERDUE_MS = 6000
 /** Events start at most one request in this time. */
@@ -38,6 +40,10 @@ export class Source {
     this.changed = changed
   }
 
+  get #isForbidden() {
+    return this.problem?.status === 403
+  }
+
   get isStale() {
     return Boolean(this.problem?.isOutage || (this.#pending && Date.now() - this.#askedAt > OVERDUE_MS))
   }
@@ -48,7 +54,7 @@ export class Source {
   }
 
   noteEvent() {
-    if (this.schedule.onEvents) this.#dueAt = Math.min(this.#dueAt, this.#askedAt + EVENT_GAP_MS)
+    if (this.schedule.onEvents && !this.#isForbidden) this.#dueAt = Math.min(this.#dueAt, this.#askedAt + EVENT_GAP_MS)
   }
 
   /** Sends the request if it is due. */
@@ -72,7 +78,8 @@ export class Source {
       this.problem = result.reason instanceof Problem ? result.reason : new Problem(0, '', String(result.reason))
       if (!this.problem.isOutage) this.data = undefined
     }
-    this.#dueAt = Math.min(this.#dueAt, Date.now() + (this.problem?.isOutage ? RETRY_MS : this.schedule.everyMs))
+    const usualMs = Math.max(this.schedule.everyMs, this.#isForbidden ? FORBIDDEN_RETRY_MS : 0)
+    this.#dueAt = Math.min(this.#dueAt, Date.now() + (this.problem?.isOutage ? RETRY_MS : usualMs))
     this.changed()
   }
 }

@@ -51,6 +51,9 @@ export function lagRecords({ lag, lag_estimated, unknown_partitions }) {
   return bound + number(lag)
 }
 
+/** @param {{lag: Api.Known, lag_ms: Api.Known}} position */
+export const lagTime = ({ lag, lag_ms }) => (lag === 0 ? '0 s' : duration(lag_ms))
+
 /** @param {Api.Group[]} groups @returns {import('./table.js').Column<Api.Group>[]} */
 export function groupColumns(groups) {
   const most = largest(groups, ({ lag }) => lag)
@@ -61,12 +64,7 @@ export function groupColumns(groups) {
       sort: ({ name }) => name,
       cell: ({ name }) => h('a', { href: path`#/groups/${name}` }, name),
     },
-    {
-      name: 'Behind by',
-      kind: 'number',
-      sort: ({ lag_ms }) => lag_ms,
-      cell: ({ lag, lag_ms }) => (lag === 0 ? UNKNOWN : duration(lag_ms)),
-    },
+    { name: 'Behind by', kind: 'number', sort: ({ lag_ms }) => lag_ms, cell: lagTime },
     {
       name: 'Unread records',
       kind: 'number',

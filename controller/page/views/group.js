@@ -2,9 +2,9 @@
 
 import { get, path, send } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, counted, duration, moment, number } from '../lib/format.js'
+import { UNKNOWN, counted, moment, number } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
-import { groupState, lagRecords, largest, meter, partitionLink } from '../parts/cells.js'
+import { groupState, lagRecords, lagTime, largest, meter, partitionLink } from '../parts/cells.js'
 import { action } from '../parts/dialog.js'
 import { field, selectField } from '../parts/fields.js'
 import { badge, card, empty, gaps, heading, loaded, notice, prose, tiles } from '../parts/panel.js'
@@ -80,12 +80,7 @@ function partitionTable({ partitions, member_details }) {
   const clients = new Map(member_details.map(({ member_id, client_id }) => [member_id, client_id]))
   return table('Partitions', partitions, [
     { name: 'Partition', kind: 'wide', sort: ({ topic, partition }) => `${topic} ${partition}`, cell: partitionLink },
-    {
-      name: 'Behind by',
-      kind: 'number',
-      sort: ({ lag_ms }) => lag_ms,
-      cell: ({ lag, lag_ms }) => (lag === 0 ? UNKNOWN : duration(lag_ms)),
-    },
+    { name: 'Behind by', kind: 'number', sort: ({ lag_ms }) => lag_ms, cell: lagTime },
     {
       name: 'Unread records',
       kind: 'number',
@@ -140,7 +135,7 @@ export default function group(name) {
       data.stuck && notice('warn', prose(data.stuck)),
       tiles([
         ['State', groupState(data)],
-        ['Behind by', data.lag === 0 ? UNKNOWN : duration(data.lag_ms)],
+        ['Behind by', lagTime(data)],
         ['Unread records', lagRecords(data)],
         ['Members', number(data.members)],
         ['Last commit', moment(data.last_commit_ms)],
