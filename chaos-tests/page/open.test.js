@@ -61,6 +61,8 @@ test('lanes cover only the time that a partition existed and that events are kno
 })
 
 test('a topic is created with the keyboard alone', async () => {
+  // A change of view moves the focus to its start.
+  await visit(page, '/')
   await visit(page, '/topics')
   await page.keyboard.press('Tab')
   await page.keyboard.press('Enter')

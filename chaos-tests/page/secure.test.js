@@ -49,7 +49,7 @@ test('a user and an ACL are created, checked and deleted', async () => {
 
   const describeRead = async scope => {
     await scope.getByLabel('Principal').fill('User:alice')
-    await scope.getByLabel('Resource name').fill('salaries')
+    await scope.getByLabel('Resource name').fill('stock')
   }
   await button(admin, 'Add ACL').click()
   await describeRead(dialog)
