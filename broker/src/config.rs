@@ -50,8 +50,9 @@ impl BrokerConfig {
                     .collect(),
                 migration_policy: MigrationPolicy::find(&self.group_consumer_migration_policy)
                     .unwrap_or_default(),
-                // A placeholder. The group coordinator reads the real value from the cluster
-                // metadata before it handles each request.
+                // This value is only a placeholder. Whether a KIP-848 group may have classic
+                // members depends on the cluster's feature level, which the group coordinator reads
+                // from the metadata before each request.
                 mixed_groups: false,
             },
         }

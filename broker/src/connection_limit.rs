@@ -1,4 +1,5 @@
-//! How many connections a listener serves at once, and what an operator must raise for more.
+//! The limit on a listener's concurrent connections, and the setting that an operator must raise to
+//! allow more.
 
 /// The limit of one listener.
 #[derive(Clone, Copy, Debug)]

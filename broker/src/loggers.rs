@@ -45,7 +45,8 @@ const LISTED: &[&str] = &[
     "kuorum_transport::tls",
 ];
 
-/// The logger of `kuorum_partition`, which is not one of this crate's modules.
+/// The logger name that the `kuorum_partition` crate logs under. Despite its prefix, the name
+/// refers to no module of this crate.
 const REPLICA_SET: &str = "kuorum_broker::replica_set";
 
 /// Modules whose logger also has a short name that omits the parent module, grouped by parent. For
@@ -281,7 +282,8 @@ mod tests {
             "kuorum_broker::salvage",
             "kuorum_storage::log",
         ];
-        // (changes, expected levels of `shown` or the error message)
+        // Each row is the level changes to apply, and the expected result: the levels of the
+        // loggers in `shown`, or the error message.
         type Changes<'a> = &'a [(&'a str, Option<&'a str>)];
         let rows: &[(Changes<'_>, &str)] = &[
             (&[], "WARN WARN WARN DEBUG"),

@@ -63,7 +63,8 @@ pub(crate) struct TestBroker {
     stop: CancellationToken,
     dir: Arc<TempDir>,
     network: Arc<TestNetwork>,
-    /// Transaction outcomes, queued until the marker sender starts.
+    /// The commit and abort decisions of the transaction coordinator. They queue up here until the
+    /// test starts the task that writes transaction markers.
     decided: Mutex<Option<mpsc::UnboundedReceiver<Decided>>>,
     markers: Arc<MarkerSender>,
 }

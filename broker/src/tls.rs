@@ -77,8 +77,9 @@ impl Certificates {
     pub(crate) fn stores(&self) -> Vec<(String, Stores)> {
         let acceptors = self.acceptors.iter();
         let acceptors = acceptors.map(|(name, it)| (name.clone(), it.stores().clone()));
-        // Of the outgoing connectors, only the one for the controllers is listed. The others use
-        // the key stores of this broker's own listeners, which are listed already.
+        // Of the TLS configurations for outgoing connections, list only the one for the
+        // controllers. The others use the key stores of this broker's own listeners, which are
+        // listed already.
         let controllers = self.controllers.iter();
         let controllers = controllers.map(|it| ("CONTROLLER".to_owned(), it.stores().clone()));
         acceptors.chain(controllers).collect()

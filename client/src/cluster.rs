@@ -24,10 +24,12 @@ use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::security::Dialer;
 
-/// Timeout per broker in the first round of `ask_any`. It doubles with each further round.
+/// How long `ask_any` waits for each broker on its first pass through the list of brokers. The
+/// timeout doubles with each further pass.
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a broker that failed to respond is tried after all the others.
+/// After a broker fails to respond, it is moved to the end of the list of brokers to try for this
+/// long.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
 
 /// Upper bound for timeouts, because adding `Duration::MAX` to an `Instant` would panic.
@@ -158,7 +160,8 @@ impl Link {
         self.connection.is_closed()
     }
 
-    /// Returns until when the broker throttles this connection because of a quota, if it does.
+    /// Returns when the broker's quota throttling of this connection ends, or `None` if the
+    /// connection is not throttled.
     pub fn throttled_until(&self) -> Option<Instant> {
         self.throttle.until()
     }
@@ -369,7 +372,8 @@ impl View {
         }
     }
 
-    /// Applies a leader hint from a broker that is not the leader, if the hint's epoch is newer.
+    /// Updates a partition's cached leader from the current-leader field of a broker's error
+    /// response (KIP-951), if the leader epoch in that field is newer than the cached one.
     fn learn_leader(
         &mut self,
         topic: &str,
@@ -574,8 +578,8 @@ impl Cluster {
         }
     }
 
-    /// Applies a leader hint from an error response. Returns `true` if the cached leader was
-    /// updated.
+    /// Updates a partition's cached leader from the current-leader field of an error response
+    /// (KIP-951). Returns `true` if the cache changed.
     pub fn learn_leader(
         &self,
         topic: &str,
@@ -586,8 +590,9 @@ impl Cluster {
         Arc::make_mut(&mut *self.inner.view.lock()).learn_leader(topic, partition, leader, epoch)
     }
 
-    /// Applies leader hints for many partitions and returns how many updated the cache. A caller
-    /// that received a new leader for every failed partition can skip the metadata refresh.
+    /// Updates the cached leaders of many partitions from the current-leader fields of an error
+    /// response (KIP-951), and returns how many changed. A caller that learned a new leader for
+    /// every failed partition can skip the metadata refresh.
     pub fn learn_leaders<'a>(
         &self,
         hints: impl IntoIterator<Item = (&'a str, i32, i32, LeaderEpoch)>,
@@ -650,8 +655,10 @@ impl Cluster {
     /// addresses. Returns the first response for which `refuse` returns `None`.
     ///
     /// # Errors
-    /// `Unreachable` if there is no such response before the deadline. `Authentication`, after
-    /// trying each broker once, if that failed with some and none responded.
+    ///
+    /// `Unreachable` if there is no such response before the deadline. `Authentication` if, after
+    /// each broker has been tried once, none has responded and authentication has failed with at
+    /// least one.
     pub async fn ask_any<Q: RequestMessage>(
         &self,
         request: &Q,
@@ -725,9 +732,9 @@ impl Cluster {
         }
     }
 
-    /// Returns an error if the broker closed `link` because it requires a SASL login that this
-    /// client did not attempt. The check is skipped once the client has received metadata, because
-    /// a broker restart is then the likelier cause.
+    /// Returns an error if the broker closed the connection `link` because it requires a SASL login
+    /// that this client did not attempt. The check is skipped once the client has received
+    /// metadata, because a closed connection then more likely means that the broker restarted.
     async fn check_login(
         &self,
         link: &Link,
@@ -1040,7 +1047,7 @@ mod tests {
         assert_eq!(order(), ["a:1", "b:1", "c:1"]);
     }
 
-    /// A response that covers many partitions can carry many leader hints.
+    /// An error response that covers many partitions can name a new leader for each of them.
     #[test]
     fn every_leader_hint_is_applied() {
         let mut view = View::default();

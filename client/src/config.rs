@@ -69,7 +69,8 @@ impl ConfigError {
         }
     }
 
-    /// Returns a `Conflict` for each rule whose flag is `true`.
+    /// Checks `rules`, each a flag that says whether some settings conflict and a message that
+    /// describes the conflict. Returns a `Conflict` error for every rule whose flag is `true`.
     pub(crate) fn check(rules: &[(bool, &'static str)]) -> Result<(), Self> {
         let broken = rules.iter().filter(|(is_broken, _)| *is_broken);
         Self::of_all(broken.map(|(_, why)| Self::Conflict(why)))
@@ -718,8 +719,8 @@ fn distance(one: &str, two: &str) -> usize {
 pub struct Idempotence {
     /// Whether idempotence is enabled.
     pub enabled: bool,
-    /// The reason, if another setting turned off the default idempotence. The producer logs it as a
-    /// warning.
+    /// Idempotence is on by default. If another setting is incompatible with it and so turned it
+    /// off, this holds the reason, which the producer logs as a warning.
     pub ruled_out_by: Option<&'static str>,
 }
 

@@ -36,9 +36,9 @@ use crate::error::{ClientError, ConsumeError};
 /// refreshes its metadata.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Once a poll has collected this many bytes, it does not start on another broker's fetch response.
-/// Returning early lets the consumer send the next fetch to the broker whose response it has used
-/// up, while the other responses are still being consumed.
+/// Once a poll has collected this many bytes, it returns instead of taking records from another
+/// broker's fetch response. The consumer can then send the next fetch to the broker whose response
+/// it has used up, while the application is still processing the other responses.
 const LARGE_POLL: usize = 512 * 1024;
 
 /// Reads records from manually assigned partitions. [`poll`](Self::poll) is cancel safe: dropping
@@ -79,11 +79,12 @@ pub struct Consumer {
     generation: u64,
     metadata_in_flight: bool,
     next_metadata: Instant,
-    /// The last value given to an [`Assigned::turn`]. This counter numbers the fetch responses, so
-    /// that the oldest is delivered first.
+    /// Numbers the fetch responses in order of arrival, so that records from the oldest are
+    /// delivered first. Holds the last number assigned, see [`Assigned::turn`].
     last_turn: u64,
     failed: Option<ConsumeError>,
-    /// Each partition's latest reset that `take_resets` has not returned yet.
+    /// For each partition, the latest reset of its position (for example by `auto.offset.reset`)
+    /// that `take_resets` has not returned yet.
     resets: BTreeMap<TopicPartition, PositionReset>,
 }
 
@@ -241,9 +242,10 @@ impl Consumer {
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
         let assigned = self.get(partition)?;
         let paused = assigned.paused;
-        // Until the application has been told that the topic was recreated, the offset it seeks to
-        // refers to the old topic, so keep the old id. Afterwards use zero, which means the topic
-        // that has the name now.
+        // Decide which topic the new offset refers to, in case the topic was deleted and recreated.
+        // Until the application has been told about that, its offsets still refer to the old topic,
+        // so keep the old topic id. Afterwards use the zero id, which stands for whichever topic
+        // now has the name.
         let topic_id = match assigned.recreation_reported {
             true => TopicId::ZERO,
             false => assigned.topic_id,
@@ -376,11 +378,11 @@ impl Consumer {
         }
     }
 
-    /// Takes buffered records for one poll.
+    /// Takes the buffered records that one poll returns.
     ///
-    /// A partly read batch comes first, so that only one batch is decompressed at a time. The
-    /// oldest response comes next, because its broker gets no new fetch until the response is
-    /// drained.
+    /// A partly read batch is finished first, so that only one batch is held decompressed at a
+    /// time. Next come the records from the oldest fetch response, because the broker that sent it
+    /// gets no new fetch until they have all been consumed.
     pub(crate) fn take(&mut self) -> Vec<ConsumerRecord> {
         let max_bytes = usize::try_from(self.config.own.fetch_max_bytes).unwrap_or(0);
         let mut out = PollBatch::new(self.config.own.max_poll_records, max_bytes);

@@ -12,7 +12,7 @@ use thiserror::Error;
 
 use crate::config::ConfigError;
 
-/// A timeout shorter than this is no evidence that a broker is down.
+/// A timeout is taken as a sign that a broker is down only if the client waited at least this long.
 const MIN_CONCLUSIVE_WAIT: Duration = Duration::from_secs(1);
 
 /// A failed request to the cluster.
@@ -269,7 +269,8 @@ fn remedy(code: ErrorCode) -> &'static str {
 }
 
 impl ProduceError {
-    /// Converts a rejection by the cluster. Returns `None` for any other error.
+    /// Converts a `ClientError` that is a broker's error code or an authentication failure. Returns
+    /// `None` for any other error.
     pub(crate) fn rejected(error: &ClientError, possibly_persisted: bool) -> Option<Self> {
         match error.clone() {
             ClientError::Refused { code, message, .. } => Some(Self::Refused {

@@ -80,10 +80,11 @@ const MAX_TOPIC_NAME_LEN: usize = 249;
 pub enum PartitionChange {
     /// The partition was assigned to this member.
     Assigned,
-    /// The partition is released at the next [`poll`](GroupConsumer::poll). Until then, its offsets
-    /// can be committed.
+    /// The partition was revoked, and this member gives it up at the next
+    /// [`poll`](GroupConsumer::poll). Until then, its offsets can still be committed.
     Revoked,
-    /// Another member may already be reading the partition, from the group's committed offset.
+    /// This member lost the partition without an orderly revocation. Another member may already be
+    /// reading it from the group's committed offset.
     Lost,
 }
 
@@ -124,7 +125,8 @@ pub struct GroupConsumer {
     changes: BTreeMap<TopicPartition, PartitionChange>,
     /// Partitions reported as revoked, to be released at the next poll.
     revoking: BTreeSet<TopicPartition>,
-    /// Each partition's first offset returned by the last poll and not yet marked as processed.
+    /// For each partition, the first offset among the records that the last poll returned and that
+    /// do not count as processed yet. Automatic commits do not go past it.
     unfinished: BTreeMap<TopicPartition, i64>,
     /// Assigned partitions with no committed offset under `auto.offset.reset=none`, awaiting a
     /// seek.
@@ -186,7 +188,8 @@ impl GroupConsumer {
             news: Notify::new(),
             coordinator: Mutex::default(),
             denial: Mutex::default(),
-            // Time out early enough that one hung broker cannot make the session expire.
+            // Limit requests to a third of the session timeout, so that waiting for one hung broker
+            // cannot make the session expire.
             max_wait: config
                 .client
                 .request_timeout
@@ -306,8 +309,8 @@ impl GroupConsumer {
         self.shared.cluster.clock().now().monotonic
     }
 
-    /// Releases the partitions that were reported as revoked. Their returned records count as
-    /// processed.
+    /// Gives up the partitions that were reported to the application as revoked. All records that
+    /// were returned from them now count as processed.
     fn release_revoked(&mut self, now: Monotonic) {
         if self.revoking.is_empty() {
             return;
@@ -693,10 +696,11 @@ impl GroupConsumer {
         self.reader.pause(partition, paused)
     }
 
-    /// As [`Consumer::position`]. Also `None` while a partition with no committed offset awaits a
-    /// seek.
+    /// As [`Consumer::position`]. Also returns `None` if the partition has no committed offset and
+    /// `auto.offset.reset` is `none`, until the application seeks.
     ///
     /// # Errors
+    ///
     /// If the partition is not assigned.
     pub fn position(&self, partition: &TopicPartition) -> Result<Option<i64>, ConsumeError> {
         if self.unpositioned.contains(partition) {
@@ -705,10 +709,11 @@ impl GroupConsumer {
         self.reader.position(partition)
     }
 
-    /// As [`Consumer::readable_end`]. Also `None` while a partition with no committed offset awaits
-    /// a seek.
+    /// As [`Consumer::readable_end`]. Also returns `None` if the partition has no committed offset
+    /// and `auto.offset.reset` is `none`, until the application seeks.
     ///
     /// # Errors
+    ///
     /// If the partition is not assigned.
     pub fn readable_end(&self, partition: &TopicPartition) -> Result<Option<i64>, ConsumeError> {
         if self.unpositioned.contains(partition) {

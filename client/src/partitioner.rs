@@ -116,7 +116,8 @@ pub fn share_of_keys_that_move(from: i32, to: i32) -> f64 {
         }
         a
     };
-    // x mod from = x mod to holds exactly when x mod lcm is below min(from, to).
+    // A hash `x` has the same remainder for both partition counts exactly when `x % lcm` is below
+    // the smaller count.
     let lcm = from / gcd * to;
     1.0 - from.min(to) as f64 / lcm as f64
 }

@@ -85,7 +85,7 @@ impl Dialer {
         }
     }
 
-    /// Returns a connection that is encrypted and logged in, as far as the settings ask for it.
+    /// Opens a connection, with TLS and a SASL login if the settings require them.
     pub(crate) async fn dial(
         &self,
         address: &str,
@@ -127,8 +127,9 @@ impl Dialer {
         Ok(result?)
     }
 
-    /// Returns an error if this client does not log in and the listener requires it to. Such a
-    /// listener closes the connection without saying why.
+    /// Returns an error if the listener requires a SASL login and this client is not configured for
+    /// one. This needs its own check, because such a listener closes the connection without saying
+    /// why.
     pub(crate) async fn missing_login(
         &self,
         address: &str,
@@ -175,8 +176,8 @@ impl Dialer {
         Ok(Secured { network, tokens })
     }
 
-    /// Returns whether the peer closed the connection during the TLS handshake. A plaintext
-    /// listener does that, but so does a broker that is stopping.
+    /// Returns whether the peer closed the connection during the TLS handshake. This may mean that
+    /// the listener is plaintext, or just that the broker is stopping.
     fn is_cut_handshake(&self, result: &Result<Connection, CallError>) -> bool {
         let kinds = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
         self.settings.protocol().uses_tls()
@@ -203,7 +204,7 @@ async fn connector(options: TlsOptions) -> Result<Connector, ClientError> {
         .map_err(|error| ClientError::Authentication(format!("cannot set up TLS: {error}")))
 }
 
-/// Builds the error for a failure to get a token that retrying will not cure.
+/// Builds the non-retriable error for a failure to get an OAuth token.
 fn no_token(why: impl fmt::Display) -> ClientError {
     ClientError::Authentication(format!("cannot get an OAuth token: {why}"))
 }

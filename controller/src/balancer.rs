@@ -13,18 +13,19 @@ use kuorum_transport::Clock;
 use crate::active::Active;
 use crate::broker_client::BrokerClient;
 
-/// How often to look for a reason to plan.
+/// How often to check whether a new plan is needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to plan while there is nothing to do.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often to plan while moves run, wait or are blocked.
 const BUSY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The inputs whose change makes the planner run at once.
+/// The planner's inputs. A change in any of them triggers a new plan immediately.
 #[derive(PartialEq)]
 struct Trigger {
     settings: Settings,
-    /// Each broker's standing, and whether the waits for it and for its directories are over.
+    /// For each broker: how the balancer treats it, and whether `balancer.replace.after.ms` has
+    /// elapsed for the broker and for its offline log directories.
     brokers: Vec<(BrokerId, Standing, bool, bool)>,
     moves: Vec<(TopicId, PartitionIndex, BalancerGoal)>,
 }
@@ -49,7 +50,7 @@ impl Trigger {
     }
 }
 
-/// Runs until dropped.
+/// Runs the balancer, planning and starting moves, until dropped.
 pub async fn run(active: Active, broker_client: BrokerClient, clock: Clock) {
     let mut last: Option<(Trigger, Monotonic)> = None;
     loop {
@@ -70,7 +71,8 @@ pub async fn run(active: Active, broker_client: BrokerClient, clock: Clock) {
     }
 }
 
-/// Plans once. Returns how long the next plan can wait if nothing changes.
+/// Computes one plan and starts its moves. Returns the delay before the next plan, if nothing
+/// changes in the meantime.
 async fn plan_and_start(
     active: &Active,
     broker_client: &BrokerClient,

@@ -219,8 +219,8 @@ impl Controller {
                 http::serve_with(listener, options, router, clock.clone(), going_down.clone());
             supervisor.spawn(what, serving);
         }
-        // This task may end without that counting as a failure: it ends when the Raft member stops,
-        // and the Raft member reports that itself.
+        // Spawn this as a task that is allowed to exit. It exits when this controller's Raft node
+        // stops, and that failure is already reported separately.
         supervisor.spawn_finite("active controller's loop", active.clone().run());
         let member = quorum.clone();
         let founding = founding(&config, &directory, rpc_address);
@@ -284,8 +284,8 @@ impl Controller {
 
     /// Shuts the controller down gracefully.
     pub async fn stop(self) {
-        // Deactivate first, so that sessions closed by the shutdown are not mistaken for broker
-        // failures.
+        // Give up the active controller role first. Otherwise the broker connections that this
+        // shutdown closes would be mistaken for broker failures.
         self.active.retire();
         self.supervisor.start_shutdown();
         self.quorum.shut_down().await;

@@ -14,7 +14,8 @@ use kuorum_metadata::image::configs::{
 use kuorum_protocol::Monotonic;
 use parking_lot::Mutex;
 
-/// A client counts as waiting for this long after its last attempt.
+/// How long after the last attempt to create a missing `__consumer_offsets` or
+/// `__transaction_state` topic clients are assumed to be still waiting for it.
 const WAITING: Duration = Duration::from_secs(5 * 60);
 
 /// Each coordinator topic, with its health code and the functionality that fails without it.
@@ -50,7 +51,8 @@ impl Demand {
         }
     }
 
-    /// Reports each topic that is missing and cannot be created.
+    /// Reports `__consumer_offsets` and `__transaction_state` if they do not exist and there are
+    /// too few brokers to create them.
     pub(crate) fn health(
         &self,
         image: &MetadataImage,

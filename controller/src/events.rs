@@ -1,9 +1,10 @@
 //! Converts events to their admin API form and serves them as server-sent events
 //! (`text/event-stream`).
 //!
-//! Invariant: a stream is pull-based and buffers at most one chunk, so a slow reader blocks nothing
-//! else. A reader that misses evicted events gets a reset. A controller that loses contact with the
-//! quorum ends its streams.
+//! Invariant: a stream reads events only as fast as its client does and buffers at most one chunk,
+//! so a slow client blocks nothing else. If events are evicted from the history before a client has
+//! read them, it is sent a `reset` message. A controller that loses contact with the quorum ends
+//! its streams.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -103,7 +104,8 @@ pub fn frames(
         let mut at = from;
         let begun = clock.now().monotonic;
         let (mut last_contact, mut said) = (begun, begun);
-        // Send an id first, so that a client can resume even if it disconnects before any event.
+        // Start by sending the current position as an event id. The client can then resume from
+        // there even if it disconnects before it receives any event.
         yield Ok(Bytes::from(format!("id: {at}\nretry: {RETRY_MS}\n\n")));
         loop {
             applied.mark_unchanged();

@@ -69,7 +69,8 @@ pub fn lines(
                 }
             }
             if !sent_caught_up && next >= quorum.published().applied_end() {
-                // A starting broker waits for an `Idle` line to learn that it has caught up.
+                // Send an `Idle` line as soon as there are no more entries, because a starting
+                // broker waits for one to learn that it has caught up.
                 sent_caught_up = true;
                 yield Ok(idle(&quorum, next - 1));
             }

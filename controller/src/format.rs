@@ -25,18 +25,20 @@ pub struct FormatOptions {
     /// Generate and print a cluster id. Use it to format the other controllers and brokers.
     #[arg(long, conflicts_with = "cluster_id")]
     pub generate: bool,
-    /// Found a quorum whose only voter is this controller. Others can be added later.
+    /// Create a new quorum whose only voter is this controller. Others can be added later.
     #[arg(long, short = 's')]
     pub standalone: bool,
-    /// Found no quorum, but wait to be added to one. This is the default with
+    /// Wait to be added to an existing quorum instead of creating one. This is the default with
     /// controller.quorum.bootstrap.servers.
     #[arg(long, short = 'N', conflicts_with = "standalone")]
     pub no_initial_controllers: bool,
     /// A user that the new cluster starts with: 'SCRAM-SHA-512=[name=NAME,password=PASSWORD]'.
-    /// Repeatable. Give every controller the same users, because any of them may found the quorum.
+    /// Repeatable. Give every controller the same users, because any of them may initialize the
+    /// cluster.
     #[arg(long, short = 'S', value_name = "CREDENTIAL", value_parser = secret)]
     pub add_scram: Vec<Secret>,
-    /// A file with one --add-scram value per line, which keeps them out of the process list.
+    /// A file with one --add-scram value per line. Use it to keep passwords out of the process
+    /// list.
     #[arg(long, value_name = "FILE")]
     pub add_scram_file: Option<PathBuf>,
 }

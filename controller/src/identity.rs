@@ -14,7 +14,8 @@ use uuid::Uuid;
 use crate::quorum::file::STANDALONE;
 use crate::quorum::{self, ControllerId, Identity};
 
-/// The lock that a running process holds.
+/// The name of the file that a running controller locks to keep other processes out of its metadata
+/// directory.
 const LOCK: &str = ".lock";
 
 /// Why a directory cannot be formatted or used. Each message says how to fix it.
@@ -54,14 +55,15 @@ pub enum IdentityError {
     BadClusterId(String),
 }
 
-/// A directory whose identity is known, held by this process.
+/// A formatted metadata directory that this process has opened and locked.
 #[derive(Debug)]
 pub struct MetadataDir {
     /// The directory.
     pub dir: RealDir,
     /// The cluster, controller and directory ids.
     pub identity: Identity,
-    /// Whether the directory was formatted to found a quorum of one.
+    /// Whether the directory was formatted to create a new quorum with this controller as its only
+    /// voter.
     pub is_standalone: bool,
     /// The directory lock, which is released when the process ends for any reason.
     _lock: <RealDir as Dir>::Lock,
@@ -78,10 +80,11 @@ pub fn generate_cluster_id() -> String {
     }
 }
 
-/// Gives a directory its identity. Formatting again for the same controller and cluster changes
-/// nothing.
+/// Formats a metadata directory by writing the cluster, controller and directory ids to it.
+/// Formatting again for the same controller and cluster changes nothing.
 ///
 /// # Errors
+///
 /// If the directory belongs to another controller or cluster, or cannot be written.
 pub fn format(
     path: &Path,
@@ -120,9 +123,11 @@ pub fn format(
     }
 }
 
-/// Like [`format()`], and makes the controller found a quorum of one at its first start.
+/// Like [`format()`], and also makes the controller create a single-voter quorum at its first
+/// start.
 ///
 /// # Errors
+///
 /// As [`format()`].
 pub fn format_standalone(
     path: &Path,

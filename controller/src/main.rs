@@ -32,7 +32,8 @@ struct Cli {
 enum Command {
     /// Initialize this controller's metadata directory. Run once before the first start.
     Format(Format),
-    /// Found a new quorum for a cluster that has lost its own. Format the directory first.
+    /// Create a new controller quorum for a cluster whose quorum was lost. Format the directory
+    /// first.
     Recover {
         /// The configuration, a .properties file.
         #[arg(long, value_name = "FILE")]

@@ -1,9 +1,9 @@
-//! Probes the addresses of brokers whose session stream broke or that have not contacted a new
-//! controller.
+//! Tests whether brokers are dead by connecting to their addresses. This is done for brokers whose
+//! connection to the controller broke, or that have not contacted a newly active controller.
 //!
-//! Invariant: only a refused connection counts, because it shows that the host is up and the
-//! process is not. An unresponsive broker is left to the session timeout. `control::heartbeats`
-//! acts on the result.
+//! Invariant: only a refused connection is taken as a sign of death, because it shows that the host
+//! is up and the process is not. A broker that merely does not respond is fenced only when its
+//! session times out. `control::heartbeats` acts on the result.
 
 use std::io;
 use std::time::Duration;
@@ -12,10 +12,12 @@ use kuorum_transport::{Clock, tcp};
 
 use crate::active::Active;
 
-/// Time between probes. Each probe adds a connection to a frozen broker's accept backlog.
+/// Time between test connections to a broker that may be dead. They must not be too frequent,
+/// because each stays in the accept backlog of a broker whose process is frozen.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Delays between the quick probes after a stream breaks. An exiting process closes its sockets one
-/// by one, so the first probe may still connect.
+/// Delays between the first few test connections to a broker after its connection to the controller
+/// breaks. Several are needed because an exiting process closes its sockets one by one, so its
+/// listener may still accept the first.
 const QUICK_PROBES: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(10),
@@ -25,7 +27,8 @@ const QUICK_PROBES: [Duration; 4] = [
 /// Connect timeout. A live host refuses a connection immediately.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Probes missing brokers while this controller is active. Runs until dropped.
+/// While this controller is active, keeps testing whether the brokers that it has no contact with
+/// refuse connections. Runs until dropped.
 pub async fn run(active: Active, clock: Clock) {
     let mut epoch = active.watch();
     loop {
@@ -42,8 +45,8 @@ pub async fn run(active: Active, clock: Clock) {
     }
 }
 
-/// Probes each missing broker in its own task, so that an unresponsive host does not delay the
-/// others.
+/// Tries to connect to each broker that this controller has no contact with. Each attempt has its
+/// own task, so that an unresponsive host does not delay the others.
 fn probe_missing(active: &Active) {
     for (broker, epoch, address) in active.missing() {
         let active = active.clone();

@@ -1,8 +1,9 @@
-//! The `recover` command, which founds a new quorum of one for a cluster that has lost its own.
+//! The `recover` command, which creates a new single-voter quorum for a cluster whose quorum was
+//! lost.
 //!
 //! Invariant: it writes only to a formatted directory in which no controller has run, and only once
-//! the source has been read in full. The brokers' logs are compared later, by the running
-//! controller.
+//! the source has been read in full. The running controller later compares the restored metadata
+//! with the brokers' logs.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,8 @@ pub struct Recover {
     /// A file from `kuorum cluster backup`, or the metadata directory of a stopped controller.
     #[arg(long, value_name = "FILE|DIRECTORY")]
     pub from: Option<PathBuf>,
-    /// There is neither: recover the topics from the brokers' logs alone.
+    /// Recover the topics from the brokers' logs alone. Use this if there is no backup and no
+    /// controller directory.
     #[arg(long)]
     pub from_brokers: bool,
 }
@@ -81,11 +83,13 @@ struct Source {
     image: MetadataImage,
 }
 
-/// Founds the new quorum in the controller's directory, and returns what to tell the operator. It
-/// must not be called inside a runtime.
+/// Creates the new quorum in the controller's directory, and returns a message for the operator. It
+/// must not be called inside a tokio runtime.
 ///
 /// # Errors
-/// If the directory is unformatted or used, or the source is unreadable or of another cluster.
+///
+/// If the directory is unformatted or already used, or the source is unreadable or belongs to
+/// another cluster.
 pub fn run(config: &ControllerConfig, arguments: &Recover) -> Result<String, RecoverError> {
     let path = config.metadata_log_dir.display().to_string();
     let failed = |cause| RecoverError::Write {
@@ -154,8 +158,9 @@ fn address(config: &ControllerConfig) -> Result<String, RecoverError> {
         .ok_or(RecoverError::NoAddress)
 }
 
-/// Formats an unused directory again. Its id may be that of an old voter, if only the Raft files
-/// were removed, and controllers of the lost quorum could then overwrite the new one.
+/// Reformats a directory that has no Raft state, to give it a new directory id. If an operator only
+/// removed the Raft files, the directory still has the id of an old voter. Surviving controllers of
+/// the lost quorum would then recognize it as that voter, and could overwrite the new quorum's log.
 fn renew(config: &ControllerConfig, directory: MetadataDir) -> Result<MetadataDir, IdentityError> {
     let (path, cluster_id) = (
         &config.metadata_log_dir,
@@ -211,7 +216,8 @@ async fn read_directory(path: &Path, clock: Clock) -> anyhow::Result<Source> {
     let text = std::fs::read_to_string(path.join(META_PROPERTIES))
         .map_err(|cause| anyhow::anyhow!("{NOT_A_CONTROLLER} ({META_PROPERTIES}: {cause})"))?;
     let meta = MetaProperties::from_text(&text).map_err(anyhow::Error::msg)?;
-    // The directory's lock proves that its controller is stopped.
+    // Open and lock the source directory. Getting the lock proves that the controller which owns
+    // the directory is stopped.
     let directory = identity::open(path, meta.node_id.try_into()?)?;
     anyhow::ensure!(quorum::has_state(&directory.dir)?, NOT_A_CONTROLLER);
     let (image, as_of) = restore::read(&directory.dir, clock).await?;

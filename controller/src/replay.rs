@@ -1,11 +1,12 @@
-//! Replays salvaged items, which are records saved from truncation after an unclean election. The
-//! active controller reads them from a broker that holds them, and produces them to the target
-//! partition's leader.
+//! Replays salvaged records, which are records that a replica saved before truncating them after an
+//! unclean election. The active controller reads them from a broker that holds them, and produces
+//! them to the target partition's leader.
 //!
-//! Invariant: a record's index in the item is its producer sequence number, so the leader's log
-//! shows the progress and deduplicates concurrent replays. The active controller resumes every
-//! replay that is neither finished nor stopped. A replay holds one page of records in memory, and
-//! every step has a timeout.
+//! Invariant: each record's index among the salvaged records is used as its producer sequence
+//! number. The leader's last sequence number therefore shows how far the replay has got, and the
+//! leader discards duplicates from concurrent replays. The active controller resumes every replay
+//! that is neither finished nor stopped. A replay holds one page of records in memory, and every
+//! step has a timeout.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,11 +27,12 @@ use crate::active::Active;
 use crate::broker_client::{BrokerClient, LocatedItem};
 use crate::quorum::Quorum;
 
-/// Maximum number of concurrent replays.
+/// Maximum number of replays of salvaged records that may run at once.
 const MAX_CONCURRENT: usize = 4;
 /// The most record data to fetch and produce in one step, in bytes before compression.
 const PAGE_BYTES: usize = 512 * 1024;
-/// Progress is recorded in the metadata log after this many records.
+/// A replay of salvaged records saves its progress in the metadata log each time it has written
+/// this many records.
 const CHECKPOINT_RECORDS: u64 = 10_000;
 /// A replay stops if for this long the target acknowledges no record, or no broker with the
 /// salvaged records is reachable. It resumes when requested again.
@@ -53,7 +55,7 @@ type Key = (String, TopicId);
 /// The progress of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// In progress, with this many records in the target.
+    /// The replay is in progress, and has written this many records to the target topic.
     Running(u64),
     /// Finished, with this many records replayed.
     Done(u64),
@@ -66,7 +68,7 @@ pub enum Progress {
     },
 }
 
-/// The replays of this controller. Clones share them.
+/// The replays of salvaged records that this controller is running. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Replays {
     active: Active,
@@ -110,11 +112,12 @@ impl Replays {
         }
     }
 
-    /// Starts the replay stored under `name` for the topic `target`, or joins it if it is already
-    /// running.
+    /// Starts the replay of salvaged records that is stored under `name` for the topic `target`,
+    /// unless it is already running. In both cases, returns a receiver of its progress.
     ///
     /// # Errors
-    /// If too many run.
+    ///
+    /// If too many replays are running.
     pub fn start(
         &self,
         name: &str,
@@ -208,8 +211,8 @@ impl Replays {
             };
             let why = match started {
                 Ok(mut progress) => {
-                    // The sender is dropped with the replay task, so this returns even without a
-                    // final status.
+                    // Wait for the replay's final status. This returns even if none is sent,
+                    // because the channel closes when the replay task ends.
                     let _ = progress
                         .wait_for(|progress| !matches!(progress, Progress::Running(_)))
                         .await;
@@ -228,15 +231,15 @@ impl Replays {
     pub async fn give_up(&self, name: &str, target: TopicId, replayed: u64, why: &str) {
         tracing::warn!(item = name, %target, replayed, why, "replay stopped");
         if let Err(error) = self.active.stop_replay(name, target, replayed).await {
-            // Failing to record the stop is harmless: the next active controller will resume the
-            // replay, unless its target topic was deleted.
+            // It is harmless if the replay cannot be marked as stopped: the next active controller
+            // will then resume it, unless its target topic was deleted.
             tracing::debug!(item = name, %target, %error.message, "cannot record that the replay stopped");
         }
     }
 }
 
-/// Returns the id that brokers store an item under, by stripping any leader epoch suffix from
-/// `name`.
+/// Returns the id under which brokers store the salvaged records, given the name of their replay.
+/// The name is that id, with an optional leader epoch suffix.
 pub fn stored_as(name: &str) -> &str {
     name.split_once('.').map_or(name, |(id, _)| id)
 }
@@ -336,8 +339,9 @@ impl ReplayTask {
             return;
         };
         let is_too_short = self.held.item.records < self.requested_records();
-        // Brokers' copies of the item can differ in length. Accept the newly found copy if it is as
-        // long as the current one, or if the current one has fewer records than must be replayed.
+        // Brokers' copies of the salvaged records can differ in length. Switch to the newly found
+        // copy if it is as long as the one in use, or if the one in use has fewer records than must
+        // be replayed.
         if held.item.records == self.held.item.records || is_too_short {
             self.held = held;
         }

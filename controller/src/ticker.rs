@@ -10,8 +10,9 @@ use crate::active::Active;
 use crate::broker_client::BrokerClient;
 use crate::quorum::Quorum;
 
-/// The bounds of the tick interval, which is the longest delay in handling an expired session. The
-/// upper one is below the gap that counts as a stall.
+/// The bounds of the interval between periodic ticks, which is the longest delay in noticing an
+/// expired broker session. The controller takes a long gap between ticks to mean that its process
+/// was paused, so the maximum must stay below that threshold.
 const MIN_INTERVAL: Duration = Duration::from_millis(25);
 const MAX_INTERVAL: Duration = Duration::from_millis(200);
 /// Delay between batches of preferred leader elections, when one batch is not enough.
@@ -22,16 +23,19 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// When leadership moves back to preferred leaders.
 #[derive(Clone, Copy, Debug)]
 pub struct Rebalancing {
-    /// The interval of elections in all partitions, counted from this controller's activation.
+    /// The interval between preferred leader elections for all partitions, counted from this
+    /// controller's activation.
     pub interval: Duration,
-    /// How long a broker that has returned must be in sync before it gets its own partitions.
+    /// How long a broker that has come back must stay in sync before it gets its preferred
+    /// leaderships back.
     pub return_delay: Duration,
 }
 
-/// Runs the tick loop until dropped. `rebalance` is `None` if automatic elections are disabled.
+/// Runs the tick loop until dropped. `rebalance` is `None` if automatic preferred leader elections
+/// are disabled.
 ///
-/// There are four ticks per `heartbeat` of the quorum, so that a controller that is configured to
-/// notice failures slowly also wakes up rarely.
+/// The loop ticks four times per quorum `heartbeat` interval, so a controller configured with slow
+/// failure detection also wakes up less often.
 pub async fn run(
     active: Active,
     clock: Clock,

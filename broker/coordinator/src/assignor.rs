@@ -13,7 +13,8 @@ use crate::records::consumer::Partitions;
 pub enum Assignor {
     /// Balances partition counts, keeping existing assignments where possible.
     Uniform,
-    /// Assigns contiguous ranges, co-locating equal partition numbers across topics.
+    /// Gives each member a contiguous range of each topic's partitions, so that partitions with the
+    /// same number in different topics go to the same member.
     Range,
 }
 
@@ -140,7 +141,8 @@ fn count(partitions: &Partitions) -> usize {
     partitions.values().map(BTreeSet::len).sum()
 }
 
-/// Returns a topic's subscribers as (load, index), least loaded first.
+/// Returns the members that subscribe to a topic, each as (number of partitions assigned to it,
+/// index of the member). The member with the fewest partitions comes first.
 fn readers(
     members: &[Subscriber<'_>],
     topic: TopicId,

@@ -21,13 +21,13 @@ pub(crate) struct EventLimiter(VecDeque<Timestamp>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventDecision {
     Event,
-    /// Record the event, and suppress further events for this long.
+    /// Record this event, but suppress the following events for the given duration.
     LastFor(Duration),
     Nothing,
 }
 
 impl EventLimiter {
-    /// Counts an occurrence and returns whether to record it.
+    /// Counts an event that occurs at `now`, and returns whether to record or suppress it.
     pub fn take(&mut self, now: Timestamp) -> EventDecision {
         let is_recent = |at: &Timestamp| (0..HOUR_MS).contains(&now.millis_since(*at));
         self.0.retain(is_recent);

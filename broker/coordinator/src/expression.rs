@@ -17,7 +17,8 @@ use class::Class;
 
 /// The longest string in Kafka's protocol, in bytes.
 const MAX_LENGTH: usize = i16::MAX as usize;
-/// The most memory that a compiled expression takes, in bytes. It bounds the time of a match too.
+/// The maximum size of a compiled regular expression, in bytes. This also limits how long a match
+/// can take.
 const MEMORY_LIMIT: usize = 2 * 1024 * 1024;
 /// The highest count in `{n,m}`.
 const MAX_REPEAT: u32 = 1000;
@@ -52,7 +53,8 @@ pub(crate) fn compile(expression: &str, alphabet: Alphabet) -> Result<Regex, Err
     compiled.ok_or(ErrorCode::InvalidRegularExpression)
 }
 
-/// The flags that affect whether a whole name matches. Greediness does not.
+/// The regex flags, such as `(?i)`, that affect whether a whole name matches. The flag for
+/// greediness is left out, because it does not change that result.
 #[derive(Clone, Copy, Default)]
 struct Flags {
     ignore_case: bool,
@@ -254,7 +256,8 @@ impl Translator<'_> {
         Some(())
     }
 
-    /// Parses the class of `\d`, `\s`, `\w`, `\p`, or their negations in upper case.
+    /// Parses the class escapes `\d`, `\s`, `\w` and `\p`, and their negations `\D`, `\S`, `\W` and
+    /// `\P`. `letter` is the character after the backslash.
     fn escaped_class(&mut self, letter: char) -> Option<Class> {
         let mut is_negated = letter.is_ascii_uppercase();
         let class = match letter.to_ascii_lowercase() {
@@ -293,7 +296,8 @@ impl Translator<'_> {
             '0'..='7' => {
                 let digits = self.rest.chars().take(2).map_while(|c| c.to_digit(8));
                 let more = digits.clone().count();
-                // `\1` alone would be a backreference.
+                // Reject a single non-zero digit such as `\1`. It would be a backreference, which
+                // RE2 does not support.
                 if more == 0 && first != '0' {
                     return None;
                 }

@@ -13,7 +13,8 @@ use kuorum_protocol::{Now, ProducerEpoch, ProducerId};
 /// [`Machine::tick`] is called at least this often.
 pub const MAX_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One batch for the partition. It is committed as a whole or not at all.
+/// One record batch to append to the coordinator's partition. It is committed as a whole or not at
+/// all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
     /// The number that identifies this write in [`Machine::written`].
@@ -94,7 +95,8 @@ pub trait Machine: Sized {
     /// Called once the whole log has been replayed.
     fn loaded(&mut self, now: Now, fx: &mut EffectsOf<Self>);
 
-    /// Called, in write order, when a write is committed or was rejected before being appended.
+    /// Reports the result of a write: either it was committed, or it was rejected before it reached
+    /// the log. Results are reported in the order in which the writes were issued.
     fn written(
         &mut self,
         number: u64,

@@ -141,8 +141,8 @@ impl Overview {
             .offsets
             .iter()
             .map(|(_, _, offset)| offset.committed_at);
-        // The idle time counts from the latest of the last commit, the last assignment and the
-        // oldest unread record.
+        // Measure the time without progress from the most recent of three moments: the group's last
+        // offset commit, its last assignment, and the timestamp of its oldest unread record.
         let idle = [committed.max()?, self.since, unread?].map(age);
         let idle = idle.into_iter().min()?;
         (idle >= STUCK_AFTER).then_some(Stuck::NoProgress(idle))

@@ -10,7 +10,8 @@ use kuorum_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use consumer::ConsumerRecord;
 
-/// The key version identifies the record type.
+/// The version number at the start of a record's key. In `__consumer_offsets` it identifies the
+/// record type.
 const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 /// The schema versions in which this release writes record values.
@@ -20,7 +21,7 @@ const EXPIRING_OFFSET_VALUE: i16 = 1;
 const GROUP_VALUE: i16 = 3;
 /// From this version on values have compact lengths and tagged fields.
 const FLEXIBLE_VALUE: i16 = 4;
-/// The tag of the topic's id in the value of an offset.
+/// The number of the tagged field that holds the topic id in an offset commit record.
 const TOPIC_ID: u32 = 0;
 
 /// A group's committed offset for one partition.
@@ -75,7 +76,8 @@ pub enum Entry {
     },
 }
 
-/// A group as it was when a generation was assigned, or when the last member had left.
+/// The stored state of a classic group, as it was when a generation was assigned or when the last
+/// member left.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupValue {
     pub protocol_type: String,
@@ -101,8 +103,9 @@ pub struct MemberValue {
 }
 
 impl Entry {
-    /// Returns a record that changes nothing: a tombstone for the empty group id, which no member
-    /// can join. Committing it proves that this coordinator still leads its partition.
+    /// Returns a record that changes nothing: a tombstone for the group with the empty id, which no
+    /// member can join. Only the partition's current leader can commit a record, so committing this
+    /// one proves that this broker is still the coordinator.
     pub fn nothing() -> Self {
         Self::Group {
             group: String::new(),

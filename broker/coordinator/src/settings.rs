@@ -90,7 +90,7 @@ pub struct GroupOverrides {
     pub heartbeat_interval: Option<Duration>,
 }
 
-/// The overrides of all groups as of one moment.
+/// A snapshot of the per-group config overrides of all groups.
 pub trait GroupConfigs: Debug + Send + Sync {
     fn overrides(&self, group: &str) -> GroupOverrides;
 }

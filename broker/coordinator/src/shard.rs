@@ -28,8 +28,8 @@ use crate::settings::{GroupConfigs, GroupOverrides, Settings};
 use crate::step::{Effects, Outcome, Response, Step, Then};
 use crate::transaction::Producer;
 
-/// A longer gap between ticks means that this process was paused. That time does not count towards
-/// session timeouts.
+/// If more time than this passes between two timer ticks, the broker process is assumed to have
+/// been paused. Such a pause does not count towards the members' session timeouts.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// A group in a list.
@@ -91,7 +91,8 @@ pub struct Shard<T> {
     /// For each producer, the groups in which its open transaction has offsets.
     staging: HashMap<ProducerId, BTreeSet<String>>,
     next_write: u64,
-    /// Timer deadlines by group. An entry that differs from its group's `due` is stale.
+    /// A queue of timer deadlines, each with its group id. A queued deadline that no longer equals
+    /// the group's `due` field is outdated and is ignored.
     timers: BinaryHeap<Reverse<(Monotonic, String)>>,
     next_expiry: Monotonic,
     last_seen: Option<Monotonic>,
@@ -172,7 +173,9 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Returns the session clock, which excludes the time that this process was paused.
+    /// Returns `now` with its monotonic time reduced by the total time for which this process was
+    /// paused. Session timeouts use this time, so that a pause of the broker does not expire
+    /// members.
     fn session_clock(&mut self, now: Now) -> Now {
         let last = self.last_seen.unwrap_or(now.monotonic);
         let gap = now.monotonic.since(last);
@@ -186,7 +189,8 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Whether a gap between two calls means that this process was paused.
+    /// Whether `gap`, the time since the coordinator last ran, is so long that this process must
+    /// have been paused.
     #[cfg_attr(feature = "mutations", without(PausesEndSessions => false))]
     fn is_pause(gap: Duration) -> bool {
         gap > PAUSE_THRESHOLD

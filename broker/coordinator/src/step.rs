@@ -40,7 +40,8 @@ pub struct OffsetsQuery {
     pub member_epoch: i32,
     /// The requested partitions by topic, or `None` for all that have a committed offset.
     pub topics: Option<Vec<(String, Vec<i32>)>>,
-    /// Whether the client requires stable offsets, because it will start consuming there.
+    /// Whether the client set `require_stable` (KIP-447). A consumer does so when it will start
+    /// consuming from the returned offsets.
     pub stable: bool,
 }
 
@@ -90,7 +91,8 @@ pub(crate) enum Then<T> {
     Assign { generation: i32 },
     /// Respond to a static member that rejoined under a new id without a rebalance.
     Return { token: T, joined: Joined },
-    /// The change is already applied in memory. Respond on success, and undo it on failure.
+    /// The change is already applied in memory. Send the responses if the write commits, and undo
+    /// the change if the write fails.
     Applied {
         responses: Vec<(T, Response)>,
         undo: Vec<ConsumerRecord>,
@@ -98,11 +100,12 @@ pub(crate) enum Then<T> {
         /// the conversion. On failure it is restored first, and `undo` is then applied to it.
         previous: Option<Box<Members<T>>>,
     },
-    /// No request is waiting.
+    /// Do nothing, because no request is waiting for the write.
     Nothing,
 }
 
-/// A group's output, which the shard converts to [`Effects`].
+/// The responses and log writes that one group produces while it handles a request or a timer. The
+/// coordinator converts them to [`Effects`].
 #[derive(Debug)]
 pub(crate) struct Step<T> {
     pub responses: Vec<(T, Outcome)>,
@@ -143,7 +146,7 @@ impl<T> Step<T> {
     }
 }
 
-/// The records of a KIP-848 group as entries of the log.
+/// Converts the records of a KIP-848 group to log entries.
 pub(crate) fn entries(
     group: &str,
     records: impl IntoIterator<Item = ConsumerRecord>,

@@ -11,7 +11,8 @@ use kuorum_protocol::wire::{Decoder, Encoder, WireError};
 /// The protocol type of consumers.
 pub const CONSUMER: &str = "consumer";
 
-/// The newest version of the embedded protocol that is known here.
+/// The newest known version of the format in which classic consumers encode their subscriptions and
+/// assignments.
 const NEWEST: i16 = 3;
 
 /// Partitions by topic name.
@@ -56,7 +57,7 @@ pub fn topics(metadata: &Bytes) -> Option<BTreeSet<String>> {
     get_topics(&mut Decoder::new(metadata.clone())).map(|(_, topics)| topics)
 }
 
-/// The version and the topics with which a subscription begins.
+/// Reads the version and the topic list at the start of a subscription.
 fn get_topics(input: &mut Decoder) -> Option<(i16, BTreeSet<String>)> {
     let version = input.get_i16().ok().filter(|version| *version >= 0)?;
     let count = input.get_count(2, size_of::<String>()).ok()??;
@@ -70,7 +71,8 @@ pub fn assigned(assignment: &Bytes) -> Option<NamedPartitions> {
     parse_assignment(assignment).map(|(partitions, _)| partitions)
 }
 
-/// The partitions of an assignment, and whether its assignor added data of its own.
+/// Decodes an assignment. Returns its partitions and whether it carries user data from the
+/// assignor.
 pub(crate) fn parse_assignment(assignment: &Bytes) -> Option<(NamedPartitions, bool)> {
     if assignment.is_empty() {
         return Some((NamedPartitions::new(), false));
@@ -114,10 +116,11 @@ pub fn of_topics<'a>(
     Ok(out.finish())
 }
 
-/// An assignment for a classic consumer whose subscription has this version. All versions have the
-/// same fields.
+/// Encodes an assignment for a classic consumer whose subscription has the given version. All
+/// versions have the same fields.
 ///
 /// # Errors
+///
 /// If a name is too long.
 pub fn assignment<'a>(
     version: i16,

@@ -1,8 +1,9 @@
-//! A broker's replicas. [`Partition`] joins one log to its replication rules, and
-//! [`replica_set::ReplicaSet`] keeps all replicas consistent with the disks and the metadata.
+//! A broker's partition replicas. [`Partition`] combines one replica's log with its leader or
+//! follower logic, and [`replica_set::ReplicaSet`] keeps all replicas consistent with the disks and
+//! the cluster metadata.
 //!
-//! The code is synchronous. Callers pass in the time and carry out the returned effects, so the
-//! broker and the simulation run the same code.
+//! The code is synchronous. Callers pass in the current time and carry out the side effects that it
+//! returns, so the broker and the simulation tests can run the same code.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

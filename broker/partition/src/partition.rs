@@ -59,16 +59,19 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     log: Log<D>,
     terms: ReplicationSettings,
     role: Role,
-    /// The newest assignment applied. Older ones are ignored.
+    /// The newest assignment (the partition's leader, epochs and replicas) that was applied from
+    /// the cluster metadata. Older assignments are ignored.
     known: Assignment,
-    /// Whether any assignment was applied since the process began.
+    /// Whether this replica has been given the partition's leader and replicas from the cluster
+    /// metadata since the broker started.
     assigned: bool,
     high_watermark: Offset,
     /// Produces that wait for the high watermark.
     waiters: Waiters<Offset, T>,
-    /// Produces rejected for a sequence gap, whose error is held back until the controllers confirm
-    /// that this replica still leads. Each is keyed by the number of the ISR proposal that serves
-    /// as its confirmation.
+    /// Produce requests that were rejected for a gap in their sequence numbers. Their error is held
+    /// back until the controllers confirm that this replica is still the leader, because a deposed
+    /// leader may simply lack the earlier batches. An ISR proposal is sent to get that
+    /// confirmation, and its number is the key here.
     held_errors: Waiters<u64, T>,
     /// Pending transaction verifications in the current leader epoch.
     verifications: Verifications,
@@ -88,8 +91,9 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// operator can recover them. `None` disables this.
     salvager: Option<Salvager<D>>,
     salvage_policy: SalvagePolicy,
-    /// The latest leader epoch in which this process led, or confirmed that its log matches the
-    /// leader's.
+    /// The latest leader epoch in which this replica's log was known to match the leader's, because
+    /// it either was the leader or completed the divergence check as a follower. Only epochs since
+    /// the broker started count.
     reconciled_epoch: Option<LeaderEpoch>,
     /// The log's offsets from before it failed. A log that failed during a truncation cannot report
     /// them reliably.

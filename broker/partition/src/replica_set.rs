@@ -1,7 +1,8 @@
 //! The set of replicas on one broker, kept consistent with its disks and the cluster metadata.
 //!
-//! The code is synchronous, generic over the disk and given the time, so the simulation runs this
-//! same type. The `Shell` carries out a replica's effects after releasing its lock.
+//! The code is synchronous, is generic over the disk, and never reads a clock itself, so the
+//! simulation tests can run this same type. Side effects that a replica requests, such as a flush,
+//! are carried out by the `Shell` trait's implementation after it releases the replica's lock.
 
 mod checkpoints;
 mod inventory;
@@ -28,11 +29,13 @@ use crate::topic_settings::TopicSettings;
 /// A partition's identity on this broker.
 pub type Key = (TopicId, PartitionIndex);
 
-/// Hosts the replicas, each behind its own lock, and carries out their effects: with threads in
-/// production, and with events in the simulation.
+/// The environment in which replicas run. It keeps each replica behind its own lock, and carries
+/// out the side effects that the replica requests. The broker implements it with threads, and the
+/// simulation tests with simulated events.
 pub trait Shell: Debug + Send + Sync {
     type Dir: Dir;
-    /// The token that is parked with a waiting produce.
+    /// The value that identifies a produce request while it waits for replication, and that is used
+    /// to respond to it.
     type Token: Debug + Send;
     /// A replica together with the state that the host (the broker or the simulation) keeps for it.
     type Hosted: Debug + Send + Sync;
@@ -85,11 +88,13 @@ pub struct ReplicaSet<S: Shell> {
     /// The number of logs that are opened, created or closed in parallel.
     threads: usize,
     held: RwLock<BTreeMap<Key, Held<S>>>,
-    /// Held for a whole checkpoint round, from reading the replicas' state to writing the files.
+    /// Serializes checkpointing. It is held from reading the replicas' offsets until all checkpoint
+    /// files are written.
     checkpoints: Mutex<()>,
     /// The logs that had lost records when they were opened.
     damaged: Mutex<BTreeSet<Key>>,
-    /// The logs that were strays until a recovery restored them.
+    /// The logs that a cluster recovery put back into use after they had been set aside as strays
+    /// (logs that are kept on disk but belong to no replica).
     restored: Mutex<BTreeSet<Key>>,
 }
 

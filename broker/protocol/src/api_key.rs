@@ -148,8 +148,9 @@ impl ApiKey {
         version >= self.flexible_from()
     }
 
-    /// Whether a client that uses `version` pauses by itself for the response's
-    /// `throttle_time_ms` (KIP-219). Older clients take the field for a delay that is already over.
+    /// Whether a client that uses `version` pauses by itself for the response's `throttle_time_ms`
+    /// (KIP-219). Older clients do not pause, because they assume that the broker has already
+    /// delayed the response by that time.
     pub fn client_throttles(self, version: i16) -> bool {
         let first = match self {
             // These responses have no throttle time.

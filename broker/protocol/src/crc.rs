@@ -21,7 +21,8 @@ pub fn crc32c_concat(head: &[u8], body: &[u8]) -> u32 {
 mod tests {
     use super::*;
 
-    /// The SIMD code takes different paths depending on length and alignment.
+    /// Many lengths and alignments are compared, because the SIMD implementation of the checksum
+    /// takes different code paths depending on both.
     #[test]
     fn it_agrees_with_another_implementation() {
         let bytes: Vec<u8> = (0..70_000_u32).map(|n| (n * 31 + n / 251) as u8).collect();

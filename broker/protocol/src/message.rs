@@ -86,7 +86,8 @@ pub trait Field: Sized {
     /// Reports the non-zero error codes nested in the value.
     fn errors(&self, _tell: &mut dyn FnMut(i16)) {}
 
-    /// Reports the value itself if it is non-zero. Called only for fields named like error codes.
+    /// Passes this value to the callback if it is a non-zero error code. Called only for message
+    /// fields whose name marks them as an error code.
     fn error(&self, _tell: &mut dyn FnMut(i16)) {}
 }
 

@@ -1,7 +1,8 @@
-//! Time values that callers pass to pure code, which never reads a clock.
+//! Types for the current time. Callers pass these values to code that does no I/O and never reads a
+//! clock itself.
 //!
-//! Invariant: deadlines and sessions use `monotonic`. `wall` is only stored or compared with record
-//! timestamps.
+//! Invariant: deadlines and session timeouts use the `monotonic` time. The `wall` clock time is
+//! only stored, or compared with record timestamps.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;

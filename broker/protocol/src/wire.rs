@@ -60,9 +60,10 @@ pub enum WireError {
 /// The maximum string length in bytes, in both the legacy and the compact encoding.
 const MAX_STRING_BYTES: usize = i16::MAX as usize;
 
-/// Returns how much memory decoding a frame of `len` bytes may allocate. Small values can be about
-/// ten times larger in memory than on the wire. Large frames get a smaller multiple of their size,
-/// because they consist mostly of records, which are not copied.
+/// Returns how many bytes of memory may be allocated while decoding a frame of `len` bytes. A small
+/// frame is allowed a large multiple of its size, because small values can be about ten times
+/// larger in memory than on the wire. A large frame is allowed a smaller multiple, because it
+/// consists mostly of records, which are not copied.
 fn memory_budget(len: usize) -> usize {
     const SMALL: usize = 64 * 1024;
     const LARGE: usize = 64 * 1024 * 1024;
@@ -271,7 +272,8 @@ impl Decoder {
         let text = match std::str::from_utf8(&self.bytes[..length]) {
             Ok(text) => text.to_owned(),
             Err(_) if self.lossy_utf8 => {
-                // Each invalid byte can become a three-byte replacement character.
+                // Count twice the string's length against the memory budget in addition, because
+                // each invalid byte can grow into a three-byte replacement character.
                 self.charge(2 * length)?;
                 String::from_utf8_lossy(&self.bytes[..length]).into_owned()
             }
@@ -349,7 +351,8 @@ const MIN_SHARED_BYTES: usize = 4096;
 /// referenced instead of copied, so the output consists of several parts.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    /// The completed parts, which precede `bytes`.
+    /// The output buffers that are already complete. The buffer that is currently being written,
+    /// `bytes`, follows them.
     parts: Vec<Part>,
     /// The total size of `parts`, in bytes.
     before: usize,
@@ -626,7 +629,8 @@ pub struct Tagged {
 }
 
 impl Tagged {
-    /// Creates an empty section. Its values use the flexible encoding.
+    /// Creates an empty list of tagged fields. Their values are written in the flexible encoding
+    /// (KIP-482).
     pub fn new() -> Self {
         Self {
             count: 0,

@@ -1,6 +1,7 @@
 //! The partition metadata and settings that replication needs.
 //!
-//! Invariant: all fields of an `Assignment` come from the same metadata image.
+//! Invariant: all fields of an `Assignment` come from the same snapshot of the cluster metadata, so
+//! they are consistent with each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -142,9 +142,10 @@ impl Follower {
     /// Returns the initial phase. In a new leader epoch the follower checks for divergence before
     /// it fetches.
     #[cfg_attr(feature = "mutations", without(
-        // These deliberate bugs (for mutation tests) skip the truncation phase.
-        // `DivergenceIsProgress` mishandles diverging fetches, which would not show if that phase
-        // ran first.
+        // These bugs, which mutation tests inject on purpose, skip the truncation phase.
+        // `DivergenceIsProgress` makes the leader mishandle a fetch from a diverged log. It must
+        // skip the phase too, or the follower would repair its log before it ever sent such a
+        // fetch.
         NoTruncation | NoTruncatingPhase | DivergenceIsProgress => Phase::Fetching
     ))]
     fn first_phase() -> Phase {
@@ -219,7 +220,8 @@ impl Follower {
                 current_leader_epoch: self.leader_epoch,
                 ticket: self.ticket(Offset::UNKNOWN, Some(epoch)),
             },
-            // A log without epochs cannot diverge, so it skips truncation.
+            // A log with no leader epochs has nothing to compare with the leader's log, so the
+            // follower skips the divergence check and starts fetching.
             (Phase::Truncating, None) | (Phase::Fetching, _) => {
                 if Self::awaits_flush(log, durability) {
                     return FollowerStep::Nothing;
@@ -251,7 +253,8 @@ impl Follower {
         }
     }
 
-    /// Returns whether a response with this ticket belongs to the current request.
+    /// Returns whether a response answers the request that the follower would send now, and so is
+    /// not stale. `ticket` identifies the request that the response belongs to.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         StaleAnswersAppended => ticket.offset == Offset::UNKNOWN || ticket.offset == log.log_end
@@ -304,8 +307,9 @@ impl Follower {
                 self.phase = Phase::Fetching;
                 self.truncation_to(own_end.min(leader_end), log)
             }
-            // The local log lacks the epoch that the leader returned. Truncate to the end of the
-            // closest older local epoch, and ask the leader again about that one (KIP-279).
+            // The local log has no records of the epoch that the leader returned. Truncate to the
+            // end of the closest older epoch in the local log, and then ask the leader where that
+            // older epoch ends (KIP-279).
             Some((_, own_end)) => {
                 self.phase = Phase::Truncating;
                 self.truncation_to(own_end, log)

@@ -43,7 +43,8 @@ impl FollowerProgress {
         }
     }
 
-    /// Returns the broker epoch of the incarnation that fetched last, or −1 if none has.
+    /// Returns the follower's newest known broker epoch, or −1 if it has not fetched. The epoch
+    /// comes from its fetches, or from its registration if it has restarted since.
     #[must_use]
     pub fn broker_epoch(&self) -> BrokerEpoch {
         self.broker_epoch
@@ -99,9 +100,10 @@ impl FollowerProgress {
         });
     }
 
-    /// Returns when a follower that fetches at offset `from` was last caught up: now, if `from` has
-    /// reached the leader's log end, or at its previous fetch, if `from` has reached the log end of
-    /// that time. Otherwise returns `None`.
+    /// Returns when a follower that fetches at offset `from` was last caught up. If `from` has
+    /// reached the leader's current log end, that is now. If it has reached the log end that the
+    /// leader had at the follower's previous fetch, it is the time of that fetch. Otherwise returns
+    /// `None`.
     #[cfg_attr(feature = "mutations", without(
         IdleFollowersLeave if self.log_end == Some(from) => None
     ))]
@@ -115,8 +117,8 @@ impl FollowerProgress {
         }
     }
 
-    /// Resets the progress for a new incarnation of the follower, which may have lost records that
-    /// the previous one reported.
+    /// Resets the follower's progress after its broker has restarted, because it may have lost
+    /// records that it reported having before the restart.
     #[cfg_attr(feature = "mutations", without(
         JoinIgnoresBrokerEpoch => self.broker_epoch = broker_epoch
     ))]

@@ -117,7 +117,8 @@ pub struct IsrProposal {
     /// The proposed ISR. Each follower is paired with the broker epoch from its last fetch, or −1
     /// if it has not fetched.
     pub new_isr: Vec<(BrokerId, BrokerEpoch)>,
-    /// Always `Recovered`: a leader only proposes once its log is recovered (KIP-704).
+    /// The leader's recovery state after an unclean election (KIP-704). It is always `Recovered`,
+    /// because a leader proposes ISR changes only once its log is usable.
     pub leader_recovery_state: LeaderRecoveryState,
 }
 
@@ -255,7 +256,7 @@ impl IsrState {
     }
 
     /// Returns whether a proposal to shrink the ISR went unanswered. That suggests that the leader
-    /// is cut off from both the controller and the followers that it wants to remove.
+    /// is cut off both from the controller and from the followers that it wants to remove.
     pub(crate) fn is_isolated(&self) -> bool {
         let is_unanswered = self
             .request

@@ -19,9 +19,9 @@ use crate::assignment::{Assignment, Durability, Registration, ReplicationSetting
 use crate::follower_progress::FollowerProgress;
 use crate::isr::{Isr, IsrProposal, IsrReply, IsrState, Replicas};
 
-/// The minimum interval between the no-op ISR proposals with which a leader confirms that it still
-/// leads. Only one proposal can be in flight, so without a pause they could starve real ISR
-/// changes.
+/// The minimum interval between two leadership checks, in which the leader proposes its unchanged
+/// ISR to the controller to confirm that it still leads. Only one ISR proposal can be in flight, so
+/// without this pause the checks could keep real ISR changes from being sent.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(100);
 
 /// The end offsets of the leader's own log.
@@ -301,7 +301,8 @@ impl Leader {
         Ok(self.stepped(now, proposal))
     }
 
-    /// Returns whether a later incarnation of this broker is registered.
+    /// Returns whether `broker` has registered again with a broker epoch newer than `broker_epoch`,
+    /// which means that it has restarted.
     #[cfg_attr(feature = "mutations", without(JoinIgnoresBrokerEpoch => false))]
     fn is_replaced(&self, broker: BrokerId, broker_epoch: BrokerEpoch) -> bool {
         self.registrations.get(&broker).is_some_and(|registration| {
@@ -319,9 +320,9 @@ impl Leader {
         is_news
     }
 
-    /// Returns whether every active follower has deleted its records before `start`. Followers that
-    /// are fenced, shutting down or on an offline disk are skipped: they delete when they resume
-    /// fetching.
+    /// Returns whether every active follower has deleted its records before offset `start`.
+    /// Followers that are fenced, shutting down or on an offline disk are not checked. They will
+    /// delete those records when they resume fetching.
     #[must_use]
     pub fn all_begin_at(&self, start: Offset) -> bool {
         self.followers.iter().all(|(broker, progress)| {
@@ -339,9 +340,9 @@ impl Leader {
             "a new leader epoch needs a new Leader"
         );
         self.isr.on_metadata(assignment);
-        // Take the replica list even if the partition epoch is not new. An `AlterPartition`
-        // response may already have delivered this epoch, but such a response carries no replica
-        // list.
+        // Apply the replica list from the metadata even if the leader already knows this partition
+        // epoch. It may have learned the epoch from an `AlterPartition` response, which carries no
+        // replica list.
         if assignment.partition_epoch >= self.isr.partition_epoch {
             self.replicas.clone_from(&assignment.replicas);
             self.replication_factor = assignment.replication_factor();
@@ -570,10 +571,12 @@ impl Leader {
         }
     }
 
-    /// Returns whether the controller may elect a replica outside the ISR, in which case the high
-    /// watermark must not advance. Usually the ISR is then below its minimum size, which already
-    /// stops the high watermark. This check covers the time when the controller knows of a new
-    /// `min.insync.replicas` and this broker does not yet.
+    /// Returns whether the partition has eligible leader replicas (KIP-966), which the controller
+    /// may elect although they are outside the ISR. The high watermark must then not advance,
+    /// because they would lack the newly committed records. Usually the ISR is below
+    /// `min.insync.replicas` in that case, which already stops the high watermark. This check is
+    /// needed when that setting has changed and the controller knows the new value before this
+    /// broker does.
     #[cfg_attr(feature = "mutations", without(
         HighWatermarkIgnoresElr | HighWatermarkIgnoresMinIsr => false
     ))]

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use kuorum_protocol::Monotonic;
 
-/// Tokens of type `T`, each waiting for a monotonically increasing value `K` to reach a target.
+/// A set of waiting requests, each identified by a value of type `T`. Each waits until an
+/// increasing value of type `K`, such as the high watermark, reaches that request's target.
 #[derive(Debug)]
 pub struct Waiters<K, T> {
     parked: BTreeMap<(K, u64), Parked<T>>,
@@ -30,7 +31,8 @@ impl<K, T> Default for Waiters<K, T> {
 }
 
 impl<K: Copy + Ord, T> Waiters<K, T> {
-    /// Parks `token` until the awaited value reaches `until`, or `deadline` passes.
+    /// Adds the request identified by `token`. It waits until the tracked value, such as the high
+    /// watermark, reaches `until`, or until `deadline` passes.
     pub fn park(&mut self, until: K, deadline: Monotonic, token: T) {
         self.parked
             .insert((until, self.next), Parked { deadline, token });

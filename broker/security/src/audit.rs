@@ -35,7 +35,8 @@ pub struct AuditRecord {
     pub entry: Entry,
 }
 
-/// An audited event, without its time. Equal entries are repeats of each other.
+/// An event for the audit log, without its timestamp. Two events that compare equal count as
+/// repeats of the same event.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entry {
     #[serde(flatten)]
@@ -120,7 +121,9 @@ impl Folder {
         }
     }
 
-    /// Returns the record to write now, if any.
+    /// Counts an audit event, and returns the record to write for it now. Returns `None` if the
+    /// event is only counted, because it is a repeat or too many different events have occurred
+    /// since the last flush.
     pub fn record(&mut self, mut entry: Entry, now: i64) -> Option<AuditRecord> {
         entry.reason.iter_mut().for_each(shorten);
         match &mut entry.event {

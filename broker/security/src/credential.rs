@@ -99,8 +99,8 @@ impl fmt::Display for ScramMechanism {
     }
 }
 
-/// What a server keeps of a password. It has no `Serialize`, so that it cannot reach an API
-/// response by accident; see [`stored`].
+/// The SCRAM credential that a server stores in place of a password. It has no `Serialize`, so that
+/// it cannot reach an API response by accident; see [`stored`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     pub salt: SecretBytes,
@@ -124,7 +124,8 @@ pub enum CredentialError {
 }
 
 impl ScramCredential {
-    /// Takes milliseconds: call it off the async runtime.
+    /// Derives a credential from a password. This takes milliseconds of CPU, so call it off the
+    /// async runtime.
     pub fn from_password(
         mechanism: ScramMechanism,
         password: &Secret,
@@ -161,8 +162,9 @@ impl ScramCredential {
         })
     }
 
-    /// The stored form, `iterations:salt:stored key:server key` in base64. It allows an offline
-    /// search for the password, so it belongs only in the metadata log and its snapshots.
+    /// Encodes the credential as `iterations:salt:stored key:server key`, with the binary parts in
+    /// base64. Anyone who has this text can try passwords against it offline, so it must be stored
+    /// only in the metadata log and its snapshots.
     pub fn encode(&self) -> String {
         let [salt, stored_key, server_key] = [&self.salt, &self.stored_key, &self.server_key]
             .map(|bytes| BASE64_STANDARD.encode(bytes.expose()));
@@ -194,8 +196,9 @@ pub fn random_salt() -> Vec<u8> {
     salt_from(&crate::random::<32>())
 }
 
-/// Builds a salt of 25 base-36 digits, the format that Kafka's tools use. Unknown users are sent a
-/// fake salt, and the common format keeps a client from telling it from a real one.
+/// Builds a SCRAM salt of 25 base-36 digits, the format that Kafka's tools use. A client that names
+/// an unknown user is sent a fake salt. Using one format for all salts keeps the client from
+/// recognizing the fake, and so from learning which users exist.
 pub(crate) fn salt_from(entropy: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     entropy

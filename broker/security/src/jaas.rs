@@ -72,7 +72,7 @@ impl<'a> Parser<'a> {
         Ok(LoginModule { class, options })
     }
 
-    /// Skips white space and comments.
+    /// Skips white space and comments, and returns the next character without consuming it.
     fn peek(&mut self) -> Result<Option<char>, String> {
         loop {
             self.rest = self.rest.trim_start();
@@ -122,7 +122,7 @@ impl<'a> Parser<'a> {
         Ok(word.to_owned())
     }
 
-    /// The escapes are those of Java's `StreamTokenizer`.
+    /// Reads a quoted string, with the same escape sequences as Java's `StreamTokenizer`.
     fn quoted(&mut self, quote: char) -> Result<String, String> {
         let mut value = String::new();
         let mut chars = self.rest[1..].chars();

@@ -1,4 +1,5 @@
-//! Validates bearer tokens against an issuer's public keys, and decides when to reload those.
+//! Validates bearer tokens (JWTs) against an issuer's public keys, and decides when to reload the
+//! keys.
 
 use jsonwebtoken::crypto::{self, CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
@@ -13,7 +14,8 @@ use crate::sasl::Login;
 /// The maximum size of a JWKS document, in bytes.
 pub const MAX_JWKS_LEN: usize = 1 << 20;
 const MAX_TOKEN_LEN: usize = 64 * 1024;
-/// A token without a key id is tried against this many keys at most.
+/// The maximum number of the issuer's keys that are tried when a token does not name its signing
+/// key.
 const MAX_KEYS_TRIED: usize = 8;
 const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
 
@@ -44,7 +46,7 @@ pub enum TokenError {
 }
 
 impl TokenError {
-    /// Whether a newer key set might accept the token.
+    /// Whether the token might be accepted after the issuer's public keys are reloaded.
     pub fn needs_refresh(self) -> bool {
         matches!(self, Self::NoKeys | Self::UnknownKey)
     }
@@ -60,7 +62,8 @@ pub enum JwksError {
     NoUsableKey,
 }
 
-/// An issuer's public signature keys. Never empty, so a bad download cannot replace a good set.
+/// The public keys with which an issuer's token signatures are verified. The set is never empty, so
+/// a download that contains no usable key cannot replace working keys.
 #[derive(Debug)]
 pub struct KeySet(Vec<Key>);
 
@@ -144,8 +147,8 @@ impl KeySet {
         let subject = claims[&options.subject_claim]
             .as_str()
             .filter(|s| !s.trim().is_empty());
-        // A token that is valid only within the allowed clock skew still needs a session of
-        // positive length.
+        // If the token has expired but is still accepted because of the allowed clock skew, add the
+        // skew to its expiry. Otherwise the session would be over before it began.
         let expires_ms = if expiry > now {
             expiry
         } else {
@@ -166,7 +169,8 @@ impl KeySet {
         if header.alg.family() == AlgorithmFamily::Hmac || header.crit.is_some() {
             return Err(TokenError::Malformed);
         }
-        // This fails only if a provider is already installed, and that provider works too.
+        // Ignore the error. It only means that jsonwebtoken already has a cryptography provider
+        // installed, which can verify signatures just as well.
         let _ = RING_PROVIDER.install_default();
         let candidates = self.0.iter().filter(|key| {
             (header.kid.is_none() || key.id == header.kid)
@@ -187,7 +191,7 @@ impl KeySet {
     }
 }
 
-/// A claim in seconds, which may have a fraction, as milliseconds.
+/// Reads a time claim, which is in seconds and may have a fraction, and returns it in milliseconds.
 pub(crate) fn time_claim(claims: &Value, name: &str) -> Option<i64> {
     claims[name]
         .as_f64()
@@ -233,8 +237,9 @@ impl RefreshPolicy {
     }
 }
 
-/// Lets jsonwebtoken verify signatures with ring. Its own providers would add a second cryptography
-/// library.
+/// A cryptography provider that makes the jsonwebtoken crate verify signatures with the ring
+/// library. The providers that come with jsonwebtoken would add a second cryptography library to
+/// the build.
 static RING_PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
     verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.clone()))),
@@ -267,7 +272,9 @@ impl jsonwebtoken::signature::Verifier<Vec<u8>> for RingVerifier {
                     Algorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
                     _ => return Err(invalid()),
                 };
-                // Issuers written in Java often keep BigInteger's sign byte, which ring refuses.
+                // Remove a leading zero byte from the RSA modulus, because the ring library rejects
+                // it. Issuers written in Java often include that byte, which `BigInteger` adds to
+                // mark the number as positive.
                 let n = n.strip_prefix(&[0]).unwrap_or(n);
                 RsaPublicKeyComponents { n, e: e.as_slice() }.verify(parameters, message, signed)
             }

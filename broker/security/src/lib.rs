@@ -1,4 +1,4 @@
-//! Authentication and quotas, without clock, socket or file.
+//! Authentication and quotas. The crate reads no clock and does no network or file I/O.
 //!
 //! Times are arguments, in milliseconds since the Unix epoch. No error and no `Debug` output of
 //! this crate contains a password, key or token.

@@ -111,8 +111,9 @@ pub fn parse_token_response(
 }
 
 impl Token {
-    /// Without `expires_ms`, the token's own `exp` claim is used. Returns `None` if the text is
-    /// empty or has characters that no token has.
+    /// Creates a token from its text. If `expires_ms` is `None`, the expiry comes from the token's
+    /// own `exp` claim. Returns `None` if the text is empty or contains characters that are not
+    /// valid in a token.
     pub fn new(text: &str, expires_ms: Option<i64>, now: i64) -> Option<Self> {
         let text = text.trim_start_matches('\u{feff}').trim();
         if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {

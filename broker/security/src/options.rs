@@ -182,7 +182,8 @@ pub enum ClientSasl {
         username: String,
         password: Secret,
     },
-    /// Without an endpoint, the application supplies the tokens.
+    /// OAUTHBEARER. Tokens are fetched from `endpoint`, or supplied by the application if that is
+    /// `None`.
     OAuthBearer {
         endpoint: Option<TokenEndpoint>,
         extensions: BTreeMap<String, String>,

@@ -169,7 +169,8 @@ impl Rule {
         // Skip any other text before the next comma, as Kafka does.
         *rest = body.split_once(',').map_or("", |(_, after)| after);
 
-        // As in Java, `\w`, `\d` and `(?i)` know only ASCII.
+        // Compile the pattern without Unicode support, so that `\w`, `\d` and `(?i)` apply only to
+        // ASCII characters, as they do in Java.
         let compile = |pattern: &str| {
             RegexBuilder::new(pattern).unicode(false).build().map_err(|error| {
                 format!(
@@ -201,8 +202,9 @@ impl Rule {
         if !whole.is_match(subject.as_bytes()) {
             return None;
         }
-        // Like Kafka, match the whole subject first, but then replace with the unanchored pattern.
-        // The two can match different text if the pattern ends in a lazy group.
+        // Like Kafka, first require the pattern to match the whole certificate subject, but then do
+        // the replacement without that requirement. The replacement may therefore cover only part
+        // of the subject, if the pattern ends in a non-greedy group.
         let name = pattern.replace_all(subject.as_bytes(), |groups: &Captures<'_>| {
             let mut name = Vec::new();
             for part in replacement {
@@ -213,7 +215,8 @@ impl Rule {
             }
             name
         });
-        // A rule that cuts a character in two yields the empty name, which is refused.
+        // The regex matches bytes, so a rule can split a multi-byte character. The invalid UTF-8
+        // then becomes an empty name, which is refused.
         let name = String::from_utf8(name.into_owned()).unwrap_or_default();
         Some(match case {
             Some('L') => name.to_lowercase(),
@@ -250,8 +253,9 @@ fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Part>, String> {
                 ));
             }
             '$' => {
-                // After `$`, read digits for as long as the number is that of an existing capture
-                // group. If not even the first digit is, the text stays literal, as in Kafka.
+                // Parse a reference to a capture group, such as `$12`. Take digits for as long as
+                // the number that they form is that of an existing group. If even the first digit
+                // names no group, keep the text literally, as Kafka does.
                 let mut group = None;
                 while let Some(digit) = chars.peek().and_then(|c| c.to_digit(10)) {
                     let longer = group.unwrap_or(0) * 10 + digit as usize;

@@ -1,6 +1,7 @@
-//! Measures usage against a quota and computes throttle times, by Kafka's formulas.
+//! Measures usage against a quota and computes throttle times, with Kafka's formulas.
 //!
-//! Quotas are per second. They are arguments, so a changed quota applies to the usage so far.
+//! A quota is an amount per second. It is passed to each call instead of being stored, so a changed
+//! quota applies at once, also to the usage that was already recorded.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -61,10 +62,12 @@ impl Rate {
         self.throttle_ms(quota, now)
     }
 
-    /// Adds usage unless the quota is exceeded already, in which case it returns the throttle time.
+    /// Records `amount` as usage, unless the quota is already exceeded. In that case nothing is
+    /// recorded and the throttle time is returned.
     ///
-    /// Unlike Kafka, this leaves `amount` out of the check. Including it can cut a consumer with
-    /// large fetches to half its quota, and blocks any batch larger than ten seconds of quota.
+    /// Unlike in Kafka, the check considers only earlier usage, not `amount` itself. Including
+    /// `amount` could limit a consumer with large fetches to half its quota, and would never let
+    /// through a batch larger than ten seconds' worth of quota.
     pub fn try_record(&mut self, amount: f64, quota: f64, now: i64) -> i32 {
         let throttle_ms = self.throttle_ms(quota, now);
         if throttle_ms == 0 {
@@ -94,7 +97,9 @@ impl Rate {
     /// How long usage must pause for the rate to fall to `quota`.
     pub fn throttle_ms(&self, quota: f64, now: i64) -> i32 {
         let (total, span_ms) = self.measure(now);
-        // The cast saturates for a quota of zero, and turns the NaN of 0 / 0 into 0.
+        // A quota of zero needs no special case. The division then gives infinity, which the cast
+        // turns into the largest integer, or NaN if there was no usage, which the cast turns into
+        // 0.
         ((total / quota * 1000.0 - span_ms as f64).round() as i32).max(0)
     }
 
@@ -103,7 +108,7 @@ impl Rate {
         total * 1000.0 / span_ms as f64
     }
 
-    /// Returns how much an idle client may use at once under `quota`, which is ten seconds of it.
+    /// Returns how much an idle client may use at once, which is ten seconds' worth of `quota`.
     pub fn max_burst(quota: f64) -> f64 {
         quota * ((WINDOWS - 1) * WINDOW_MS / 1000) as f64
     }
@@ -123,8 +128,9 @@ impl Rate {
     }
 }
 
-/// The token bucket of KIP-599, for `controller_mutation_rate`. It starts full, holds eleven
-/// seconds of quota, and admits a request of any size unless it is in debt.
+/// The token bucket that enforces `controller_mutation_rate` (KIP-599). It starts full and holds
+/// eleven seconds' worth of quota. A request of any size is admitted as long as the number of
+/// tokens is not negative, and may make it negative.
 #[derive(Debug, Clone, Default)]
 pub struct TokenBucket {
     /// How many tokens are missing from a full bucket.
@@ -133,7 +139,8 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Takes tokens, or returns the milliseconds until the debt is repaid.
+    /// Takes `amount` tokens from the bucket. If the number of tokens is already negative, takes
+    /// none and returns the milliseconds until it is back at zero.
     pub fn try_take(&mut self, amount: f64, quota: f64, now: i64) -> Result<(), i32> {
         match self.take(0.0, quota, now) {
             0 => {
@@ -144,8 +151,9 @@ impl TokenBucket {
         }
     }
 
-    /// Takes tokens even if the bucket is in debt, for request versions that cannot be refused.
-    /// Returns the throttle time.
+    /// Takes `amount` tokens even if the number of tokens is already negative, and returns the
+    /// throttle time. This is for old request versions, which cannot be rejected with a quota
+    /// error.
     pub fn take(&mut self, amount: f64, quota: f64, now: i64) -> i32 {
         let refill = quota * (now - self.updated_ms).max(0) as f64 / 1000.0;
         self.used = (self.used - refill).max(0.0) + amount;
@@ -154,8 +162,9 @@ impl TokenBucket {
     }
 }
 
-/// A bounded table of rates or buckets. While it is full, all new keys share one entry, so that
-/// inventing client ids neither exhausts memory nor evicts another client's usage.
+/// A size-limited table of quota usage, with one entry per key, such as a client id. While the
+/// table is full, all new keys share a single entry. A client that invents many client ids can thus
+/// neither exhaust memory nor evict another client's usage.
 #[derive(Debug)]
 pub struct Buckets<K, V> {
     entries: HashMap<K, (V, i64)>,
@@ -166,7 +175,8 @@ pub struct Buckets<K, V> {
 }
 
 impl<K: Hash + Eq + Clone, V: Default> Buckets<K, V> {
-    /// An entry that goes unused for `idle_ms` is dropped.
+    /// Creates a table for up to `capacity` keys. An entry that goes unused for `idle_ms` is
+    /// dropped.
     pub fn new(capacity: usize, idle_ms: i64) -> Self {
         Self {
             entries: HashMap::new(),

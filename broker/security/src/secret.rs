@@ -1,4 +1,4 @@
-//! Values that must not be printed, and the randomness that must not be predictable.
+//! A wrapper that keeps secrets from being printed, and cryptographically secure random values.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! What the `ssl.*` settings ask for. The transport reads the files.
+//! The TLS options that the `ssl.*` settings describe. The files that they name are read by the
+//! transport crate.
 
 use std::path::PathBuf;
 

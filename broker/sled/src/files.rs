@@ -1,4 +1,4 @@
-//! The files and directories of a database that sled does not sync.
+//! Syncs those files and directories of a sled database that sled itself never syncs to disk.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
@@ -6,8 +6,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// The directory of pages that are too large for the log. Each file is written once, and is named
-/// after its position in the log.
+/// The directory in which sled stores blobs, which are pages too large for its log. Each blob file
+/// is written once, and is named after its position in the log.
 #[derive(Debug)]
 pub(crate) struct Blobs {
     path: PathBuf,
@@ -53,8 +53,9 @@ impl Blobs {
             sync(&self.path)?;
         }
         self.synced = newest;
-        // Reset the directory's modification time, so that any new file changes it, however coarse
-        // the file system's clock is. If this fails, the directory is merely listed every time.
+        // New blob files are detected by a change in the directory's modification time. Set that
+        // time to 1970, so that any new file changes it, even on a file system with coarse
+        // timestamps. A failure is harmless: the directory is then listed on every sync.
         self.directory.set_modified(UNIX_EPOCH).ok();
         Ok(())
     }
@@ -70,10 +71,12 @@ pub(crate) fn sync(path: &Path) -> io::Result<()> {
 
 /// Creates a directory with its parents, and makes their names durable.
 pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
-    // Sled chooses the modes of its files, so the directory keeps other users out.
+    // sled sets the permissions of its files itself, so restrict the directory's permissions to
+    // keep other users out.
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-    // Sync every ancestor directory, because any of them may have just been created. Errors from
-    // one that this process cannot read or sync are ignored, since it cannot have created that one.
+    // Sync every ancestor directory, because any of them may have just been created. Ignore errors
+    // from an ancestor that this process may not read or sync, since the process cannot have
+    // created such a directory.
     for parent in fs::canonicalize(path)?.ancestors().skip(1) {
         let synced = ignore(ErrorKind::PermissionDenied, sync(parent));
         let synced = ignore(ErrorKind::ReadOnlyFilesystem, synced);

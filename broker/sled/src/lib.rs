@@ -29,7 +29,7 @@ pub type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 /// fail, because what is in memory may never reach the disk.
 #[derive(Debug)]
 pub struct Database {
-    /// Reads take the lock too: sled splits and merges pages while it reads.
+    /// Reads take this lock too, because sled may split and merge pages during a read.
     state: Mutex<State>,
     /// sled's log file. It is opened once, because the kernel reports a failed write only on
     /// descriptors that were open at the time.
@@ -132,8 +132,9 @@ impl Database {
         if let Err(error) = self.log.sync_data() {
             self.state.lock().failure.get_or_insert(error.into());
         }
-        // If two syncs run concurrently, the kernel reports a failed write to only one of them.
-        // `lock` returns the failure that either one has recorded.
+        // Check whether a concurrent sync has failed, because the kernel reports a failed write to
+        // only one of two concurrent syncs. `lock` returns an error if either of them has recorded
+        // a failure.
         self.lock().map(drop)
     }
 
@@ -156,14 +157,15 @@ impl State {
         if changes.is_empty() {
             return Ok(());
         }
-        // Even reads can change sled's pages. Flush those changes now: below, a log reservation
-        // (the barrier) stops the log from being written, and sled cannot load pages that are
-        // logged behind it.
+        // Flush sled's pending page changes first; even reads can cause such changes. The code
+        // below temporarily stops sled from writing its log, and during that time sled could not
+        // load a page whose changes are still waiting to be written.
         self.flush()?;
 
-        // Open a log reservation as a barrier. sled does not write a log buffer that has an open
-        // reservation, and its recovery stops at the resulting hole. So until the barrier is
-        // released, a power cut loses this whole write and no earlier one.
+        // Keep sled from writing its log during this write, by reserving space in the log and
+        // leaving the reservation open. sled does not write a log buffer that has an open
+        // reservation, and its crash recovery stops at the gap that this leaves. So until the
+        // reservation is released, a power cut loses this whole write, and no earlier write.
         let log = &self.db.context.pagecache.log;
         let barrier = log.reserve(sled::LogKind::Free, 0, &(), &sled::pin())?;
         let barrier = ManuallyDrop::new(barrier);

@@ -1,4 +1,5 @@
-//! The state that all logins at a broker share, and the recording of their results.
+//! The authentication state that all of a broker's connections share. This module also records the
+//! result of each login.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -53,7 +54,8 @@ impl Authenticator {
             // cluster-wide secret key then takes over.
             verifier: Verifier::new(config.cluster_id.as_bytes()),
             keys: KeySets::new(oauth, clock.clone()),
-            // A burst of logins may use at most half of the processors.
+            // Limit concurrent password checks, so that a burst of logins uses at most half of the
+            // processors.
             derivations: Arc::new(Semaphore::new((processors / 2).max(1))),
             log_limiter: LogLimiter::new(),
         }
@@ -68,7 +70,8 @@ impl Authenticator {
         CurrentCredentials { image, keys }
     }
 
-    /// Checks a password on a blocking thread. Returns `None` if its turn does not come in time.
+    /// Checks a password on a blocking thread. The number of concurrent checks is limited, and this
+    /// returns `None` if the check cannot start within `timeout`.
     pub(crate) async fn derive(
         &self,
         derivation: Derivation,

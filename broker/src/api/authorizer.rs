@@ -1,4 +1,5 @@
-//! This broker's authorizer settings, and the permission that each row of the API table names.
+//! This broker's authorizer settings, and the types with which the API table (in `handlers`)
+//! declares the permission that each API requires.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use crate::cluster::MetadataCache;
 
 pub use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 
-/// The resource type declared by a row of the API table. The request names the actual resources.
+/// The type of resource on which an API requires a permission, as declared in the table of APIs in
+/// `handlers`. Which resources of that type are checked depends on the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceKind {
     /// No permission is needed.
@@ -43,14 +45,15 @@ impl Needs {
         }
     }
 
-    /// Requires `operation` on the cluster. The API table checks it, and passes the handler a
-    /// `ClusterAccess`.
+    /// Declares that an API requires `operation` on the cluster. The permission is checked before
+    /// the handler runs, and the handler receives a `ClusterAccess` as proof.
     pub const fn cluster(operation: Operation) -> Self {
         Self::new(operation, ResourceKind::Cluster)
     }
 
-    /// Declares that an API requires `operation` on the cluster, but accepts another permission
-    /// instead. Unlike with [`Self::cluster`], the handler makes the check, not the API table.
+    /// Declares that an API requires either `operation` on the cluster or some other permission.
+    /// Unlike with [`Self::cluster`], nothing is checked before the handler runs, so the handler
+    /// must make the check itself.
     pub const fn cluster_or_alternative(operation: Operation) -> Self {
         Self::cluster(operation)
     }

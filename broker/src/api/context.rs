@@ -1,7 +1,8 @@
 //! The context passed to request handlers: the caller, the listener and the broker's components.
 //!
-//! Invariant: handlers access all state through the context, never through globals. It derefs only
-//! to [`SharedServices`]; everything else takes a permission check (see `access`).
+//! Invariant: handlers access all state through the context, never through globals. The context
+//! derefs only to [`SharedServices`]. Access to any other component requires a permission check
+//! (see `access`).
 
 mod access;
 mod authorize;
@@ -43,7 +44,8 @@ pub struct Context {
     pub client_host: Arc<str>,
     /// The connection's sequence number. Later connections have higher numbers.
     pub connection: u64,
-    /// Writes made on this connection that may not be visible to it yet.
+    /// The records produced on this connection that its own reads may not see yet, because the
+    /// leader has not flushed them.
     pub pending_writes: Arc<PendingWrites>,
     /// Counts this request against the caller's quotas, if any is set.
     pub meter: Option<Arc<Meter>>,
@@ -90,8 +92,8 @@ impl Context {
         }
     }
 
-    /// Starts to count a request against the caller's quotas. Returns `None` for a node, and if no
-    /// quota is set.
+    /// Starts to count a request against the caller's quotas. Returns `None` if the caller is a
+    /// broker or controller, or if no quota is set.
     pub fn start_meter(
         &self,
         pause: &Pause,

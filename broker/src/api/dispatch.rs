@@ -33,9 +33,10 @@ use admin_client::AdminClient;
 use login::Login;
 use sasl::{Route, SaslLogin};
 
-/// The idle timeout for a connection between AddOffsetsToTxn and EndTxn. librdkafka 2.10 and later
-/// can wait for a killed group coordinator until one of its connections changes state. Closing this
-/// connection makes it look up the new coordinator.
+/// The idle timeout of a connection that has sent AddOffsetsToTxn but not yet EndTxn. It works
+/// around a problem in librdkafka 2.10 and later: if the group coordinator is killed at that point,
+/// the client can keep waiting for it until one of its connections opens or closes. Closing this
+/// idle connection makes the client look up the new coordinator.
 const TXN_OFFSETS_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service behind every listener of a broker.
@@ -119,8 +120,8 @@ impl Dispatch {
         outcome
     }
 
-    /// Decodes a request and finds its row in the API table. `Err` is the outcome for a request
-    /// that never reaches a handler.
+    /// Decodes a request and looks up its API in the table of handlers. Returns `Err`, with what to
+    /// do on the connection, if the request must not be passed to a handler.
     fn decode(&self, mut frame: Bytes) -> Result<DecodedRequest, Outcome> {
         let size = frame.len();
         if let Some(correlation_id) = unsupported_api_versions(&frame) {
@@ -171,8 +172,8 @@ impl Service for Dispatch {
     type Session = Session;
 
     fn throttle_connection(&self, listener: &str, address: IpAddr) -> Option<Duration> {
-        // Nodes are exempt from the connection quota. Before the TLS handshake, they can be
-        // recognized only by their listener.
+        // Brokers and controllers are exempt from the connection quota. This runs before the TLS
+        // handshake, so they can be recognized only by the listener that they connect to.
         let services = &self.services;
         let mut listeners = services.config.listeners.iter();
         if listeners.any(|it| it.inter_broker && it.name == listener) {
@@ -306,7 +307,8 @@ impl Service for Dispatch {
     async fn evicted(&self, session: &mut Session) {
         let revoked = async {
             match &mut session.login {
-                // Boxed, so that other connections' tasks stay small.
+                // Box this future, so that it does not add to the memory that every connection's
+                // task needs, including those that do not use SASL.
                 Login::Sasl(login) => Box::pin(login.revoked(&self.services)).await,
                 _ => std::future::pending().await,
             }

@@ -70,8 +70,9 @@ impl Reservation {
         self.bytes
     }
 
-    /// Adjusts the reservation to the response's actual size. It usually shrinks, but grows if even
-    /// the first batch did not fit.
+    /// Sets the reserved memory to the Fetch response's actual size. That is usually less than was
+    /// reserved. It can be more, because the first batch is always returned whole, even if it
+    /// exceeds the reservation.
     pub fn settle(&mut self, bytes: usize) {
         let used = &self.memory.used;
         if bytes > self.bytes {

@@ -1,13 +1,14 @@
-//! Follower fetch sessions on the leader. A session holds at most one pending fetch (a `PendingFetch`)
-//! per partition.
+//! The leader's fetch sessions for its followers. When a follower asks for a partition, the session
+//! keeps that fetch (a `PendingFetch`) open, and it keeps at most one per partition.
 //!
-//! Invariant: a pending fetch stays open until it is answered, and is answered exactly once. A
-//! follower therefore lists only the partitions that it has had a response for, and idle partitions
-//! cost neither side anything.
+//! Invariant: a pending fetch stays open across requests until it is answered, and is answered
+//! exactly once. A follower's next request therefore lists only the partitions that were answered,
+//! and idle partitions cause no work on either side.
 //!
-//! Unlike a client's session (KIP-227), a follower session accepts requests in any order, because
-//! the follower uses two connections. The follower numbers its own sessions (`session_id`, with a
-//! `session_epoch` of −1), and starts a new one whenever it is unsure of the session's state.
+//! Unlike a client's fetch session (KIP-227), a follower's session accepts requests in any order,
+//! because the follower uses two connections. The follower chooses the `session_id` itself and
+//! sends a `session_epoch` of −1. It starts a new session whenever it is unsure of the current
+//! one's state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -65,7 +66,7 @@ pub struct PendingFetch {
 pub struct FollowerSession {
     broker_epoch: BrokerEpoch,
     id: i32,
-    /// Tracks, across requests, which partitions need to be read.
+    /// Tracks, across requests, which partitions have changed and need to be read.
     pub parked: Arc<ParkedFetch>,
     state: Mutex<State>,
 }
@@ -75,7 +76,8 @@ struct State {
     positions: HashMap<PartitionKey, usize>,
     /// Pending fetches, indexed by `PendingFetch::position`.
     open: Vec<Option<PendingFetch>>,
-    /// Results without records, to be included in the next response.
+    /// Fetch results that contain no records, such as a new high watermark. They do not trigger a
+    /// response, but are included in the next one.
     notes: BTreeMap<usize, (PendingFetch, ReadOutcome)>,
     asked: u64,
 }
@@ -115,8 +117,10 @@ impl FollowerSession {
         true
     }
 
-    /// Returns the pending fetches that are new or whose partitions have changed, oldest first. The
-    /// caller must close each one, leave it watching its partition, or wake it again.
+    /// Returns the pending fetches that are new or whose partitions have changed, oldest first.
+    /// They will not be returned again automatically. For each one, the caller must therefore
+    /// answer it, register it to be woken by its partition's next change, or mark it as changed
+    /// again.
     pub fn take_due(&self) -> Vec<PendingFetch> {
         let state = self.state.lock();
         let news = self.parked.take_changed().into_iter();
@@ -137,8 +141,8 @@ impl FollowerSession {
         }
     }
 
-    /// Closes the fetches for `answers` and for all held-back results. Returns the entries for the
-    /// response, omitting those that another request has already answered.
+    /// Closes the pending fetches in `answers`, and those whose results `note` has stored. Returns
+    /// the entries for the response, omitting those that another request has already answered.
     pub fn close<A: From<ReadOutcome>>(&self, answers: Vec<(PendingFetch, A)>) -> Vec<(Wanted, A)> {
         let mut state = self.state.lock();
         let notes = std::mem::take(&mut state.notes).into_values();

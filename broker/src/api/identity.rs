@@ -1,7 +1,7 @@
 //! Determines a new connection's identity before its first request.
 //!
-//! Invariant: on a TLS connection, only a certificate whose principal is in `node.principals` makes
-//! the peer a node, and only on a listener that nodes use.
+//! Invariant: a TLS peer counts as a node (a broker or controller) only if its certificate's
+//! principal is in `node.principals`, and it connects to a listener that nodes use.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::config::INTERNAL;
 /// A peer's identity, as determined from its listener and its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
-    /// Another node. It is anonymous on a plaintext connection.
+    /// Another broker or a controller. Its principal is anonymous on a plaintext connection.
     Node(Principal),
     /// A client that needs no further login.
     Client(Principal),
@@ -50,8 +50,9 @@ impl Identity {
     }
 }
 
-/// Whether a client id is one that brokers and controllers use. Anyone can send such an id, so it
-/// protects nothing. It only keeps ordinary clients of an open listener subject to quotas and ACLs.
+/// Whether a client id is one that brokers and controllers use. Anyone can send such an id, so this
+/// is not a security check. It only ensures that quotas and ACLs still apply to ordinary clients on
+/// an unauthenticated listener that brokers also use.
 pub(crate) fn is_node_client_id(client_id: &str) -> bool {
     let broker = client_id.strip_prefix("broker-");
     let broker = broker.map(|rest| rest.strip_suffix("-fetcher").unwrap_or(rest));

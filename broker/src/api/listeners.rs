@@ -59,7 +59,8 @@ pub(crate) fn start<L: Accepting>(
             listener.max_connections.unwrap_or(config.max_connections),
             descriptors::for_connections() / config.listeners.len(),
         );
-        // Clients that use up the broker's limits must not keep nodes from connecting.
+        // Exempt the INTERNAL listener from the broker-wide connection limits, so that brokers and
+        // controllers can still connect when clients have used those limits up.
         let limits = match listener.name == INTERNAL {
             true => ConnectionLimits::new(usize::MAX, HashMap::new(), u32::MAX),
             false => shared.limits.clone(),
@@ -103,8 +104,9 @@ fn warn_if_unencrypted(listener: &ListenerConfig) {
     }
 }
 
-/// Serves a listener once the broker has joined the cluster. Before that, it would report existing
-/// topics and users as unknown. Earlier connections wait in the accept queue.
+/// Serves a listener, but only once the broker has joined the cluster. Before that, the broker
+/// lacks the metadata and would report existing topics and users as unknown. Clients that connect
+/// earlier wait in the socket's accept queue.
 async fn serve<L: Accepting>(
     services: Arc<BrokerServices>,
     socket: L,

@@ -1,8 +1,9 @@
-//! Visibility of records on a leader that is the only in-sync replica.
+//! Lets a client read its own writes on a leader that is the only in-sync replica.
 //!
-//! Kafka exposes such a record as soon as it is appended, but here the high watermark waits for the
-//! flush. So an `acks=1` response waits for the flush too, as does a later read on the same
-//! connection. Neither fails if the wait times out.
+//! In Kafka, consumers see a record on such a leader as soon as it is appended. In Kuorum the high
+//! watermark advances only after the record is flushed. So an `acks=1` response waits for the
+//! flush, and so does a later read on the producing connection. Neither request fails if that wait
+//! times out.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -32,7 +33,8 @@ impl PendingWrites {
 }
 
 /// Waits until the records that this connection has produced are visible to consumers. It waits
-/// only for partitions that lack nothing but the leader's flush, never for replication.
+/// only where the leader's flush alone would make the records visible, and never waits for
+/// replication.
 pub(super) async fn await_own_writes(cx: &Context) {
     let pending = std::mem::take(&mut *cx.pending_writes.0.lock());
     if pending.is_empty() {

@@ -20,10 +20,12 @@ use crate::replicas::disk_threads::run_briefly_blocking;
 pub enum Reply<R> {
     /// A response that is ready to send.
     Now(R),
-    /// A response and, for each of its records fields, an optional file range to send in its place.
+    /// A response whose records may be sent straight from log files. The list has one element for
+    /// each `records` field of the response: the file range to send as that field, or `None` to
+    /// send the field's own bytes.
     WithRanges(R, Vec<Option<FileRange>>),
-    /// A deferred response. The work that must be ordered is done, and the rest may overlap later
-    /// requests on the connection.
+    /// A response that a future will produce later. The handler has finished the work that must
+    /// happen in request order, so the connection may start on its next request meanwhile.
     Later(Pin<Box<dyn Future<Output = R> + Send>>),
     /// The client expects no response.
     Silent,
@@ -68,7 +70,7 @@ impl<M: Message + Send + 'static> IntoReply for Reply<M> {
     }
 }
 
-/// Applies `request_percentage` and puts the throttle time into a handler's response.
+/// Enforces the `request_percentage` quota and puts the throttle time into a handler's response.
 pub fn throttled<A: IntoReply>(meter: Option<&Arc<Meter>>, reply: A) -> Reply<A::Response> {
     let mut reply = reply.into_reply();
     let Some(meter) = meter else {

@@ -9,7 +9,8 @@ use kuorum_protocol::record::{Codec, Compression, ProduceLimits, TimestampType};
 use kuorum_protocol::{Timestamp, TopicId};
 use parking_lot::RwLock;
 
-/// Deleted topics are evicted once the cache exceeds the topic count by this much.
+/// The entries of deleted topics are removed from the cache once it has this many more entries than
+/// the cluster has topics.
 const SLACK: usize = 64;
 
 /// The limits of every topic that was produced to.

@@ -21,7 +21,8 @@ fn compare_file(services: &BrokerServices) {
     for difference in activation::differences(&services.metadata.image(), &file) {
         let built_in = config_def::file_key(&difference.name).and_then(|key| key.default_value());
         let holds = difference.recorded.as_deref().or(built_in);
-        // A key that the file omits takes the cluster's value, so it is not a conflict.
+        // Warn only if the file sets the key. An omitted key takes the cluster's value, so it is
+        // not a conflict.
         if difference.file.is_some() && difference.file.as_deref() != holds {
             tracing::warn!(
                 key = difference.name,

@@ -10,8 +10,8 @@ use tokio::runtime::{Builder, Runtime};
 /// stall.
 const BLOCKING_THREADS: usize = 512;
 
-/// Workers in addition to one per CPU. This many can block on a hung disk before any worker has to
-/// hand off its tasks.
+/// The number of runtime workers in addition to one per CPU. This many workers can block on a hung
+/// disk before any worker has to hand its tasks to another thread.
 const SPARE_WORKERS: usize = 2;
 
 /// Builds the runtime to start a broker on.
@@ -20,7 +20,8 @@ pub fn build_runtime() -> io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(processors + SPARE_WORKERS)
         .max_blocking_threads(BLOCKING_THREADS)
-        // An idle thread keeps megabytes of freed memory until it ends.
+        // End idle blocking threads soon, because each keeps megabytes of freed memory until it
+        // ends.
         .thread_keep_alive(Duration::from_secs(10))
         .enable_all()
         .build()

@@ -9,7 +9,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::cluster::ControllerClient;
 
-/// The runtime for either the heartbeats or the metadata feed.
+/// A dedicated Tokio runtime. The broker has one for sending heartbeats to the controllers, and one
+/// for following the metadata log.
 #[derive(Debug)]
 pub struct ControlRuntime {
     handle: Handle,
@@ -28,7 +29,8 @@ impl ControlRuntime {
     pub fn dedicated(name: &str, http: Client) -> Result<Self, BoxError> {
         let dropped = CancellationToken::new();
         let guard = dropped.clone().drop_guard();
-        // The runtime is built on its own thread, because async code may not drop one.
+        // Build the runtime on the new thread, so that it is dropped there too. Tokio panics if a
+        // runtime is dropped from async code.
         let (started, start) = std::sync::mpsc::sync_channel(1);
         let run = move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {

@@ -39,7 +39,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 /// Initial retry backoff while no active controller is known. Doubles up to `PAUSE_MOST`.
 const PAUSE_LEAST: Duration = Duration::from_millis(10);
 const PAUSE_MOST: Duration = Duration::from_millis(250);
-/// The limit on a bootstrap server's description of itself.
+/// The maximum size of the response in which a bootstrap controller reports its id.
 const IDENTITY_BYTES: usize = 64 * 1024;
 
 /// Creates a broker's HTTP client for other nodes, with its own connections.
@@ -90,7 +90,8 @@ struct Shared {
     from: String,
     known: Mutex<KnownControllers>,
     active: watch::Sender<Option<u64>>,
-    /// The turn in `known` at which the next search for the active controller begins.
+    /// The index in `known` of the controller address to try first in the next search for the
+    /// active controller.
     search_from: AtomicUsize,
     /// Controllers whose last response reported a cluster id mismatch, by address, with their ids
     /// and error messages.
@@ -172,7 +173,8 @@ impl ControllerClient {
         }
     }
 
-    /// Adopts a set of voters, unless it is outdated or of another quorum than this broker's logs.
+    /// Adopts a set of controller voters, unless the set is outdated or belongs to a different
+    /// quorum than this broker's logs do.
     pub fn learn(&self, voters: &VoterSet) {
         let own = *self.shared.quorum_id.lock();
         if own.is_none() || own == voters.quorum_id {
@@ -185,8 +187,9 @@ impl ControllerClient {
         self.shared.known.lock().recorded().cloned()
     }
 
-    /// Picks the controller for attempt number `turn` to open a stream: the active one on even
-    /// turns if it is known, and otherwise each candidate in rotation.
+    /// Picks the controller on which to open a long-lived stream, such as the metadata feed. `turn`
+    /// counts the attempts. Even attempts use the active controller if it is known. The other
+    /// attempts go through all known controller addresses in rotation.
     pub async fn pick(&self, turn: usize) -> Result<ControllerPeer, ControllerError> {
         let active = *self.shared.active.borrow();
         let turn = match active.and_then(|id| self.position(id)) {
@@ -199,7 +202,8 @@ impl ControllerClient {
             .map_err(ControllerError::Unreachable)
     }
 
-    /// Returns the candidate of this turn. A bootstrap server is asked for its id.
+    /// Returns the id and address of the controller to try in attempt number `turn`. If the id is
+    /// unknown, as for a bootstrap server, it is requested from the controller.
     async fn identify(&self, turn: usize, wait: Duration) -> Result<ControllerPeer, String> {
         let Candidate { id, address } = self.shared.known.lock().at(turn);
         if let Some(id) = id {
@@ -265,8 +269,9 @@ impl ControllerClient {
         self.call(rpc::PATH_HEARTBEAT, request, patience).await
     }
 
-    /// Tells the active controller that this broker is about to close its session stream on
-    /// purpose, so that the close is not taken for a crash.
+    /// Tells the active controller that this broker is about to close its long-lived connection to
+    /// it (the session stream) on purpose. Otherwise the controller would take the closing as a
+    /// sign that the broker has crashed.
     pub async fn goodbye(
         &self,
         request: &SessionRequest,
@@ -330,7 +335,8 @@ impl ControllerClient {
         self.call(rpc::PATH_CHANGE_VOTERS, change, patience).await
     }
 
-    /// Opens the session stream to one controller and returns its unbounded response body.
+    /// Opens the session stream to one controller: a long-lived HTTP response whose closing tells
+    /// the controller that this broker has gone. Returns the response body.
     pub async fn session(
         &self,
         controller: &ControllerPeer,
@@ -400,8 +406,10 @@ impl ControllerClient {
                 Ok(controller) => {
                     let reply = self.attempt::<A>(&controller, path, body.clone(), wait());
                     let trouble = match reply.await {
-                        // A change of the voters is refused with the same code if the new
-                        // controller, rather than this broker, belongs to another cluster.
+                        // Try another controller if this one belongs to another cluster or quorum.
+                        // For a request that changes the voters, a cluster id mismatch is returned
+                        // to the caller instead, because there it can mean that the controller
+                        // being added belongs to another cluster.
                         Ok(Reply::Err(refusal))
                             if (is_stranger(&refusal) && path != rpc::PATH_CHANGE_VOTERS)
                                 || is_other_quorum(&refusal) =>
@@ -420,9 +428,10 @@ impl ControllerClient {
                                 .and_then(|hinted| self.position(hinted))
                                 && pause < PAUSE_MOST
                             {
-                                // Follow a leader hint immediately. `pause` still grows, so that
-                                // two controllers that point at each other cannot make this loop
-                                // spin.
+                                // This controller named another one as the active controller, so
+                                // try that one immediately. The backoff in `pause` still grows, so
+                                // that two controllers that name each other cannot make this a busy
+                                // loop.
                                 turn = hinted;
                                 pause = (pause * 2).min(PAUSE_MOST);
                                 continue;
@@ -519,9 +528,9 @@ impl ControllerClient {
         request.body(body).send().await
     }
 
-    /// Returns the turn of the controller to try first: the one believed active, or else the one
-    /// after the last that failed to respond. Otherwise a frozen controller would consume the
-    /// timeout of every call that started with it.
+    /// Returns the index of the controller to try first: the one believed to be active, or else the
+    /// one after the controller that last failed to respond. Always starting at the same controller
+    /// would make every call wait for a timeout while that controller is frozen.
     fn first_choice(&self) -> usize {
         let active = *self.shared.active.borrow();
         let known = active.and_then(|id| self.position(id));
@@ -589,8 +598,8 @@ impl ControllerClient {
         });
     }
 
-    /// Adopts the voters and the hint in a NOT_CONTROLLER error. Without a hint, stops treating the
-    /// sender as active.
+    /// Adopts the voter set and the leader hint in a NOT_CONTROLLER error. If there is no hint,
+    /// stops treating the sender as the active controller.
     fn heed(&self, from: u64, refusal: &RpcError) {
         if refusal.code != i16::from(ErrorCode::NotController) {
             return;

@@ -1,9 +1,10 @@
-//! Reports this broker's events, such as truncations, to the controllers for their event history.
+//! Reports this broker's events to the controllers, which keep the cluster's event history.
 //!
-//! Replica events get sequence numbers ("numbered events"), and the other kinds do not. Events that
-//! overflow the queue are dropped and counted. Dropping a numbered event also logs a warning.
+//! Events about replicas, such as truncations, get sequence numbers. Other events, such as group
+//! rebalances, do not. Events that do not fit in the queue are dropped and counted, and dropping a
+//! replica event also logs a warning.
 //!
-//! Invariant: at most one request is in flight. Numbered events are sent in order and retried until
+//! Invariant: at most one request is in flight. Replica events are sent in order, and retried until
 //! they are acknowledged or rejected as invalid.
 
 use std::collections::VecDeque;
@@ -24,7 +25,7 @@ use crate::cluster::{ControllerClient, Membership};
 
 /// How long a request is retried while looking for the active controller.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait before trying again.
+/// How long to wait before resending events after a failed request to the controllers.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// Maximum number of queued replica events, which are the events that get sequence numbers.
 const MAX_QUEUED: usize = 4_096;

@@ -1,5 +1,5 @@
-//! Where a broker looks for the controllers: at the voters' recorded addresses first, then at the
-//! configured ones.
+//! The addresses at which a broker looks for the controllers: first the voters' addresses that it
+//! has learnt from the quorum, then the configured addresses.
 //!
 //! Invariant: the configured addresses are never dropped, so the list is never empty.
 
@@ -26,9 +26,10 @@ impl From<ControllerPeer> for Candidate {
 pub(super) struct KnownControllers {
     configured: Vec<Candidate>,
     recorded: Option<VoterSet>,
-    /// The recorded voters, followed by the configured candidates that differ from them.
+    /// The controller addresses to try: first those of the voters that the broker has learnt from
+    /// the quorum, then any configured addresses that are not among them.
     candidates: Vec<Candidate>,
-    /// Where the active controller last answered.
+    /// The id and address of the controller that last answered as the active one.
     pub reached: Option<ControllerPeer>,
 }
 
@@ -70,7 +71,8 @@ impl KnownControllers {
         self.recorded = Some(set.clone());
     }
 
-    /// Returns the candidate whose turn it is, with its id if it has just answered.
+    /// Returns the candidate at index `turn`, wrapping around the list. If the active controller
+    /// last answered at that address, the result has that controller's id.
     pub fn at(&self, turn: usize) -> Candidate {
         let candidate = &self.candidates[turn % self.candidates.len()];
         match &self.reached {
@@ -79,7 +81,8 @@ impl KnownControllers {
         }
     }
 
-    /// Returns the turn of controller `id`, preferring the address at which it last answered.
+    /// Returns the index of controller `id` among the candidates, preferring the address at which
+    /// it last answered.
     pub fn position(&self, id: u64) -> Option<usize> {
         let all = || self.candidates.iter();
         let reached = self.reached.as_ref().filter(|peer| peer.id == id);

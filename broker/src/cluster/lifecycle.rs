@@ -25,8 +25,8 @@ use tracing::{debug, error, info, warn};
 use super::controller_client::{ControllerClient, ControllerError};
 use super::metadata_cache::MetadataCache;
 
-/// The session stream carries a newline every second. After this much silence it is considered
-/// dead.
+/// The session stream is a long-lived response from the active controller, which sends a newline on
+/// it every second. After this much silence the stream is considered dead.
 const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A shorter heartbeat interval while fenced, so that the broker is unfenced sooner.
 const FENCED_INTERVAL: Duration = Duration::from_millis(200);
@@ -121,7 +121,8 @@ impl Membership {
         }
     }
 
-    /// Sets whether the request runtime is stalled. A stalled broker asks to be fenced.
+    /// Sets whether the Tokio runtime that serves requests has stopped making progress. While it
+    /// has, the broker asks the controllers to fence it.
     pub fn set_stalled(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::Relaxed);
         self.wake.notify_one();
@@ -193,8 +194,9 @@ enum Ended {
 }
 
 impl Lifecycle {
-    /// Runs until `leave` is cancelled and the controlled shutdown that follows has ended. Sends
-    /// `goodbye` before it closes the session stream.
+    /// Runs until `leave` is cancelled and the controlled shutdown that follows has ended. Before
+    /// closing its session stream to the controller, it sends a `goodbye` request, so that the
+    /// close is not mistaken for a crash.
     pub async fn run(self, leave: CancellationToken) {
         loop {
             let Some(epoch) = self.register(&leave).await else {
@@ -412,9 +414,9 @@ impl Lifecycle {
     }
 }
 
-/// Keeps one session stream open to the active controller, which treats an unannounced close as a
-/// broker crash. After a controller failover, the stream is reopened well within the new
-/// controller's grace period.
+/// Keeps a long-lived HTTP response (the session stream) open from the active controller. If it
+/// closes without notice, the controller concludes that this broker has crashed. After a controller
+/// failover, the stream is reopened well before the new controller would stop waiting for it.
 async fn hold_session(
     controllers: ControllerClient,
     request: SessionRequest,

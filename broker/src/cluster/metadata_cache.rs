@@ -1,7 +1,8 @@
-//! The broker's latest metadata image, which requests read without locking.
+//! The broker's latest copy of the cluster metadata (the image), which requests read without
+//! locking.
 //!
-//! Invariant: the image only moves forward, and is published only after the broker has applied its
-//! changes.
+//! Invariant: an image is never replaced by an older one, and requests see a new image only after
+//! the broker has applied its changes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -97,7 +97,7 @@ impl ClusterServices {
 }
 
 /// Waits until the broker is registered, its metadata image includes that registration, and no
-/// recovery is pending.
+/// cluster recovery awaits the operator's confirmation.
 pub(crate) async fn joined(membership: &Membership, metadata: &MetadataCache) {
     let mut phase = membership.subscribe();
     let registered = phase.wait_for(|phase| phase.epoch.is_some()).await;

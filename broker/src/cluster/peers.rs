@@ -83,7 +83,8 @@ impl Peers {
             };
             match connection.call(version, request, deadline).await {
                 Err(CallError::Closed(_)) if !is_new => {}
-                // Drop the connection: a late response would delay the next request.
+                // Do not return the connection to the pool. The response to the failed request may
+                // still arrive, and the next request on the connection would have to wait for it.
                 Err(error) => return Err(error),
                 Ok(answer) => {
                     pool.idle.lock().push((address, connection));

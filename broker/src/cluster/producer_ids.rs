@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{ControllerClient, ControllerError, Membership};
 
-/// How long a producer's first request may wait for a block.
+/// How long a request for a producer id may wait for the controllers to assign a new block of ids
+/// to this broker.
 const ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The next block of producer ids is prefetched when fewer ids than this remain. The threshold is
 /// half a block, so that the broker can keep issuing ids during a controller outage.
@@ -98,8 +99,8 @@ impl ProducerIds {
         Ok(id)
     }
 
-    /// Prefetches blocks once the broker is registered, so that new producers need not wait for the
-    /// controllers.
+    /// Once the broker is registered, fetches blocks of producer ids from the controllers before
+    /// they are needed, so that new producers do not have to wait.
     pub async fn prefetch(self: Arc<Self>, stop: CancellationToken) {
         let mut phase = self.membership.subscribe();
         let work = async {

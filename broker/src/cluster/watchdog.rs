@@ -20,10 +20,12 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// After this many checks in a row without progress, the runtime is stuck.
 const CHECKS: u32 = 10;
 
-/// Monitors `runtime` from another runtime, until this future is dropped.
+/// Checks from another Tokio runtime that `runtime` is making progress, until this future is
+/// dropped.
 ///
-/// Progress means that a probe task has run or a Produce request has started. Large produces can
-/// keep the probe in the run queue for longer than the limit.
+/// Each check looks at whether a small test task that was spawned on `runtime` has run. The start
+/// of a Produce request counts as progress too, because large produce requests can keep the test
+/// task queued for so long that a busy runtime would look stuck.
 pub(crate) async fn run(runtime: Handle, produce_requests: Counter, membership: Arc<Membership>) {
     let spawn_probe = || AbortOnDropHandle::new(runtime.spawn(async {}));
     let mut probe = spawn_probe();

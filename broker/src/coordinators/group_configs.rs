@@ -22,8 +22,8 @@ pub fn stored(image: &MetadataImage, group: &str) -> GroupOverrides {
     overrides
 }
 
-/// Checks a group's values after `changes` against the limits in this broker's file, which the
-/// controllers do not know. They check everything else.
+/// Checks a group's configs, with `changes` applied, against the limits in this broker's config
+/// file. The controllers do not know these limits, but perform all other validation.
 pub fn check_limits<'a>(
     settings: &ConsumerSettings,
     mut overrides: GroupOverrides,

@@ -90,8 +90,8 @@ impl Coordinated for Groups {
     }
 }
 
-/// Maps coordinator errors to partition errors for the transaction coordinator, which only deals
-/// with partitions and their leaders.
+/// Maps a group coordinator error to the equivalent partition error. The result goes to the
+/// transaction coordinator, which treats `__consumer_offsets` like any other partition.
 fn as_partition(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator => {

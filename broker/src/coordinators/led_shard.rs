@@ -1,7 +1,9 @@
-//! Binds a coordinator shard to its partition for one leader epoch.
+//! Connects a coordinator shard (the state machine for one partition of an internal topic) to that
+//! partition's log, for one leader epoch.
 //!
-//! Invariant: records are appended under the shard's lock, so the log order matches the order of
-//! its decisions. An appended record is either committed, or the leadership ends.
+//! Invariant: records are appended while the shard's lock is held, so they are in the log in the
+//! order in which the shard produced them. Either an appended record is committed, or this broker
+//! stops leading the partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +45,8 @@ pub(super) struct Waiting {
 
 #[derive(Debug)]
 enum WriteKind {
-    /// A write by the coordinator state machine, with the number by which it is told of the commit.
+    /// A write by the coordinator state machine. The number identifies the write when the state
+    /// machine is told that it has been committed.
     Write(u64),
     /// A transaction marker. The first field holds the producer id and whether the transaction
     /// committed, or `None` if the marker is a duplicate. The sender wakes the caller that waits
@@ -92,7 +95,9 @@ impl<C: Coordinated> Verification<C> {
         Self { shard, number }
     }
 
-    /// Returns whether the verification is still valid. Call this under the shard's lock.
+    /// Returns whether the transaction coordinator's answer can still be trusted, which it cannot
+    /// if a marker has ended the transaction meanwhile. Call this while holding the coordinator
+    /// state's lock.
     pub fn counts(&self) -> bool {
         self.shard.verifying.lock().contains_key(&self.number)
     }
@@ -135,8 +140,9 @@ impl<C: Coordinated> LedShard<C> {
         self.hosted.topic_id
     }
 
-    /// Loads the shard, then tells the shard which of its writes are committed, until the
-    /// leadership ends.
+    /// Runs the coordinator for one partition. It first rebuilds the coordinator's state from the
+    /// log. It then reports each write to the state machine as it commits, until this broker stops
+    /// leading the partition.
     pub async fn run(self: Arc<Self>, mut appended: mpsc::Receiver<Waiting>) {
         let partition = self.hosted.index;
         let began = self.clock.now().monotonic;
@@ -155,7 +161,8 @@ impl<C: Coordinated> LedShard<C> {
             if matches!(*state, State::Loading) {
                 self.prepare(&mut shard, |shard, now, fx| {
                     shard.loaded(now, fx);
-                    // Topics may have been deleted while this partition had no coordinator.
+                    // Drop any offsets of topics that no longer exist. They may have been deleted
+                    // while this partition had no coordinator to notice.
                     self.what.forget(shard, &BTreeSet::new(), fx);
                 });
                 *state = State::Serving(Box::new(shard));

@@ -1,7 +1,7 @@
-//! Replays a partition into its coordinator shard.
+//! Rebuilds a coordinator's state by replaying its partition of the internal topic.
 //!
-//! Invariant: loading completes only when the whole log is committed, so the shard includes
-//! everything that an earlier leader acknowledged.
+//! Invariant: loading completes only when the high watermark has reached the log end, so the state
+//! includes everything that an earlier coordinator acknowledged.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Hosts the group and transaction coordinators, with one shard for each partition of the internal
-//! topic that this broker leads.
+//! Hosts the group and transaction coordinators. Each has one shard for every partition of its
+//! internal topic that this broker leads. A shard is the state machine that holds the groups or
+//! transactional ids of that partition.
 //!
-//! This module only connects each shard, a pure state machine, to its partition.
+//! Shards do no I/O themselves. This module only connects each one to its partition's log.
 //!
 //! Invariant: a partition's leader is its coordinator for that leader epoch. A shard from an older
 //! epoch cannot append.
@@ -36,7 +37,8 @@ use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
 use led_shard::LedShard;
 
-/// The channel on which a caller receives a shard's response.
+/// The channel on which the coordinator's state machine sends its response to the waiting request
+/// handler.
 pub type Token<A = Response> = oneshot::Sender<Result<A, ErrorCode>>;
 
 /// How often the shards' timers are checked.
@@ -47,7 +49,8 @@ const _: () = assert!(TICK.as_millis() < MAX_TICK_INTERVAL.as_millis());
 pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
     /// The response to a successful request.
     type Response: Send + 'static;
-    /// An event that a shard emits for other components to act on.
+    /// An event that the coordinator's state machine reports to the rest of the broker, such as a
+    /// rebalance or the end of a transaction.
     type Event: Send;
     /// The coordinator state of one partition.
     type Shard: Machine<Token = Token<Self::Response>, Response = Self::Response, Event = Self::Event>
@@ -201,9 +204,10 @@ impl<C: Coordinated> Coordinators<C> {
         is_all
     }
 
-    /// Drops the shards' state for topics deleted or recreated since `known`. Returns `false` if a
-    /// shard is still loading and a retry is needed. A shard detects topics deleted before its load
-    /// by itself.
+    /// Makes the coordinator drop its state for topics that were deleted or recreated since the
+    /// metadata image `known`. Returns `false` if one of its partitions is still loading, so that
+    /// the call must be repeated. Topics that were deleted before a partition was loaded are
+    /// handled when the loading ends.
     fn forget_deleted(&self, known: &mut Arc<MetadataImage>) -> bool {
         let image = self.metadata.image();
         let gone = image.topics_gone_since(known);
@@ -259,11 +263,11 @@ impl<C: Coordinated> Coordinators<C> {
         self.shard_of(id)?.act(act)
     }
 
-    /// Runs `act` on the shard for `id` and waits for its response on the token. The shard's timers
-    /// bound the wait for other group members, and `timeout` bounds the wait for replication.
+    /// Runs `act` on the state machine that owns the group or transactional id `id`, and waits for
+    /// the response that it sends on the channel passed to `act`. `timeout` limits the wait for
+    /// replication. A wait for other group members is limited by the state machine's own timers.
     ///
-    /// # Errors
-    /// As [`Self::act`], plus any error that the shard responds with.
+    /// # Errors As [`Self::act`], plus any error that the state machine responds with.
     pub async fn ask(
         &self,
         id: &str,

@@ -1,7 +1,8 @@
 //! The transaction coordinator's implementation of `Coordinated` (KIP-98), and its entry points for
 //! producers and partition leaders.
 //!
-//! The shard decides each transaction's outcome, and this module carries out the decisions.
+//! The coordinator's state machine decides whether each transaction commits or aborts. This module
+//! passes those transactions on to the task that writes their markers.
 
 pub mod markers;
 pub mod verifier;
@@ -34,13 +35,15 @@ pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Transactions {
     settings: Settings,
-    /// Unbounded, but holds at most one outcome per transactional id.
+    /// The channel on which committed or aborted transactions are passed to the task that writes
+    /// their markers. It needs no size limit, because it holds at most one transaction per
+    /// transactional id.
     decided: mpsc::UnboundedSender<Decided>,
 }
 
 impl Transactions {
-    /// Returns the coordinator, and the receiver of decided outcomes for a
-    /// [`markers::MarkerSender`].
+    /// Creates the transaction coordinator. Also returns the channel from which a
+    /// [`markers::MarkerSender`] receives the transactions that need commit or abort markers.
     pub fn new(settings: Settings) -> (Self, mpsc::UnboundedReceiver<Decided>) {
         let (decided, told) = mpsc::unbounded_channel();
         (Self { settings, decided }, told)
@@ -61,7 +64,8 @@ impl Coordinated for Transactions {
 
     fn set_image(&self, _: &mut Self::Shard, _: Arc<MetadataImage>) {}
 
-    /// Does nothing. Deleted partitions are detected when their markers are sent.
+    /// Does nothing, because transactions need no cleanup when a topic is deleted. Its partitions
+    /// are simply skipped when their transaction markers are due to be sent.
     fn forget(&self, _: &mut Self::Shard, _: &BTreeSet<String>, _: &mut Effects<Token<Response>>) {}
 
     fn on_event(&self, event: Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now) {
@@ -137,7 +141,8 @@ impl Coordinators<Transactions> {
         }
         let fresh = fresh.next().await.map_err(|error| {
             warn!(cause = %error, "a producer id could not be allocated");
-            // Clients retry on this code, but treat most others as fatal.
+            // Report the failure as COORDINATOR_LOAD_IN_PROGRESS, because clients retry after that
+            // error but treat most others as fatal.
             ErrorCode::CoordinatorLoadInProgress
         })?;
         again.set_fresh_id(fresh);

@@ -29,7 +29,8 @@ impl Deref for HttpServices {
     }
 }
 
-/// The routes' state. It is weak, so that a slow client cannot keep the logs from closing.
+/// The broker's components, as HTTP handlers receive them. The reference is weak, so that a slow
+/// HTTP client cannot keep the components alive and prevent the logs from closing at shutdown.
 pub(crate) type WeakServices = State<Weak<HttpServices>>;
 
 /// Returns the 503 response sent during shutdown.

@@ -37,11 +37,11 @@ use report::{Detail, Report};
 
 /// How long a snapshot of the groups ([`Survey`]) is reused for lists and metrics.
 const MAX_SURVEY_AGE: Duration = Duration::from_secs(5);
-/// How long a caller waits for a fresh survey. Longer than the timeout for querying leaders, and
-/// shorter than the controllers' timeout.
+/// How long a caller waits for a fresh snapshot of the groups. This is longer than the timeout for
+/// querying leaders, and shorter than the timeout of the controllers' requests to this broker.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(800);
-/// The maximum age of the previous survey when it stands in for one that takes longer than
-/// `SURVEY_TIMEOUT`.
+/// If a new snapshot of the groups takes longer than `SURVEY_TIMEOUT`, the previous one is used
+/// instead, provided that it is no older than this.
 const MAX_FALLBACK_AGE: Duration = Duration::from_secs(120);
 
 /// A snapshot of all groups that this broker coordinates.
@@ -62,13 +62,14 @@ pub struct GroupWatch {
     clock: Clock,
     coordinators: Arc<Coordinators<Groups>>,
     leaders: Leaders,
-    /// Signals that a caller wants a fresh survey.
+    /// Signals that a caller wants a fresh snapshot of the groups.
     wake: Notify,
     last: watch::Sender<Option<Arc<Survey>>>,
 }
 
 impl GroupWatch {
-    /// Starts with no survey. Other brokers are queried through `http`.
+    /// Creates a monitor that has no snapshot of the groups yet. Other brokers are queried through
+    /// `http`.
     pub fn new(
         me: BrokerId,
         clock: Clock,
@@ -93,7 +94,8 @@ impl GroupWatch {
         }
     }
 
-    /// Takes surveys on demand until `stop` is cancelled. Concurrent callers share one survey.
+    /// Takes snapshots of the groups on demand until `stop` is cancelled. Concurrent callers share
+    /// one snapshot.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
         loop {
             tokio::select! {
@@ -112,8 +114,8 @@ impl GroupWatch {
         }
     }
 
-    /// Returns a survey that is at most five seconds old. If taking one times out, returns the
-    /// previous survey, or `None` if there is no recent one.
+    /// Returns a snapshot of the groups that is at most five seconds old. If taking a new snapshot
+    /// times out, returns the previous one, or `None` if there is no recent one.
     pub async fn survey(&self) -> Option<Arc<Survey>> {
         let now = self.clock.now().monotonic;
         let mut seen = self.last.subscribe();
@@ -131,7 +133,8 @@ impl GroupWatch {
         last.filter(|last| now.since(last.at) < MAX_FALLBACK_AGE)
     }
 
-    /// Discards the cached survey, so that the next list reflects a change that was just made.
+    /// Discards the cached snapshot of the groups, so that the next list reflects a change that was
+    /// just made.
     fn invalidate(&self) {
         self.last.send_replace(None);
     }
@@ -142,7 +145,8 @@ impl GroupWatch {
         let queries: Vec<OffsetsQuery> = overviews.iter().flat_map(report::queries).collect();
         let answers = self.leaders.ask(&queries).await;
         let now = self.clock.now().wall;
-        // The results are in the order of the queries.
+        // The partition leaders' answers are in the same order as the queries, so each group's
+        // report can take the next ones from this iterator.
         let mut places = answers.places.into_iter();
         let groups = overviews.into_iter().map(|group| {
             let report = Report::new(&group, || places.next().flatten(), now);

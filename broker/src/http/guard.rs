@@ -1,6 +1,8 @@
-//! Restricts `/internal/v1` to the cluster's nodes, and `/metrics` to those who may read it.
+//! Restricts `/internal/v1` to the cluster's brokers and controllers, and `/metrics` to callers
+//! that are authorized to read it.
 //!
-//! Invariant: a browser never reaches `/internal/v1`, even on an open cluster.
+//! Invariant: requests from a web browser never reach `/internal/v1`, even on a cluster without
+//! authentication.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
@@ -36,8 +38,8 @@ pub(super) fn authenticator(services: &HttpServices) -> Arc<Authenticator> {
     ))
 }
 
-/// Middleware that requires a login, and the permission Describe on the cluster. A denial is
-/// audited, so that audit mode finds the scrapers that still need an ACL.
+/// Middleware that requires a login and the Describe permission on the cluster. Denials are written
+/// to the audit log, so that an operator in audit mode can see which scrapers still need an ACL.
 ///
 /// Until the broker has caught up, its metadata may hold a deleted password or lack an ACL, so a
 /// request that depends on either gets 503.
@@ -137,8 +139,10 @@ fn check(config: &BrokerConfig, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     }
 }
 
-/// Whether `host` is an IP address or one of this broker's names. This defeats DNS rebinding, in
-/// which a web page makes its own domain resolve to the broker and then sends no `Origin`.
+/// Whether `host`, from a request's `Host` header, is an IP address or one of this broker's names.
+/// The check prevents DNS rebinding. In that attack a web page makes its own domain resolve to the
+/// broker, so that the browser treats requests to the broker as same-origin and sends no `Origin`
+/// header.
 fn is_own_host(config: &BrokerConfig, host: &str) -> bool {
     let advertised = config
         .advertised_listeners

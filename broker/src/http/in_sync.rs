@@ -4,8 +4,9 @@ use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::{BrokerEpoch, BrokerId};
 use parking_lot::Mutex;
 
-/// Remembers the broker epoch in which all replicas were first seen in sync. Otherwise, one slow
-/// partition would later take a working broker out of its load balancer.
+/// Remembers the broker epoch in which all of this broker's replicas were first seen in sync. The
+/// check keeps passing for the rest of that epoch, so that one slow partition cannot take a working
+/// broker out of its load balancer.
 #[derive(Debug, Default)]
 pub(crate) struct InSync(Mutex<Option<BrokerEpoch>>);
 
@@ -14,7 +15,9 @@ impl InSync {
         let mut reached = self.0.lock();
         let broker = image.broker(me);
         if !broker.is_some_and(|broker| broker.epoch == epoch && !broker.fenced) {
-            // An image from before this registration may still show the previous process in sync.
+            // The cluster metadata does not show this broker process as registered and unfenced.
+            // The ISRs in that metadata may date from before a restart, so they do not prove that
+            // the broker is in sync now.
             *reached = None;
         } else if *reached != Some(epoch) && has_caught_up(image, me) {
             *reached = Some(epoch);
@@ -23,8 +26,9 @@ impl InSync {
     }
 }
 
-/// Whether the broker is in the ISR of all its partitions. It cannot catch up without a leader, and
-/// a replica that a reassignment is adding was not there to be relied on before the restart.
+/// Whether the broker is in the ISR of all its partitions. Partitions without a leader are ignored,
+/// because the broker cannot catch up on them. So are replicas that a reassignment is still adding,
+/// because the cluster did not rely on them before the restart.
 fn has_caught_up(image: &MetadataImage, me: BrokerId) -> bool {
     image.partitions().all(|(_, _, partition)| {
         !partition.replicas.contains(&me)

@@ -27,7 +27,7 @@ use crate::http::common::{
     HttpServices, WeakServices, has_cluster_id, shutting_down, wrong_cluster,
 };
 
-/// How long a request for activity waits for something new.
+/// How long a request for this broker's recent traffic and leader changes waits for new entries.
 const ACTIVITY_WAIT: Duration = Duration::from_secs(1);
 /// How many requests scan records at a time.
 const SCANS: usize = 2;
@@ -49,7 +49,8 @@ async fn activity(
     Extension(shutdown): Extension<CancellationToken>,
     Query(cursor): Query<ActivityCursor>,
 ) -> Response {
-    // The services are not held while waiting, because that would keep the logs from closing.
+    // Do not hold a strong reference to the services while waiting, because it would keep the logs
+    // from closing at shutdown.
     let Some((metrics, clock)) = services
         .upgrade()
         .map(|it| (Arc::clone(&it.metrics), it.clock.clone()))
@@ -116,7 +117,8 @@ async fn settings(State(services): WeakServices) -> Response {
         return shutting_down();
     };
     let file = &services.config.given;
-    // Only documented keys are returned, because others, such as a listener's own, may be secrets.
+    // Return only documented config keys, because other keys, such as per-listener settings, may
+    // hold secrets.
     let described = services
         .metadata
         .image()

@@ -1,5 +1,5 @@
-//! The routes with which the controllers of a cluster that is being recovered read this broker's
-//! logs, and have it restore strays.
+//! The routes that the controllers use while they recover a cluster that has lost its quorum. They
+//! list this broker's logs and restore stray logs, which the broker has kept but no longer uses.
 
 use std::sync::Weak;
 
@@ -30,8 +30,9 @@ async fn restore(
     if !has_cluster_id(&services, &headers) {
         return wrong_cluster();
     }
-    // A broker registers only after it has opened all its logs. Once they are settled, its replicas
-    // have roles and may still be written to.
+    // Respond only after the broker has registered and before it first applies cluster metadata to
+    // its replicas. Before registration, some logs may not be open yet. Once metadata is applied
+    // (`is_settled`), the replicas are leaders or followers and their logs may change.
     let has_roles = services.replicas.log_dirs().is_settled();
     let is_pending = services.metadata.image().recovery().is_some();
     if services.membership.epoch().is_none() || has_roles || !is_pending {

@@ -29,7 +29,8 @@ use crate::http::common::{
 };
 use crate::replicas::salvage::{Entry, batch_from};
 
-/// Maximum number of items per response.
+/// The maximum number of salvaged items (saved copies of truncated records) that one response
+/// lists.
 const ITEMS: usize = 1_000;
 /// Maximum number of records per response.
 const RECORDS: usize = 1_000;
@@ -87,7 +88,7 @@ async fn list(State(services): WeakServices, Query(query): Query<SalvageQuery>) 
     Json(SalvageList { items }).into_response()
 }
 
-/// Looks up an item by the id from a request path.
+/// Looks up a salvaged item (a saved copy of truncated records) by the id in a request's path.
 fn find(services: &BrokerServices, id: &str) -> Option<Entry> {
     services.salvage.get(&id.parse::<ItemId>().ok()?)
 }
@@ -137,7 +138,8 @@ async fn off_thread<T: IntoResponse + Send + 'static>(
     }
 }
 
-/// Runs `work` on the item `id` once a reader permit is available, and responds with the result.
+/// Runs `work` on the salvaged item (a saved copy of truncated records) with this `id`, and
+/// responds with the result. Waits first if too many requests are already reading such items.
 async fn read<T: IntoResponse + Send + 'static>(
     services: &Weak<HttpServices>,
     id: &str,

@@ -39,7 +39,8 @@ async fn usage(State(services): WeakServices) -> Response {
     });
     report.some_offline = paths.len() < services.config.log_dirs.len();
     drop(services);
-    // The disks are measured last, so that they include every byte reported for a replica.
+    // Measure the disks after the replicas, so that the used space includes every byte that is
+    // reported for a replica, even if logs grow meanwhile.
     let Ok(disk) = tokio::task::spawn_blocking(move || disk_usage(&paths)).await else {
         return shutting_down();
     };
@@ -74,7 +75,8 @@ mod tests {
         let total =
             |paths: &[PathBuf]| disk_usage(paths).map(|it| it.used_bytes + it.available_bytes);
         let once = total(std::slice::from_ref(&path)).unwrap();
-        // Other tests write meanwhile, so the two measurements need not be equal.
+        // Other tests write to the same file system meanwhile, so the two measurements need not be
+        // equal.
         assert!(total(&[path.clone(), path.join(".")]).unwrap() < once + once / 2);
         assert_eq!(total(&[path.join("missing")]), None);
     }

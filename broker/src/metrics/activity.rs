@@ -1,9 +1,11 @@
-//! The broker's recent traffic and takeovers, which the controllers copy for `/rates` and
-//! `/failovers`.
+//! A history of the broker's recent client traffic, and of the moments at which it became a
+//! partition's leader. The controllers collect it for the admin API's `/rates` and `/failovers`.
 //!
-//! No timer runs here. An interval is closed by the next count or read after its end.
+//! Traffic is summed over fixed time intervals. No timer is used: an interval's total is added to
+//! the history by the first call that counts or reads traffic after the interval has ended.
 //!
-//! Invariant: memory is bounded. The oldest entries are dropped, and readers learn up to when.
+//! Invariant: memory is bounded. The oldest history entries are dropped, and each report states the
+//! time from which it is complete.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,7 +18,8 @@ use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// How many entries are kept: an hour of continuous traffic on a few topics.
+/// The maximum number of entries in the history of traffic and leader changes. It is enough for an
+/// hour of continuous traffic on a few topics.
 const MAX_ENTRIES: usize = 40_000;
 /// How many entries one report holds.
 const MAX_REPORTED: usize = 10_000;
@@ -25,7 +28,8 @@ const MAX_REPORTED: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct Activity {
     feed: Mutex<Feed>,
-    /// Notified at a takeover and at the first traffic of an interval.
+    /// Notified when this broker takes over as a partition's leader, and at the first traffic of an
+    /// interval.
     pub changed: Notify,
 }
 
@@ -34,7 +38,8 @@ impl Activity {
     pub fn count(&self, clock: &Clock, topic_id: TopicId, counts: TrafficCounts) {
         let is_first = {
             let mut feed = self.feed.lock();
-            // Read the clock under the lock, so that nothing is added to an interval that was closed.
+            // Read the clock while holding the lock. With an earlier reading, this traffic could
+            // belong to a time interval whose total another thread has already finalized.
             feed.count(clock.wall(), topic_id, counts)
         };
         if is_first {
@@ -42,7 +47,7 @@ impl Activity {
         }
     }
 
-    /// Records that a replica began to lead, or wrote for the first time since.
+    /// Records that a replica became the leader, or made its first write as the leader.
     pub fn took_over(&self, clock: &Clock, takeover: Takeover) {
         {
             let mut feed = self.feed.lock();
@@ -52,7 +57,9 @@ impl Activity {
         self.changed.notify_waiters();
     }
 
-    /// Returns the entries after `cursor`, and whether the current interval has had traffic.
+    /// Returns the entries in the history of traffic and leader changes that follow `cursor`. Also
+    /// returns whether there has been traffic in the current time interval, whose total is not in
+    /// the history yet.
     pub fn read(&self, clock: &Clock, cursor: ActivityCursor) -> (ActivityReport, bool) {
         let mut feed = self.feed.lock();
         (feed.read(clock.wall(), cursor), feed.total.is_some())
@@ -61,22 +68,26 @@ impl Activity {
 
 #[derive(Debug, Default)]
 struct Feed {
-    /// When the feed was first used. It also tells this process from earlier ones.
+    /// When this broker process first used its history of traffic and leader changes. Readers also
+    /// use this time to notice that the broker has restarted.
     started: Option<Timestamp>,
     /// The start of the current interval.
     interval: i64,
     /// The traffic in the current interval, if there was any.
     total: Option<TrafficCounts>,
     topics: BTreeMap<TopicId, TrafficCounts>,
-    /// Each entry, with the start of the interval in which it was added.
+    /// The history of traffic and leader changes. Each entry is stored with the start of the time
+    /// interval in which it was added.
     entries: VecDeque<(i64, ActivityEntry)>,
     dropped: u64,
-    /// The end of the interval in which the last dropped entry was added.
+    /// The time from which the history is complete. It is the end of the time interval of the
+    /// newest entry that was dropped to limit memory.
     dropped_until: i64,
 }
 
 impl Feed {
-    /// Returns whether this is the first traffic of the interval.
+    /// Adds traffic to the current interval, and returns whether it is the interval's first
+    /// traffic.
     fn count(&mut self, now: Timestamp, topic_id: TopicId, counts: TrafficCounts) -> bool {
         self.advance(now);
         let is_first = self.total.is_none();
@@ -85,7 +96,8 @@ impl Feed {
         is_first
     }
 
-    /// Closes the intervals that `now` is not in. The clock may also have been set back.
+    /// Finalizes the traffic totals of the time intervals that do not contain `now`. These are
+    /// usually in the past, but can be in the future if the clock was set back.
     fn advance(&mut self, now: Timestamp) {
         self.started.get_or_insert(now);
         let (ended, current) = (self.interval, start_of(now.0, BROKER_INTERVAL_MS));
@@ -168,7 +180,8 @@ mod tests {
         feed.count(Timestamp(at), TopicId::ZERO, counts);
     }
 
-    /// Returns each entry's time, whether it is about one topic, and its records.
+    /// Returns the time of each traffic entry, whether it is for a single topic rather than the
+    /// total, and its number of produced records.
     fn traffic(report: &ActivityReport) -> Vec<(i64, bool, u64)> {
         let entries = report.entries.iter().filter_map(|entry| match entry {
             ActivityEntry::Traffic {

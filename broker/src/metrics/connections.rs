@@ -1,4 +1,4 @@
-//! The open connections and who is behind each, for the admin API's list of clients.
+//! The open connections and the client of each, for the admin API's list of clients.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 
 /// How many clients a report lists.
 const MAX_CLIENTS: usize = 1_000;
-/// How many characters of a name that a client chose are reported.
+/// Names that a client chooses, such as its client id, are truncated to this many characters in
+/// reports.
 const MAX_CHARACTERS: usize = 256;
 
 /// What is known about one connection.
@@ -54,7 +55,7 @@ impl Connections {
         }
     }
 
-    /// Groups the connections by client, and returns the clients that have the most.
+    /// Groups the connections by client, and returns the clients with the most connections.
     pub fn report(&self) -> ClientsReport {
         let open: Vec<Connection> = self
             .open
@@ -72,7 +73,8 @@ impl Connections {
                 &it.listener,
                 &it.software,
             );
-            // Connections are numbered as they open, so the first of a client is its oldest.
+            // Connections are visited in the order in which they were opened, so the entry keeps
+            // each client's oldest connection.
             grouped.entry(key).or_insert((it, 0)).1 += 1;
         }
         let mut grouped: Vec<(&Connection, usize)> = grouped.into_values().collect();

@@ -29,7 +29,8 @@ impl Logins {
         self.register(registry);
     }
 
-    /// Starts a listener's series at zero, so that an alert notices the first failure.
+    /// Creates a listener's login metrics with the value 0. Prometheus can then see the first
+    /// failed login as an increase, and alert on it.
     pub(crate) fn opened(&self, listener: &str) {
         for family in [
             &self.succeeded,

@@ -188,7 +188,7 @@ pub struct Metrics {
     requests: Vec<RequestMetrics>,
     /// Connections by client software.
     pub clients: Arc<Clients>,
-    /// Who is behind each connection.
+    /// The open connections and the client of each.
     pub open_connections: Arc<Connections>,
     /// Connections by listener, and their limits.
     pub listeners: Listeners,
@@ -198,7 +198,7 @@ pub struct Metrics {
     pub throttles: Throttles,
     /// Client traffic by topic, served at `/metrics/partitions`.
     pub topics: Topics,
-    /// Recent traffic and takeovers over time.
+    /// The recent history of client traffic and of this broker becoming a partition's leader.
     pub activity: Activity,
     /// The number of consumer group rebalances. It only grows, but is exported as a gauge: a
     /// counter would get a `_total` suffix, which Kafka's name for this metric lacks.

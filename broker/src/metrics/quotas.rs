@@ -1,4 +1,5 @@
-//! Throttling by quota. Users and client ids are not labels, because clients choose them.
+//! Metrics for throttling, labelled by quota type. They have no user or client id labels, because
+//! clients could then create any number of series.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;

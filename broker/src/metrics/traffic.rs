@@ -44,7 +44,7 @@ impl Topics {
         if let Some(known) = topics.get(&topic).and_then(Weak::upgrade) {
             return known;
         }
-        // Remove dead entries before the map would have to grow.
+        // Before the map would have to grow, remove the topics whose counters have been dropped.
         if topics.len() == topics.capacity() {
             topics.retain(|_, traffic| traffic.strong_count() > 0);
         }

@@ -20,12 +20,14 @@ use crate::cluster::{ControllerClient, Membership};
 use crate::replicas::hosted::Hosted;
 use kuorum_partition::replica_set::Key;
 
-/// How long a request is retried before its proposals count as unanswered.
+/// How long an AlterPartition request is retried. After that, the partitions are told that the
+/// controller did not answer their ISR proposals.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of proposals per request.
 const MAX_PROPOSALS: usize = 1000;
 
-/// A replica, its proposal, and how the size of the proposed ISR compares with the committed one.
+/// An ISR proposal that is waiting to be sent: the replica that made it, the proposal, and whether
+/// the proposed ISR is larger or smaller than the committed one.
 type Waiting = (Arc<Hosted>, IsrProposal, Ordering);
 
 /// Proposals waiting to be sent. Only the newest is kept for each partition.
@@ -36,8 +38,8 @@ pub struct IsrProposals {
 }
 
 impl IsrProposals {
-    /// Queues a proposal, replacing any older one for the partition. Proposal numbers decide which
-    /// is older, because two threads may call this in either order.
+    /// Queues an ISR proposal, replacing any older one for the same partition. The proposals'
+    /// sequence numbers decide which is older, because two threads may call this in either order.
     pub fn push(&self, hosted: &Arc<Hosted>, proposal: IsrProposal) {
         // Determine now whether the proposal grows or shrinks the ISR. By the time the controller
         // replies, the metadata log may already have replaced the old ISR with the proposed one.

@@ -36,7 +36,7 @@ const MAX_ASSIGNMENTS: usize = 200;
 /// A replica and its log directory.
 pub type Placement = (TopicId, PartitionIndex, DirectoryId);
 
-/// Placements not yet reported to the controllers.
+/// The log directory of each replica whose location has not been reported to the controllers yet.
 #[derive(Debug, Default)]
 pub struct Placements {
     waiting: Mutex<HashMap<(TopicId, PartitionIndex), DirectoryId>>,
@@ -50,8 +50,8 @@ impl Placements {
         self.wake.notify_one();
     }
 
-    /// Waits for the first placement, then until placements stop arriving or `MAX_LINGER`
-    /// elapses.
+    /// Waits until a replica's log directory is queued for reporting, and then until no more are
+    /// being queued or `MAX_LINGER` has passed.
     async fn settle(&self) {
         self.wake.notified().await;
         let at_last = Instant::now() + MAX_LINGER;
@@ -75,7 +75,8 @@ impl Placements {
             .collect()
     }
 
-    /// Requeues a batch, except for replicas that have a newer placement queued.
+    /// Queues the replicas' log directories from a failed request for reporting again. Skips any
+    /// replica for which a newer directory has been queued meanwhile.
     fn put_back(&self, batch: Vec<Placement>) {
         let mut waiting = self.waiting.lock();
         for (topic_id, index, directory) in batch {
@@ -84,7 +85,8 @@ impl Placements {
     }
 }
 
-/// Reports placements until `stop` is cancelled.
+/// Reports to the controllers which log directory each queued replica is in, until `stop` is
+/// cancelled.
 pub async fn run(
     placements: Arc<Placements>,
     replicas: Arc<ReplicaManager>,

@@ -73,7 +73,8 @@ pub fn keep_driver_polled(runtime: Handle) -> std::io::Result<()> {
     let keep = move || loop {
         std::thread::sleep(POLL_CHECK_INTERVAL);
         if BLOCKING_WORKERS.load(Ordering::Relaxed) > 0 {
-            // The worker that runs this empty task then goes idle and polls the driver.
+            // Spawn an empty task only to wake a Tokio worker. After running the task, that worker
+            // goes idle and so takes over polling for I/O and timer events.
             drop(runtime.spawn(async {}));
         }
     };

@@ -1,6 +1,7 @@
 //! Detects when a disk hangs and when it recovers.
 //!
-//! This is pure logic. Time is measured in checks, not by the clock, so a process that was paused
+//! This module does no I/O and reads no clock. The caller checks each disk periodically, and
+//! durations are measured by counting those checks. A process that was paused as a whole therefore
 //! does not mistake its disks for hung.
 
 use std::collections::HashMap;
@@ -19,10 +20,11 @@ const CHECKS_UNTIL_HUNG: u32 = 20;
 /// The hang detector for one log directory's disk.
 #[derive(Debug, Default)]
 pub struct DiskWatch {
-    /// The number of checks in which each in-flight operation has been seen.
+    /// For each disk operation in progress, by its id, the number of periodic checks that have
+    /// found it still running.
     seen: HashMap<u64, u32>,
     completed: u64,
-    /// The number of checks for which operations have been hanging.
+    /// For how many periodic checks the disk has had operations that are taking too long.
     hung_checks: u32,
     hangs: bool,
 }
@@ -52,7 +54,8 @@ impl DiskWatch {
             // declaring the disk hung, because the operation now in flight may hang too.
             self.hung_checks += 1;
         } else {
-            // The disk is idle, or no operation has hung recently, so let the count decay.
+            // The disk is idle, or no operation has hung recently. Gradually reduce the count of
+            // checks that found the disk hanging.
             self.hung_checks = self.hung_checks.saturating_sub(1);
         }
         self.hangs = match self.hangs {

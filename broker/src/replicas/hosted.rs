@@ -1,7 +1,9 @@
-//! A local replica with its lock, and the code that carries out its effects.
+//! A replica on this broker together with its lock, and the code that carries out the side effects
+//! that the replica requests.
 //!
-//! Invariant: a partition decides under its own lock. Effects (flushes, ISR proposals, completions,
-//! wakeups) are carried out after the lock is released.
+//! Invariant: a replica's state changes only while its lock is held. The resulting side effects,
+//! such as flushing, sending ISR proposals, completing produce requests and waking fetches, happen
+//! after the lock is released.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,7 +65,7 @@ pub struct Hosted {
     pub(super) removed: AtomicBool,
     /// A copy of [`Partition::is_idle`] that can be read without the lock.
     pub(super) at_rest: AtomicBool,
-    /// Whether serving this partition's out-of-sync followers is throttled.
+    /// Whether replication from this leader to its out-of-sync followers is throttled.
     pub(super) served_throttled: AtomicBool,
     /// Whether this replica is not in sync, and fetching it is throttled.
     pub(super) fetched_throttled: AtomicBool,
@@ -71,10 +73,11 @@ pub struct Hosted {
     pub(super) arriving: AtomicBool,
     /// The topic's client traffic counters on this broker.
     pub traffic: Arc<Traffic>,
-    /// Locked only while `state` is.
+    /// Measures how long writes to the partition are interrupted when this replica takes over as
+    /// leader. Lock this only while holding the lock on `state`.
     pub(super) takeover: Mutex<TakeoverTimer>,
-    /// Whether this new replica is delaying its first fetch in case AlterReplicaLogDirs picks
-    /// another directory.
+    /// Whether this newly created follower is delaying its first fetch. An AlterReplicaLogDirs
+    /// request may be about to choose another log directory for it.
     pub(super) awaits_dir_request: AtomicBool,
     /// The blocking threads of its log directory.
     pub(super) disk_threads: Arc<DiskThreads>,
@@ -82,7 +85,8 @@ pub struct Hosted {
     pub(super) sinks: Arc<EffectSinks>,
 }
 
-/// The shared services needed to carry out effects.
+/// The broker-wide components that carry out the side effects that replicas request, such as
+/// flushing a log or sending an ISR proposal.
 #[derive(Debug)]
 pub(super) struct EffectSinks {
     pub(super) clock: Clock,
@@ -202,8 +206,8 @@ impl Hosted {
         (!self.hangs()).then(|| run_briefly_blocking(|| self.state.lock().stats()))
     }
 
-    /// Adds the fetches waiting on this partition to `fetches`. A set is needed because one fetch
-    /// waits on many partitions.
+    /// Adds the address of each Fetch request that is waiting on this partition to `fetches`. One
+    /// request can wait on many partitions, so a set is used to count it only once.
     pub(crate) fn note_parked(&self, fetches: &mut HashSet<*const ParkedFetch>) {
         let parked = self.parked.lock();
         let alive = parked.iter().filter(|(fetch, _)| fetch.strong_count() > 0);

@@ -160,16 +160,17 @@ fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecord
     told
 }
 
-/// The number of retention deletions that may still be reported to the controllers' event history.
-/// The history is bounded, so without this limit a large cluster's routine deletions would push out
-/// rare events.
+/// The number of retention deletions that may still be reported to the controllers, which keep a
+/// history of cluster events for operators. That history has a fixed size, so without this limit a
+/// large cluster's routine deletions would push out rare events.
 #[derive(Debug)]
 struct EventBudget(usize);
 
 impl EventBudget {
-    /// The maximum number of deletion events in one burst.
+    /// The maximum number of retention deletions that are reported as events at once.
     const BURST: usize = 64;
-    /// The number of events added to the allowance at each retention check.
+    /// Each retention check allows this many more deletions to be reported as events, up to
+    /// `BURST`.
     const REFILL: usize = 4;
 
     /// Chooses which retention deletions to report as events. If they exceed the budget, prefers

@@ -1,8 +1,9 @@
 //! Streams the committed metadata log from a controller and applies it.
 //!
 //! Invariant: every entry is applied once and in order, and the broker acts on a change before
-//! requests can see it. Metadata from a quorum that neither created this broker's logs nor was
-//! recovered is never published. The replicas see no metadata while a recovery is pending.
+//! requests can see it. Metadata is published only if it comes from the controller quorum that
+//! created this broker's logs, or from a quorum that replaced it through a cluster recovery. The
+//! replicas see no metadata until the operator confirms such a recovery.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,13 +58,15 @@ struct Progress {
     caught_up: bool,
     /// Changes not yet passed to the replica manager. `None` means it must process the whole image.
     pending: Option<MetadataDelta>,
-    /// Whether the image is known to come from the quorum that created this broker's logs.
+    /// Whether the metadata image is known to come from the same controller quorum under which this
+    /// broker's logs were created.
     accepted: bool,
-    /// Whether the log directories record that quorum's id.
+    /// Whether the id of the controller quorum has been saved in this broker's log directories.
     recorded: bool,
-    /// The voters that the feed has named since they were last passed to the controller client.
+    /// The latest controller voter set from the metadata stream, if it has not been passed to the
+    /// controller client yet.
     voters: Option<VoterSet>,
-    /// The voters that the log directories record.
+    /// The controller voter set that is saved in the log directories.
     saved_voters: Option<VoterSet>,
 }
 
@@ -150,7 +153,8 @@ impl MetadataFollower {
         }
     }
 
-    /// Passes the voters that an earlier run saved to the controller client.
+    /// Loads the controller voter set that was saved before the restart, and passes it to the
+    /// controller client.
     async fn load_voters(&self) {
         let replicas = Arc::clone(&self.replicas);
         let read = tokio::task::spawn_blocking(move || replicas.log_dirs().saved_voters());
@@ -162,8 +166,9 @@ impl MetadataFollower {
         }
     }
 
-    /// Adopts the voters that the feed has named, and saves them if they changed. So the broker
-    /// finds the quorum after a restart even if every configured controller has been replaced.
+    /// Passes the latest controller voter set from the metadata stream to the controller client,
+    /// and saves the set if it changed. This lets the broker find the quorum after a restart even
+    /// if every configured controller has been replaced.
     async fn save_voters(&self, progress: &mut Progress) {
         let Some(named) = progress.voters.take().filter(|_| progress.accepted) else {
             return;
@@ -190,8 +195,12 @@ impl MetadataFollower {
         let mut stream = match self.controllers.feed(controller, progress.offset + 1).await {
             Ok(stream) => stream,
             Err(ControllerError::Refused(refusal)) if is_other_quorum(&refusal) => {
-                // The quorum may be a recovered one, which only its metadata can show. A broker that
-                // already has roles must not find out, because it has to restart to lose them.
+                // The controller refused the request because its quorum id differs from this
+                // broker's. Its quorum may be the legitimate replacement created by a cluster
+                // recovery, but only its metadata can show that. So send a zero quorum id from now
+                // on, which lets the next attempt read that metadata. Do not do this if the broker
+                // has already accepted metadata, because its replicas keep their leader and
+                // follower roles until it restarts.
                 if !progress.accepted {
                     self.controllers.set_quorum_id(Some(QuorumId::ZERO));
                 }
@@ -270,7 +279,8 @@ impl MetadataFollower {
                 return Err(foreign_quorum(recorded, progress.image.quorum_id()));
             }
         }
-        // Until a recovery is confirmed, the broker can still return to its original controllers.
+        // Do not record the quorum id while a cluster recovery awaits confirmation, so that the
+        // broker can still return to its original controllers.
         if progress.accepted
             && !progress.recorded
             && progress.image.recovery().is_none()
@@ -334,7 +344,8 @@ impl MetadataFollower {
         self.cache.publish(image, progress.offset);
     }
 
-    /// Whether the image contains this process's registration, and no recovery is pending.
+    /// Whether the image contains this process's registration, and no cluster recovery awaits the
+    /// operator's confirmation.
     fn may_act(&self, progress: &Progress) -> bool {
         let epoch = self.membership.epoch();
         epoch.is_some_and(|epoch| progress.offset >= epoch.0) && progress.image.recovery().is_none()
@@ -395,7 +406,8 @@ impl Progress {
                 self.pending = None;
             }
             FeedLine::Entry { offset, records } => {
-                // A reopened feed may start with entries that were already applied.
+                // After a reconnect, the metadata stream may start with log entries that were
+                // already applied.
                 if offset <= self.offset {
                     return;
                 }

@@ -51,8 +51,8 @@ const FETCHER: &str = "replica fetcher";
 /// The API versions used between brokers.
 const FETCH_VERSION: i16 = 18;
 const EPOCHS_VERSION: i16 = 4;
-/// How long a fetch for the partitions that are ready is delayed while other partitions finish
-/// flushing to disk, so that one request can carry them all.
+/// While some partitions are still flushing to disk, the next Fetch request is delayed by up to
+/// this long, so that it can include them along with the partitions that are already ready.
 const FLUSH_LINGER: Duration = Duration::from_millis(4);
 /// How often to recheck partitions that are backing off, throttled or busy.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -517,7 +517,8 @@ impl LeaderFetcher {
                 FollowerStep::Fetch { leader, .. } if leader == self.shared.leader => {
                     due_requests.fetches.push(asked);
                 }
-                // The partition is about to move to another leader's fetcher.
+                // The partition has a new leader and is about to be handed to the fetcher for that
+                // leader.
                 FollowerStep::EpochEnd { .. } | FollowerStep::Fetch { .. } => {}
                 FollowerStep::Nothing if flushing => due_requests.flushing = true,
                 FollowerStep::Nothing => due_requests.waiting = true,
@@ -525,7 +526,8 @@ impl LeaderFetcher {
         }
         for list in [&mut due_requests.epochs, &mut due_requests.fetches] {
             if !list.is_empty() {
-                // Rotate for fairness: only the first partitions are sure to fit in the response.
+                // Start the list at a different partition in each request. The response size is
+                // limited, so only the partitions listed first are sure to get records.
                 let first = self.turn % list.len();
                 list.rotate_left(first);
             }
@@ -804,8 +806,8 @@ impl LeaderFetcher {
     }
 }
 
-/// A replica, the ticket that matches the response to the replica's request, and the replica's part
-/// of the Fetch response.
+/// A replica, the token that identifies which of the replica's requests is being answered, and the
+/// replica's part of the Fetch response.
 type FetchedPartition = (Arc<Hosted>, Ticket, PartitionData);
 
 /// Applies a leader's responses to partitions.

@@ -68,7 +68,8 @@ pub struct Dependencies {
 pub struct ReplicaManager {
     hosts: Hosts,
     set: ReplicaSet<Hosts>,
-    /// For each follower, a handle that releases its newest fetch.
+    /// For each follower broker, a handle that makes its latest Fetch request stop waiting for data
+    /// and return.
     newest_fetches: Mutex<HashMap<BrokerId, Arc<Notify>>>,
     failures: Mutex<Option<mpsc::UnboundedReceiver<(DirectoryId, StorageFailure)>>>,
     /// The image last applied to the replicas. Locked while an image is applied or a replica is
@@ -134,7 +135,8 @@ impl ReplicaManager {
         self.set.log_states(&self.hosts, opened, image)
     }
 
-    /// Puts `strays` back into use, and then lists every log for a recovery. Blocks.
+    /// Restores the stray logs in `strays` (logs that the broker had kept but no longer used), and
+    /// then lists every log for the controllers that are recovering the cluster. Blocks.
     pub fn inventory(&self, strays: &[StrayReport]) -> io::Result<Inventory> {
         let _no_metadata_meanwhile = self.applied.lock();
         for stray in strays {
@@ -194,9 +196,9 @@ impl ReplicaManager {
         set.close(&hosts);
     }
 
-    /// Registers a new fetch from follower `broker`. Its previous fetch, if still waiting, is
-    /// released at once, because the new one covers those partitions too. The returned handle is
-    /// notified when a later fetch supersedes this one.
+    /// Registers a new Fetch request from follower `broker`. If that follower's previous request is
+    /// still waiting for data, it is answered at once, because the new request covers its
+    /// partitions too. The returned handle is notified when a later request supersedes this one.
     pub fn fetch_begins(&self, broker: BrokerId) -> Arc<Notify> {
         let newest = Arc::new(Notify::new());
         let older = self
@@ -325,7 +327,8 @@ impl ReplicaManager {
         if !offline.insert(directory) {
             return;
         }
-        // Notify the controllers first, because a partition may still be blocked on the disk.
+        // Report the failed directory to the controllers before taking its partitions offline,
+        // because that step can stall on a partition that is still blocked on the disk.
         self.hosts
             .dependencies
             .membership
@@ -367,7 +370,8 @@ impl ReplicaManager {
             let watch = watches.entry(directory).or_default();
             let hangs = watch.check(&under_way, pulse.completed_syncs());
             if hangs && under_way.is_empty() {
-                // Probe the disk, because nothing else uses it while it counts as hung.
+                // Probe the disk to find out whether it has recovered. No other I/O is sent to a
+                // disk while it is considered hung.
                 let (_, threads) = self.hosts.disk_threads(directory);
                 let dir = dir.clone();
                 tokio::spawn(async move { threads.run(move || drop(dir.sync())).await });

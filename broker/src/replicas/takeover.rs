@@ -4,17 +4,20 @@ use kuorum_metadata::rpc::activity::Takeover;
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::{LeaderEpoch, Timestamp};
 
-/// The times that one replica needs in order to report its takeovers.
+/// Tracks three timestamps that a replica reports when it becomes the leader: its last write before
+/// the leader change, the change itself, and its first write afterwards.
 #[derive(Debug, Default)]
 pub(super) struct TakeoverTimer {
     last_write: Option<Timestamp>,
-    /// The takeover of the current leader epoch, if this replica leads.
+    /// The timestamps recorded for this replica's becoming leader in the current leader epoch.
+    /// `None` if it is not the leader, or if the epoch is 0.
     current: Option<Takeover>,
 }
 
 impl TakeoverTimer {
-    /// Observes a change of role or an append. `leads_in` is the leader epoch if this replica leads.
-    /// Returns the takeover if there is something new to report about it.
+    /// Called when the replica changes role or appends records. `leads_in` is the leader epoch if
+    /// this replica is the leader. Returns the timestamps that describe its becoming leader (the
+    /// last write before, the leader change and the first write after) if any of them has changed.
     pub(super) fn observe(
         &mut self,
         (topic_id, partition): Key,
@@ -23,7 +26,8 @@ impl TakeoverTimer {
         now: Timestamp,
     ) -> Option<Takeover> {
         let before = self.current;
-        // A partition's first leader takes over from nobody.
+        // Do not measure a leader change for leader epoch 0, because the partition had no leader
+        // before.
         self.current = leads_in.filter(|epoch| epoch.0 > 0).map(|leader_epoch| {
             let known = before.filter(|it| it.leader_epoch == leader_epoch);
             known.unwrap_or(Takeover {

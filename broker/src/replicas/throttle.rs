@@ -46,7 +46,8 @@ pub struct RateLimit {
 
 #[derive(Debug, Default)]
 struct Budget {
-    /// The remaining budget. Negative when in debt.
+    /// The number of bytes that may still be transferred. Negative if more has been transferred
+    /// than the rate allows, in which case further transfers must wait.
     bytes: f64,
     as_of: Option<Monotonic>,
 }
@@ -66,10 +67,11 @@ impl RateLimit {
         self.rate.store(rate, Ordering::Relaxed);
     }
 
-    /// Checks whether more bytes may be transferred now.
+    /// Checks whether the rate limit allows more bytes to be transferred now.
     ///
     /// # Errors
-    /// The time to wait.
+    ///
+    /// If it does not. The error holds how long to wait before checking again.
     pub fn admit(&self, now: Monotonic) -> Result<(), Duration> {
         /// Caps the wait, so that a very low rate is rechecked in case it has been raised.
         const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -105,7 +107,8 @@ impl RateLimit {
             Some(as_of) => now.since(as_of).as_secs_f64() * rate as f64,
             None => most,
         };
-        // Two threads may arrive here in the opposite order to their clock readings.
+        // Never move the time of the last refill backwards. A thread that read the clock earlier
+        // may get here later than another thread.
         budget.as_of = budget.as_of.max(Some(now));
         budget.bytes = (budget.bytes + earned).min(most);
         budget.bytes
@@ -138,10 +141,12 @@ mod tests {
                 Err(wait) => now += u64::try_from(wait.as_millis()).unwrap_or(1).max(1),
             }
         }
-        // Allow for twenty seconds, the initial one-second budget, and the last response.
+        // The expected total is twenty seconds at the configured rate, plus the initial one
+        // second's worth of bytes, plus the last response, which may overshoot the limit.
         assert!((19_000..=22_000).contains(&passed), "{passed} bytes");
 
-        // A large response passes whole, and later ones wait for the debt to be repaid.
+        // A response larger than the limit is sent in full. Later responses wait until the average
+        // rate is back within the limit.
         limit.charge(5_000, at(now));
         let wait = limit.admit(at(now)).expect_err("a debt");
         assert!(

@@ -42,7 +42,8 @@ pub struct LogConfig {
     /// `producer.id.expiration.ms`: an idempotent producer's state expires after this long without
     /// a write.
     pub producer_id_expiration_ms: i64,
-    /// Whether segments are preallocated ahead in steps that double (64 KiB to 16 MiB).
+    /// Whether disk space for a segment is allocated ahead of the writes, in steps that double from
+    /// 64 KiB to 16 MiB.
     pub preallocate: bool,
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn is_transient(error: &io::Error) -> bool {
     is_shortage(error) || is_removed(error)
 }
 
-/// Why a batch was not appended. Nothing was changed, except after `Storage`.
+/// Why a batch was not appended. The log is unchanged, unless the error is `Storage`.
 #[derive(Clone, Debug, Error)]
 pub enum AppendError {
     /// The batch is larger than `max.message.bytes`.
@@ -101,8 +101,8 @@ pub enum AppendError {
         /// The batch's base offset.
         found: Offset,
     },
-    /// The batch's epoch is newer than the one it was fetched under (KAFKA-18723), or older than
-    /// the log's latest.
+    /// The batch's leader epoch is either newer than the leader epoch in which the follower fetched
+    /// it (KAFKA-18723), or older than the latest epoch in the log.
     #[error(
         "a batch of leader epoch {batch} cannot follow epoch {last} while the current epoch is {current}"
     )]

@@ -1,7 +1,9 @@
-//! Group commit: one flush covers everything appended before it began, on behalf of all waiters.
+//! Group commit: one flush makes everything that was appended before it began durable, for all the
+//! requests that are waiting.
 //!
-//! Invariant: a job's scope is fixed under the log's lock, and its syncs run without the lock. Each
-//! log has at most one flush in progress, and a failed sync is never retried.
+//! Invariant: the files and offsets that a flush covers are chosen under the log's lock, but the
+//! syncs run without the lock. Each log has at most one flush in progress, and a failed sync is
+//! never retried.
 
 pub(crate) mod unsynced;
 
@@ -19,12 +21,15 @@ use parking_lot::{Condvar, Mutex};
 use crate::disk::dir::Dir;
 use crate::flush::unsynced::Dirty;
 
-/// A snapshot of a log's dirty state. Running the job makes that state durable.
+/// The files and directory entries of a log that needed syncing when the job was created. Running
+/// the job syncs them.
 #[derive(Debug)]
 pub struct FlushJob<D: Dir> {
     pub(crate) dir: D,
     pub(crate) upto: Offset,
-    /// The log's `history` counter when the job was created. A truncation changes it.
+    /// The value of the log's `history` counter when this job was created. A truncation increments
+    /// the counter, so a different value means that the offsets flushed by this job may no longer
+    /// exist.
     pub(crate) history: u64,
     pub(crate) dirty: Dirty<D>,
 }
@@ -101,7 +106,8 @@ enum State {
     Idle,
     Queued,
     Running,
-    /// Submitted again while running. The current flush does not cover the new data.
+    /// Another flush was requested while one is running. The running flush may miss the newly
+    /// appended data, so a second one must follow.
     RunningAndDirty,
 }
 
@@ -115,7 +121,7 @@ struct Queue {
 struct Waiting {
     tickets: VecDeque<Arc<Ticket>>,
     closed: bool,
-    /// The waker of the task waiting for the next ticket, if any.
+    /// The waker of the task, if any, that is waiting for the next flush request in this queue.
     task: Option<Waker>,
 }
 
@@ -131,8 +137,8 @@ impl Queue {
         }
     }
 
-    /// Blocks until the next ticket is available. Returns `None` once the queue is closed and
-    /// empty.
+    /// Blocks until a flush request is available, and returns it. Returns `None` once the queue is
+    /// closed and empty.
     fn pop(&self) -> Option<Arc<Ticket>> {
         let mut waiting = self.waiting.lock();
         loop {
@@ -177,7 +183,8 @@ impl Queue {
     }
 }
 
-/// The work queue of a flusher without threads. One task consumes it, and may delay each flush.
+/// The queue of flush requests for a flusher that has no threads of its own. A single task takes
+/// the requests and runs them, and may delay each one.
 pub struct Flushes {
     queue: Arc<Queue>,
 }

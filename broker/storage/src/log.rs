@@ -89,8 +89,9 @@ pub struct Log<D: Dir> {
     /// The offset up to which the log is compacted. Below it, each key has at most one record.
     cleaned: Offset,
     aborted: AbortedIndex<D>,
-    /// Incremented by every truncation and compaction swap, to invalidate flushes and reads that
-    /// began earlier.
+    /// A counter that is incremented whenever the log is truncated or compaction replaces a
+    /// segment. Flushes and reads that run without the lock compare it to detect that their result
+    /// is out of date.
     history: u64,
     /// The most recently seen wall-clock time.
     wall: Timestamp,
@@ -166,8 +167,8 @@ impl<D: Dir> Log<D> {
 
     /// Returns the log end offset, which follows the last record.
     pub fn end_offset(&self) -> Offset {
-        // A reset that failed midway leaves no segments, and this can still be called on a failed
-        // log.
+        // There may be no segments: resetting the log deletes them all, and can fail before it
+        // creates a new one. This method can still be called on such a failed log.
         self.segments
             .last()
             .map_or(self.start.at, |segment| segment.next)
@@ -258,8 +259,8 @@ impl<D: Dir> Log<D> {
         failure
     }
 
-    /// Like [`Self::fail`], for operations that leave no partial state. A transient error that does
-    /// not indicate a bad disk fails only this call.
+    /// Like [`Self::fail`], for operations that cannot leave the log half changed. A transient
+    /// error, which does not indicate a bad disk, fails only this call and leaves the log usable.
     fn fail_unless_transient(&mut self, what: &'static str, cause: io::Error) -> StorageFailure {
         match is_transient(&cause) {
             true => StorageFailure::new(self.dir.path(), what, cause),

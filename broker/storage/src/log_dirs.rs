@@ -42,10 +42,12 @@ const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// A Kuorum-specific file with the kernel boot id under which the directory was last used.
 const BOOT_ID: &str = ".boot-id";
 const BOOT_ID_HEAD: &str = "kuorum boot-id 1";
-/// The id of the quorum that the directory's logs belong to, followed by the ids of the quorums that
-/// it was recovered from, one per line. Older releases ignore the file.
+/// The file that holds the id of the controller quorum that the directory's logs belong to. It is
+/// followed by the ids of that quorum's predecessors, the earlier quorums that cluster recoveries
+/// replaced, one per line. Older releases ignore the file.
 const QUORUM_ID: &str = "quorum-id";
-/// The controllers that the broker last knew. Older releases ignore the file.
+/// The file that holds the last list of controllers that the broker knew. Older releases ignore the
+/// file.
 const QUORUM_VOTERS: &str = "quorum-voters";
 /// The suffix of a partition directory that is being deleted.
 const DELETED: &str = "-delete";
@@ -124,7 +126,8 @@ pub enum LogDirsError {
     Storage(#[from] StorageFailure),
 }
 
-/// The most placement preferences to keep for logs not yet created.
+/// The maximum number of partitions without a log for which a requested log directory is
+/// remembered.
 const MAX_PREFERENCES: usize = 10_000;
 
 /// The log directories of one broker.
@@ -134,7 +137,7 @@ pub struct LogDirs<D: Dir> {
     /// Whether some configured directory could not be read at startup.
     some_unreadable: bool,
     found: Vec<FoundLog<D>>,
-    /// Whether the controller has been informed of the state in which the logs were found.
+    /// Whether the controller has been told which logs were found damaged at startup.
     settled: AtomicBool,
     /// A counter that makes the names of deleted directories unique.
     deletions: AtomicU64,
@@ -146,7 +149,8 @@ pub struct LogDirs<D: Dir> {
 struct Directory<D: Dir> {
     dir: D,
     id: DirectoryId,
-    /// The quorum that was recorded when the directory was opened, and then its predecessors.
+    /// The controller quorum id that the directory recorded when it was opened, followed by the ids
+    /// of the earlier quorums that cluster recoveries replaced.
     quorum_ids: Vec<QuorumId>,
     health: Arc<DirHealth>,
     was_clean: bool,
@@ -157,8 +161,9 @@ struct Directory<D: Dir> {
     unopened: Mutex<BTreeSet<String>>,
     /// The number of partitions in this directory.
     partitions: AtomicU64,
-    /// The partitions that each checkpoint file may list. A new log with one of these names must
-    /// not inherit the checkpointed offsets.
+    /// For each checkpoint file, the partitions that may have a line in it on disk. This is tracked
+    /// so that a new log with the same topic name and partition does not inherit an old log's
+    /// checkpointed offsets.
     listed: Mutex<ListedByFile>,
     _lock: Option<D::Lock>,
 }
@@ -169,8 +174,9 @@ type Listed = BTreeSet<(String, PartitionIndex)>;
 type ListedByFile = BTreeMap<&'static str, Listed>;
 
 fn listed_partitions(name: &str, lines: &[OffsetLine]) -> Listed {
-    // Ignore the cleaner checkpoint. Its entries are not relied on anyway, because they may belong
-    // to an earlier topic of the same name.
+    // Do not track the partitions in `cleaner-offset-checkpoint`. Its offsets may belong to an
+    // earlier topic of the same name, but a log caps its offset from that file at its own flushed
+    // end when it is opened.
     let says_something = lines
         .iter()
         .filter(|(_, _, offset)| offset.0 > 0 && name != CLEANED);
@@ -242,7 +248,8 @@ impl<D: Dir> LogDirs<D> {
             if directory.health.check().is_ok()
                 && let Err(cause) = keep_boot_id(&directory.dir)
             {
-                // The directory goes offline, and its next user gets the error.
+                // Take the directory offline. The error is returned by the next operation that uses
+                // it.
                 directory.fail("record the boot id", cause);
             }
         }
@@ -253,16 +260,19 @@ impl<D: Dir> LogDirs<D> {
         self.quorum_ids().first().copied()
     }
 
-    /// Returns [`Self::quorum_id`], followed by the ids of that quorum's predecessors.
+    /// Returns [`Self::quorum_id`], followed by the ids of the earlier controller quorums that
+    /// cluster recoveries replaced.
     pub fn quorum_ids(&self) -> &[QuorumId] {
         latest_quorum(&self.directories).map_or(&[], |directory| &directory.quorum_ids)
     }
 
-    /// Records the quorum and its predecessors in the directories that record another or none. A
-    /// directory in which this fails goes offline.
+    /// Writes the controller quorum's `id`, and the ids of the earlier quorums that it replaced
+    /// (`predecessors`), to each directory that does not record `id` yet. A directory in which this
+    /// fails goes offline.
     pub fn record_quorum_id(&self, id: QuorumId, predecessors: &BTreeSet<QuorumId>) {
-        // A broker that joined a recovery too late to be counted is not among the predecessors, and
-        // a directory that is offline now must still be recognized when it returns.
+        // Also keep the quorum ids that this broker had recorded. `predecessors` may lack them if
+        // the broker joined the cluster recovery late. They are needed to recognize a directory
+        // that is offline now and later returns with an old id.
         let mut earlier = predecessors.clone();
         earlier.extend(self.quorum_ids().iter().filter(|known| **known != id));
         let lines = [id].into_iter().chain(earlier).map(|id| format!("{id}\n"));
@@ -275,7 +285,8 @@ impl<D: Dir> LogDirs<D> {
         }
     }
 
-    /// Returns what [`Self::save_voters`] last wrote to each directory that can be read.
+    /// Returns the list of controller voters that [`Self::save_voters`] last wrote, once for each
+    /// directory that can be read.
     pub fn saved_voters(&self) -> Vec<Vec<u8>> {
         let read = |it: &Directory<D>| it.dir.read_file(QUORUM_VOTERS).ok().flatten();
         self.responsive().filter_map(read).collect()
@@ -496,7 +507,8 @@ impl<D: Dir> LogDirs<D> {
         };
         let made = self.make_partition(directory, &name, topic_id, is_told_of);
         let dir = made.map_err(|cause| match cause.kind() {
-            // This is the caller's mistake, so the directory stays online.
+            // The log already exists. That is the caller's mistake and not a disk fault, so the
+            // directory stays online.
             io::ErrorKind::AlreadyExists => {
                 StorageFailure::new(directory.dir.path(), "create a log", cause)
             }
@@ -522,8 +534,9 @@ impl<D: Dir> LogDirs<D> {
         }
         dir.create()?;
         if is_told_of {
-            // The checkpoint files still hold the offsets of an earlier log with this name. Write a
-            // truncation floor and a log start of zero, which recovery prefers to the checkpoints.
+            // The checkpoint files still hold the offsets of an earlier log with this name.
+            // Override them by writing two files into the new log's directory, which tell recovery
+            // that nothing is flushed and that the log starts at zero.
             FLOOR.write(&dir, Offset::ZERO)?;
             START.write(&dir, Offset::ZERO)?;
         }
@@ -735,7 +748,8 @@ impl<D: Dir> LogDirs<D> {
         let listed = listed.entry(name).or_default();
         match &written {
             Ok(()) => *listed = names,
-            // The file on disk may be either the old or the new one.
+            // After a failed write, the checkpoint file on disk may be either the old or the new
+            // version, so assume that it may list the partitions of both.
             Err(_) => listed.extend(names),
         }
         Ok(written.map_err(|cause| directory.fail("write a checkpoint", cause))?)
@@ -855,8 +869,10 @@ fn boot_id<D: Dir>(dir: &D) -> io::Result<Vec<u8>> {
     Ok(format!("{BOOT_ID_HEAD}\n{}\n", dir.boot_id()?).into_bytes())
 }
 
-/// Reads the quorum id and its predecessors. A damaged file counts as absent, and the broker then
-/// identifies the quorum by comparing topics.
+/// Reads the id of the controller quorum that this directory belongs to, and the ids of the earlier
+/// quorums that it replaced. A damaged file is treated as missing. Without a stored id, the broker
+/// recognizes its quorum by checking that the quorum's metadata knows the directory or topic ids
+/// found on disk, which are unique to one cluster.
 fn read_quorum_ids<D: Dir>(dir: &D) -> io::Result<Vec<QuorumId>> {
     let Some(bytes) = dir.read_file(QUORUM_ID)? else {
         return Ok(Vec::new());
@@ -872,14 +888,16 @@ fn read_quorum_ids<D: Dir>(dir: &D) -> io::Result<Vec<QuorumId>> {
     Ok(ids)
 }
 
-/// Returns the first of the directories that have seen the most recoveries.
+/// Returns the directory with the newest controller quorum id. Each cluster recovery adds an id, so
+/// that is the directory that lists the most ids. On a tie, returns the first.
 fn latest_quorum<D: Dir>(directories: &[Directory<D>]) -> Option<&Directory<D>> {
     let reversed = directories.iter().rev();
     reversed.max_by_key(|directory| directory.quorum_ids.len())
 }
 
-/// Checks that all directories belong to one quorum or its predecessors. A directory that was
-/// offline during a recovery still records a predecessor.
+/// Checks that every directory belongs to the same controller quorum, or to an earlier quorum that
+/// it replaced. A directory that was offline during a cluster recovery still records the earlier
+/// quorum.
 fn check_one_quorum<D: Dir>(directories: &[Directory<D>]) -> Result<(), LogDirsError> {
     let Some(latest) = latest_quorum(directories) else {
         return Ok(());
@@ -982,11 +1000,12 @@ fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Vec<OffsetLine>> {
     Ok(lines.unwrap_or_default())
 }
 
-/// Resolves duplicate logs of a partition. If both have records, fails: the current one cannot be
-/// identified here, and a stale one must not lead.
+/// Handles a partition that has a log in more than one directory. Fails if two of the logs have
+/// records, because there is no way to tell here which is current, and the stale one must never
+/// become the leader.
 ///
-/// A duplicate without records, left by a disk that failed during its creation, is ignored. So is
-/// one without a topic id, as a power loss can leave.
+/// A duplicate without records is ignored. It is left behind when a disk fails while the log is
+/// being created. A duplicate without a topic id, which a power loss can leave, is ignored too.
 fn resolve_duplicates<D: Dir>(found: Vec<FoundLog<D>>) -> Result<Vec<FoundLog<D>>, LogDirsError> {
     let mut kept: Vec<FoundLog<D>> = Vec::with_capacity(found.len());
     let mut indexes = BTreeMap::new();

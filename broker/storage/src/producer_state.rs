@@ -21,9 +21,9 @@ use crate::producer_state::transactions::{EndedTransaction, Transactions};
 pub const REMEMBERED_BATCHES: usize = 5;
 
 const MAGIC: &[u8; 4] = b"KUPS";
-/// The snapshot format version. Older versions are still read: 4 lacks the index list, 3 also lacks
-/// coordinator epochs and ended transactions, 2 does not checksum the version, and 1 lacks append
-/// times.
+/// The producer snapshot format version. Older versions are still read. Version 4 lacks the list of
+/// aborted transaction index files, 3 also lacks coordinator epochs and ended transactions, 2 does
+/// not include the version in its checksum, and 1 lacks append times.
 const VERSION: u16 = 5;
 
 /// The coordinator epoch of a producer that has no transaction marker yet.
@@ -162,8 +162,8 @@ impl ProducerStates {
         self.transactions.first_unstable(high_watermark)
     }
 
-    /// Drops ended transactions with markers below `offset`. Those markers must be both replicated
-    /// and flushed.
+    /// Stops tracking the completed transactions whose markers are below `offset`. Those markers
+    /// must be both replicated and flushed.
     pub(crate) fn settle(&mut self, offset: Offset) {
         self.transactions.settle(offset);
     }

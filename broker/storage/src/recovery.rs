@@ -1,12 +1,13 @@
 //! Log recovery: rebuilds a log's state from its directory after a restart.
 //!
-//! Data known to be flushed is not read again and is never truncated silently. Above it, the log
-//! ends at the last valid batch. Trailing zeros are preallocated space, not damage. Offsets must be
-//! contiguous and epochs must not decrease, which is checked because the CRC covers neither.
+//! Data known to be flushed is not read again and is never truncated silently. Later data is
+//! scanned, and the log ends at the last valid batch. Trailing zeros are preallocated space, not
+//! damage. The scan also checks that offsets are contiguous and that leader epochs do not decrease,
+//! because a batch's CRC covers neither field.
 //!
-//! Invariant: bytes that may include valid batches are set aside before they are truncated. The log
-//! start is the offset recorded before segments were deleted, and is not inferred from the segments
-//! that remain.
+//! Invariant: before bytes that may include valid batches are truncated, they are saved in a
+//! separate file. The log start is the offset recorded before segments were deleted, and is not
+//! inferred from the segments that remain.
 
 use std::io;
 
@@ -57,9 +58,11 @@ pub struct Recovery {
     pub scanned_bytes: u64,
     /// Bytes that were truncated, not counting trailing zeros.
     pub truncated_bytes: u64,
-    /// Set if the unflushed tail was torn. No data known to be flushed is lost.
+    /// Set if the log ended in an incomplete write to its unflushed part, as is normal after a
+    /// crash. No data known to be flushed is lost.
     pub torn: Option<Damage>,
-    /// Set if data that should have survived is damaged or missing. The replica is then not intact.
+    /// Set if data that should have survived the restart is damaged or missing. The replica may
+    /// then lack records that it had acknowledged.
     pub corruption: Option<Damage>,
     /// Set if the log was truncated to this offset after its checkpoints were written. Checkpointed
     /// offsets above it refer to removed records and must be ignored.
@@ -114,7 +117,8 @@ struct Recoverer<'a, D: Dir> {
     /// point. Empty if the file is unusable.
     epochs_on_file: LeaderEpochs,
     epochs_lost: bool,
-    /// Whether recovery has already searched for a flipped bit in an epoch.
+    /// Whether recovery has already searched for a batch whose leader epoch was corrupted by a
+    /// single flipped bit.
     searched_for_flip: bool,
     names_dirty: bool,
     recovery: Recovery,
@@ -143,9 +147,10 @@ impl<D: Dir> Recoverer<'_, D> {
         let marked_start = match read_mark(dir, &START)? {
             Marked::At(start) => Some(start),
             Marked::Damaged => {
-                // The `log-start` file is damaged, so use the checkpointed log start, which may be
-                // older. At worst, recovery then thinks that segments are missing and an intact log
-                // is fetched again.
+                // The `log-start` file is damaged, so use the checkpointed log start offset, which
+                // may be lower than the true one. At worst, recovery then wrongly concludes that
+                // segments are missing, and the replica fetches an intact log from the leader
+                // again.
                 START.write(dir, known.log_start)?;
                 Some(known.log_start)
             }
@@ -189,7 +194,8 @@ impl<D: Dir> Recoverer<'_, D> {
         let segments = Segments::new(list);
         let end = segments.active().next;
         self.epochs.truncate_from_end(end);
-        // Removing these snapshots must be durable before the log grows past them again.
+        // Remove producer snapshots beyond the log end. The removal must be durable before the log
+        // grows past their offsets again, so mark the directory for a sync.
         self.names_dirty |= remove_snapshots(self.dir, |at| at > end)?;
         self.make_durable(&segments)?;
         let (mut producers, read_bytes) = Producers::load(self.dir, &segments, end, self.now)?;

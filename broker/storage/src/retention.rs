@@ -29,7 +29,8 @@ pub struct Deletion {
     pub end: Offset,
     /// The total size of the deleted segments.
     pub bytes: u64,
-    /// The reason. If several apply, the last in the order of [`DeletionReason`].
+    /// Why the segments were deleted. If several reasons apply, this is the one that
+    /// [`DeletionReason`] declares last.
     pub reason: DeletionReason,
     /// The highest timestamp among the deleted records, if any had one.
     pub newest: Option<Timestamp>,

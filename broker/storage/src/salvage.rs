@@ -32,18 +32,21 @@ use crate::segment::{LOG, Segment, SegmentError, file_name};
 
 pub use contents::{Contents, Mark, Skipped, Summary, Visit};
 
-/// The subdirectory of a log directory that holds the items.
+/// The subdirectory of a log directory that holds salvaged items. An item is a copy of records that
+/// was saved before a truncation removed them.
 pub const SALVAGE: &str = "salvage";
 /// The name of an item's metadata file.
 const ITEM: &str = "item";
 const MAGIC: &str = "kuorum salvage";
 const VERSION: u16 = 1;
-/// The suffix given to an unreadable item when a new item needs its name.
+/// The suffix added to an unreadable directory of saved records, when its name is needed for a new
+/// one.
 const UNREADABLE: &str = "-unreadable";
 /// The number of bytes copied and synced between deadline checks.
 const CHUNK: usize = 4 * 1024 * 1024;
 
-/// An item's name: `{topic_id}-{partition}-{unclean_epoch}-{first_offset}`.
+/// The name under which a range of truncated records is saved:
+/// `{topic_id}-{partition}-{unclean_epoch}-{first_offset}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ItemId {
     /// The topic.
@@ -89,12 +92,13 @@ impl std::str::FromStr for ItemId {
     }
 }
 
-/// The error for a string that is not a valid item id.
+/// The error for a string that is not a valid name for a saved range of truncated records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("not the id of a salvaged item: TOPIC_ID-PARTITION-EPOCH-OFFSET")]
 pub struct NotAnId;
 
-/// The metadata of a salvaged range of records.
+/// Describes a salvaged item: a range of records that was copied out of a log just before a
+/// truncation removed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     /// The topic's name when the records were salvaged.
@@ -103,21 +107,22 @@ pub struct Item {
     pub partition: PartitionIndex,
     /// The leader epoch of the unclean election that made these records diverge.
     pub unclean_epoch: LeaderEpoch,
-    /// The item's first offset. Earlier records in its first batch are not part of it.
+    /// The offset of the first saved record. The first saved batch may contain earlier records,
+    /// which are ignored.
     pub first_offset: Offset,
-    /// The offset after the item's last record.
+    /// The offset after the last saved record.
     pub end_offset: Offset,
-    /// The total size of the item's batches.
+    /// The total size of the saved batches.
     pub bytes: u64,
-    /// Whether the item holds everything truncated from `first_offset` on. If not, a bound was
-    /// reached and it holds what had been copied by then. Later segments that needed no copying are
-    /// in a separate item.
+    /// Whether all the truncated records from `first_offset` on were saved here. If not, the size
+    /// or time limit was reached, and only the records copied by then are included. Any later
+    /// segments that could be hard-linked instead of copied are saved separately.
     pub complete: bool,
     /// The leader epochs of the records, with their start offsets.
     pub epochs: LeaderEpochs,
     /// A human-readable reason for the truncation.
     pub cause: String,
-    /// The time at which the item was created.
+    /// The time at which the records were saved.
     pub created_at: Timestamp,
     /// The item's files, in offset order.
     pub parts: Vec<Part>,
@@ -128,7 +133,7 @@ pub struct Item {
 pub struct Part {
     /// The file name, which is the base offset of its first batch.
     pub name: String,
-    /// The length of the file's prefix that belongs to the item.
+    /// The number of bytes, from the start of the file, that hold the saved batches.
     pub bytes: u64,
 }
 
@@ -143,8 +148,9 @@ impl Item {
         }
     }
 
-    /// Returns the end of the records from `first` on that this item already holds. An offset and
-    /// its leader epoch identify a record uniquely.
+    /// Returns the offset up to which this saved copy already holds the log's records in
+    /// `first..end`, or `first` if it holds none. `epochs` are the log's leader epochs. Two records
+    /// are the same if they have the same offset and leader epoch.
     fn holds_until(&self, first: Offset, end: Offset, epochs: &LeaderEpochs) -> Offset {
         let until = self.end_offset.min(end);
         if !self.complete || self.first_offset > first || until <= first {
@@ -159,7 +165,8 @@ impl Item {
         parted.unwrap_or(until)
     }
 
-    /// Returns whether this item is a prefix of `other`, which has the same id.
+    /// Returns whether the records saved here are a prefix of those saved in `other`, which must
+    /// have the same id.
     fn is_beginning_of(&self, other: &Self) -> bool {
         let (first, end) = (self.first_offset, self.end_offset);
         other.end_offset >= end
@@ -194,13 +201,13 @@ impl Item {
     }
 }
 
-/// Why an item's metadata cannot be read.
+/// Why the metadata file that describes a saved range of truncated records cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum BadItem {
     /// The metadata file is corrupt.
     #[error("its description is damaged")]
     Damaged,
-    /// A newer version of Kuorum wrote the item.
+    /// A newer version of Kuorum wrote the metadata file.
     #[error(
         "its description has version {version}, but only versions up to {VERSION} are supported"
     )]
@@ -210,7 +217,8 @@ pub enum BadItem {
     },
 }
 
-/// The partition and election for which records are salvaged.
+/// Identifies the partition whose records are being saved before a truncation, and the unclean
+/// leader election that caused the truncation.
 #[derive(Clone, Copy, Debug)]
 pub struct Cause<'a> {
     pub topic: &'a str,
@@ -223,7 +231,7 @@ pub struct Cause<'a> {
     pub now: Timestamp,
 }
 
-/// Limits on the size and duration of a salvage.
+/// Limits on how many bytes are saved before a truncation, and on how long saving them may take.
 #[derive(Clone, Copy)]
 pub struct Bounds<'a> {
     /// The maximum item size in bytes.
@@ -244,11 +252,11 @@ impl std::fmt::Debug for Bounds<'_> {
 /// The outcome of salvaging one item.
 #[derive(Debug)]
 pub enum SalvageOutcome {
-    /// The records were saved as a new item.
+    /// A new copy of the records was saved.
     Kept(Item),
     /// The records were already saved, by a process that exited before it could truncate.
     AlreadyKept(Item),
-    /// Nothing could be kept within the bounds.
+    /// No records could be saved within the size and time limits.
     OutOfBounds,
     /// Saving failed with an I/O error. The truncation proceeds anyway.
     Failed(io::Error),
@@ -292,8 +300,9 @@ pub(crate) fn salvage<D: Dir>(
     all
 }
 
-/// Saves one contiguous range of records as an item. If the size or time limit forces some records
-/// to be skipped, sets `next` to the offset after them at which another item can start.
+/// Saves one contiguous range of the records that are about to be truncated. If the size or time
+/// limit forces some records to be skipped, sets `next` to the later offset from which saving can
+/// continue, as a separate range.
 fn try_salvage<D: Dir>(
     source: &Source<'_, D>,
     cause: &Cause<'_>,
@@ -356,8 +365,8 @@ fn try_salvage<D: Dir>(
     Ok(SalvageOutcome::Kept(item))
 }
 
-/// Durably renames a finished item to its final name. Replaces an existing item of that name only
-/// if it is a prefix of the new one.
+/// Durably renames a completely written directory of saved records to its final name. If that name
+/// is taken, the existing directory is replaced only if its records are a prefix of the new ones.
 fn publish<D: Dir>(
     into: &D,
     unfinished: &str,
@@ -382,7 +391,8 @@ fn publish<D: Dir>(
     into.sync()
 }
 
-/// Renames an unreadable item to free its name. Kuorum never removes the renamed directory.
+/// Renames an unreadable directory of saved records, so that its name can be reused. Kuorum never
+/// removes the renamed directory.
 fn keep_unreadable<D: Dir>(dir: &D, name: &str) -> io::Result<()> {
     let mut number = 0;
     let kept = loop {
@@ -505,9 +515,11 @@ fn copy<D: Dir>(
     Ok((bytes > 0).then_some((Part { name, bytes }, until)))
 }
 
-/// Lists the items in `dir`, ordered by id. Unreadable items are logged and skipped.
+/// Lists the saved ranges of truncated records in the salvage directory `dir`, ordered by id.
+/// Unreadable ones are logged and skipped.
 ///
 /// # Errors
+///
 /// If the directory cannot be read.
 pub fn items<D: Dir>(dir: &D) -> io::Result<Vec<Item>> {
     find(dir, |_| true)
@@ -532,7 +544,8 @@ fn find<D: Dir>(dir: &D, wanted: impl Fn(&ItemId) -> bool) -> io::Result<Vec<Ite
         let Some(id) = entry.name.parse().ok().filter(&wanted) else {
             continue;
         };
-        // An item without a metadata file is being deleted.
+        // Skip a directory that has no metadata file. It is being deleted, and that file is removed
+        // first.
         let Some(bytes) = dir.subdirectory(&entry.name).read_file(ITEM)? else {
             continue;
         };
@@ -548,9 +561,11 @@ fn find<D: Dir>(dir: &D, wanted: impl Fn(&ItemId) -> bool) -> io::Result<Vec<Ite
     Ok(found)
 }
 
-/// Removes unfinished and partly deleted items left by a crash. Called before any log is opened.
+/// Removes the directories of saved records that a crash left partly written or partly deleted.
+/// Called before any log is opened.
 ///
 /// # Errors
+///
 /// If the disk fails.
 pub fn remove_leftovers<D: Dir>(dir: &D) -> io::Result<()> {
     if !dir.exists()? {
@@ -567,9 +582,10 @@ pub fn remove_leftovers<D: Dir>(dir: &D) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes an item. Returns `false` if it does not exist.
+/// Deletes one saved range of truncated records. Returns `false` if it does not exist.
 ///
 /// # Errors
+///
 /// If the disk fails. The next startup removes any leftovers.
 pub fn remove<D: Dir>(dir: &D, id: &ItemId) -> io::Result<bool> {
     let name = id.to_string();
@@ -577,8 +593,8 @@ pub fn remove<D: Dir>(dir: &D, id: &ItemId) -> io::Result<bool> {
     if !inside.exists()? {
         return Ok(false);
     }
-    // Remove the metadata file first, so that a partly deleted directory no longer counts as an
-    // item.
+    // Remove the metadata file first, so that a partly deleted directory is not mistaken for a
+    // complete copy of saved records.
     match inside.remove(ITEM) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => inside.sync()?,

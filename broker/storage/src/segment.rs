@@ -196,7 +196,7 @@ impl<D: Dir> Segment<D> {
     /// its write time if that is earlier or it has no timestamp. `None` if the segment is empty.
     pub(crate) fn first_time(&self) -> Option<Timestamp> {
         let highest = self.max_timestamp.map(|(highest, _)| highest);
-        // Some producers send 0 to mean no timestamp.
+        // Ignore a timestamp of 0, which some producers send to mean that there is no timestamp.
         let first = self.first_timestamp.or(highest).filter(|time| time.0 > 0);
         (self.size > 0).then(|| first.map_or(self.begun, |first| first.min(self.begun)))
     }
@@ -303,8 +303,9 @@ impl<D: Dir> Segment<D> {
         self.offsets.truncate_to_size(position)?;
         self.times.truncate(next)?;
         self.learn_indexed_times();
-        // A scan that starts in mid-file starts at an indexed batch, whose index entry was just
-        // removed. A huge byte count makes the next `note` call add that entry again.
+        // A scan that starts in the middle of the file starts at a batch that had an index entry,
+        // and rewinding has just removed that entry. Pretend that a huge number of bytes has been
+        // written since the last entry, so that the next `note` call adds it again.
         self.bytes_since_entry = if position > 0 { u64::MAX / 2 } else { 0 };
         Ok(())
     }

@@ -1,8 +1,9 @@
-//! A node's audit log: a rotated file of JSON lines, plus an in-memory list of recent refusals.
+//! A node's audit log: a rotated file of JSON lines, plus an in-memory list of recent denied
+//! requests and failed logins.
 //!
-//! Invariant: recording never waits for the disk. Repeats of an entry are merged into a count
-//! before they are queued, so one client that retries cannot displace the records of others.
-//! Records that are lost are counted.
+//! Invariant: recording an event never waits for the disk. Identical events are merged into one
+//! record with a count before they are queued for writing, so one client that keeps retrying cannot
+//! crowd out the records of others. Records that are lost are counted.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -36,7 +37,8 @@ pub struct AuditOptions {
     pub max_bytes: u64,
     /// How many files are kept, including the current one.
     pub max_files: usize,
-    /// The interval over which repeats of an entry are merged. Their count is written at its end.
+    /// The interval over which identical audit events are merged. The number of repeats is written
+    /// at the end of the interval.
     pub fold_window: Duration,
 }
 
@@ -135,8 +137,8 @@ impl AuditLog {
         shared.map_or(0, |shared| shared.dropped.load(Ordering::Relaxed))
     }
 
-    /// Writes the pending counts of repeated entries now, and blocks until everything is written or
-    /// `FLUSH_TIMEOUT` has passed.
+    /// Writes the repeat counts of merged audit events now, instead of at the end of their
+    /// interval. Blocks until everything is written or `FLUSH_TIMEOUT` has passed.
     pub fn flush(&self) {
         let (done, wait) = mpsc::sync_channel(1);
         if let Some((_, sender)) = &self.0

@@ -1,7 +1,8 @@
-//! The single source of time and randomness for I/O code.
+//! The single source of time and randomness for code that does I/O.
 //!
-//! Invariant: pure code never reads a clock; its caller passes in a [`Now`] obtained here. With
-//! [`Clock::seeded`] under a paused runtime, readings are reproducible from the seed.
+//! Invariant: state machines and other code without I/O never read a clock. Their caller passes in
+//! a [`Now`] obtained here. With [`Clock::seeded`] and tokio's time paused, the same seed always
+//! gives the same times and random numbers.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,7 +35,8 @@ struct Inner {
 enum Wall {
     /// The system clock.
     System,
-    /// A fixed start time, advanced only by the monotonic clock and by `move_wall`.
+    /// A simulated wall time, which starts at a fixed value and changes only as the monotonic clock
+    /// advances or when `move_wall` is called.
     Fixed(AtomicI64),
 }
 
@@ -136,8 +138,9 @@ impl Clock {
     }
 }
 
-/// In chaos builds, offsets the wall clock by the milliseconds in the file `clock-offset-ms` in
-/// `KUORUM_CHAOS_DIR`. Deadlines and sessions must be unaffected.
+/// In builds with the `chaos` fault injection feature, shifts the wall clock by the number of
+/// milliseconds in the file `clock-offset-ms` in `KUORUM_CHAOS_DIR`. Tests use this to check that
+/// deadlines and sessions are not affected by clock jumps.
 #[cfg(feature = "chaos")]
 mod jump {
     use std::path::PathBuf;

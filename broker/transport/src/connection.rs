@@ -160,12 +160,13 @@ struct Waiting {
 struct Timeouts {
     /// The deadline for the whole response or, if `read_timeout` is set, for its first bytes.
     deadline: Instant,
-    /// The inactivity timeout. The call outlasts `deadline` while bytes keep arriving at least this
-    /// often.
+    /// The inactivity timeout. If set, the call may continue past `deadline` for as long as bytes
+    /// keep arriving at least this often.
     read_timeout: Option<Duration>,
 }
 
-/// A guard that deregisters a caller when its call ends for any reason.
+/// A guard that removes a request from the table of those awaiting a response when its call
+/// completes, times out or is cancelled.
 struct Registration<'a> {
     waiting: &'a Mutex<Waiting>,
     correlation_id: i32,
@@ -576,7 +577,8 @@ async fn read_frames(from: impl AsyncRead + Unpin, waiting: &Mutex<Waiting>) -> 
             }) => {
                 return CallError::Decode(TLS_LISTENER.into());
             }
-            // In TLS 1.3, a client learns that its certificate was rejected only when it reads.
+            // Report a TLS rejection as a failure to connect. In TLS 1.3, a client learns that its
+            // certificate was rejected only when it first reads, after the handshake has completed.
             Err(FrameError::Io(error)) if AuthenticationError::is_in(&error) => {
                 return CallError::Connect(Arc::new(error));
             }

@@ -96,8 +96,8 @@ impl FrameReader {
         from: &mut R,
     ) -> Result<bool, FrameError> {
         if self.buffer.is_empty() {
-            // While idle, read into a small array inside the future instead of a heap buffer.
-            // Small requests fit in it entirely.
+            // While no frame is in progress, read into a small array inside the future, so that an
+            // idle connection needs no heap buffer. Small requests fit in the array entirely.
             let mut first = [0_u8; SMALL];
             let read = from.read(&mut first).await?;
             self.buffer.extend_from_slice(&first[..read]);
@@ -162,7 +162,8 @@ impl FrameReader {
         self.buffer.advance(LENGTH_SIZE);
         let frame = self.buffer.split_to(size).freeze();
         if self.buffer.is_empty() {
-            // Release the buffer. The frame keeps the allocation alive.
+            // Release the buffer, or keep it as a spare if buffers are reused and this frame was
+            // large. The returned frame shares the allocation and keeps it alive.
             let rest = std::mem::take(&mut self.buffer);
             self.spare = (self.reuses && size > FIRST_READ).then_some(rest);
         }
@@ -198,8 +199,9 @@ impl FrameReader {
     }
 }
 
-/// Identifies a non-Kafka protocol from the first four bytes. Read as frame lengths, these patterns
-/// are all hundreds of megabytes or more.
+/// Recognizes a protocol other than Kafka's from the first four bytes of a frame. These byte
+/// patterns cannot be confused with a realistic frame length, because they would mean hundreds of
+/// megabytes or more.
 fn recognise(first: &[u8; LENGTH_SIZE]) -> Option<&'static str> {
     match first {
         b"GET " | b"POST" | b"PUT " | b"HEAD" | b"DELE" | b"OPTI" | b"PATC" | b"HTTP" | b"PRI " => {
@@ -368,7 +370,7 @@ mod tests {
             .await
             .expect("written");
         sender.write_all(&[0; 500]).await.expect("written");
-        // Polls the reader until it has read everything that was sent.
+        // Poll the reader several times, so that it reads everything that was sent.
         for _ in 0..4 {
             tokio::select! {
                 biased;

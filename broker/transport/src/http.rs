@@ -41,8 +41,8 @@ use crate::tls::{Acceptor, Stream};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long in-flight requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
-/// The health probe paths. A TLS listener serves them in plaintext too, because probing tools
-/// usually have no trust store for verifying its certificate.
+/// The health probe paths. A TLS listener also serves them in plaintext, because the tools that
+/// send probes usually have no trust store with which to verify the listener's certificate.
 const PROBES: [&str; 2] = ["/livez", "/readyz"];
 
 /// The options of an HTTP listener.
@@ -211,8 +211,8 @@ where
             response
         }
     });
-    // Disable keep-alive for a peer that may only send health probes, so that it cannot hold one of
-    // the limited connections.
+    // Disable keep-alive for a peer that is only allowed to send health probes, so that it cannot
+    // keep occupying one of the listener's limited connection slots.
     let mut builder = http1::Builder::new();
     builder.keep_alive(!probes_only);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
@@ -236,12 +236,13 @@ pub struct ReadyQuery {
     pub include: Option<OptionalCheck>,
 }
 
-/// A readiness check that runs only on request. An unknown name is an error, so that a probe with a
-/// typo does not pass.
+/// A readiness check that runs only if the probe names it in `?include=`. An unknown name is an
+/// error, so that a probe with a typo does not pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OptionalCheck {
-    /// The broker's replicas have caught up. Controllers have none, and ignore this check.
+    /// Checks that the broker's replicas have caught up with their leaders. Controllers have no
+    /// replicas, and ignore this check.
     InSync,
 }
 
@@ -275,7 +276,7 @@ impl ReadyQuery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Idle,
-    /// A request has begun, and its headers are due at this time.
+    /// A request has started to arrive, and its headers must be complete by this time.
     Headers(Instant),
     Handling,
 }

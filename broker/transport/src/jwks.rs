@@ -22,9 +22,9 @@ use crate::Clock;
 use crate::http::client::{BoxError, Client, read_body};
 use crate::tls::Connector;
 
-/// The timeout for loading a key set. It is shorter than the minimum interval between loads. Logins
-/// that queued behind a slow load therefore find that it is too early for another, instead of each
-/// starting one.
+/// The timeout for loading a token issuer's public keys. It is shorter than the minimum interval
+/// between two loads. So when a slow load ends, the logins that were waiting for it are still
+/// inside that interval, and do not each start another load.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often to check whether a key set is due for its periodic reload.
@@ -40,7 +40,8 @@ pub struct KeySets {
 #[derive(Debug)]
 struct Issuer {
     keys: Mutex<Option<Arc<KeySet>>>,
-    /// Held during a load, so that concurrent logins wait for its result.
+    /// Decides when the keys may be loaded again. The lock is held during a load, so that
+    /// concurrent logins wait for its result.
     policy: tokio::sync::Mutex<RefreshPolicy>,
 }
 
@@ -65,7 +66,8 @@ impl KeySets {
         keys.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Reloads `source` because a token names an unknown key, unless it was loaded moments ago.
+    /// Reloads the public keys from `source`, unless they were loaded moments ago. Called when a
+    /// token is signed with an unknown key.
     pub async fn refresh(&self, source: &JwksSource) {
         self.load_if_due(source, true).await;
     }

@@ -23,7 +23,7 @@ const MAX_LINE_BYTES: usize = 4096;
 
 static REPEATS: Mutex<Repeats> = Mutex::new(Repeats(BTreeMap::new()));
 
-/// Replaces the filter of the running log.
+/// A function that replaces the log level filter while the process is running.
 pub type SetFilter = Box<dyn Fn(EnvFilter) + Send + Sync>;
 
 /// Starts logging to stderr, with the filter in `KUORUM_LOG` or else `default`. Returns the active
@@ -122,7 +122,8 @@ struct Repeat {
 }
 
 impl Repeats {
-    /// Returns whether to write `line` now. If not, counts it as a repetition.
+    /// Returns whether to write the log line now. If it repeats a recent warning, it is only
+    /// counted, and the result is false.
     fn admit(&mut self, line: &str) -> bool {
         // Split off the timestamp, which comes first in both text and JSON lines, so that repeats
         // of a message compare equal.

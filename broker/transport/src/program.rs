@@ -1,4 +1,4 @@
-//! What the server programs share: their signals, their exit and their restart.
+//! Process handling shared by the broker and controller programs: stop signals, exit and restart.
 
 use std::fmt::Display;
 use std::io;
@@ -44,7 +44,8 @@ pub fn exit(program: &str, result: Result<(), impl Display>) -> ExitCode {
     let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
-    // One write, so that a panic message from another thread cannot split the line.
+    // Print the line with a single write, so that a panic message from another thread cannot split
+    // it.
     let line = format!("{program}: {error:#}\n");
     eprint!("{line}");
     ExitCode::FAILURE

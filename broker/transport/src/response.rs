@@ -77,7 +77,8 @@ impl Response {
         let Some(to) = to.as_plaintext().and_then(L::as_tcp) else {
             return self.copy(to).await;
         };
-        // Without corking, each small part would be a separate packet and wake the reader.
+        // Set `TCP_CORK`, so that the kernel combines the parts into full packets. Otherwise each
+        // small part would be sent as a separate packet and wake the receiver.
         cork(to, true)?;
         write_all(to, self.parts).await?;
         for (file, after) in self.files {

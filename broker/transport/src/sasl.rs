@@ -1,5 +1,5 @@
-//! Logs outbound connections in with SASL, and again before their session expires (KIP-368). The
-//! caller supplies the mechanism.
+//! Authenticates outbound connections with SASL, and re-authenticates them before their session
+//! expires (KIP-368). The caller supplies the mechanism.
 //!
 //! Invariant: no other request is written between the first and last request of a login.
 
@@ -21,10 +21,12 @@ use crate::tcp::{Dialed, Dialing};
 /// The version of both SASL requests. Every broker since Kafka 2.2 supports it.
 const VERSION: i16 = 1;
 
-/// The share of a session's lifetime after which it is renewed, as in the Java client.
+/// The fraction of a SASL session's lifetime after which the client re-authenticates, as in the
+/// Java client.
 const RENEW_AT: f64 = 0.85;
 
-/// How long a renewal may take. It may be queued behind a JoinGroup that lasts for minutes.
+/// The timeout for SASL re-authentication. It is long because the request may be queued on the
+/// connection behind a JoinGroup that takes minutes.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The client side of one SASL exchange.
@@ -43,7 +45,7 @@ pub trait Exchange: Send {
     fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, String>;
 }
 
-/// An exchange that is being prepared, for example by fetching a token.
+/// A future that prepares a SASL exchange, for example by fetching an OAuth token.
 pub type Starting<'a> =
     Pin<Box<dyn Future<Output = Result<Box<dyn Exchange>, String>> + Send + 'a>>;
 

@@ -65,8 +65,8 @@ pub struct ServerConfig {
     /// The maximum number of outstanding responses on one connection. A higher limit lets more
     /// small writes share a flush and a follower fetch.
     pub max_pending: usize,
-    /// The maximum size of the outstanding responses on one connection, in bytes. A deferred
-    /// response counts with the size of its request.
+    /// The maximum total size in bytes of the responses that one connection has yet to send. For a
+    /// response that is not ready yet, the size of its request is counted instead.
     pub max_pending_bytes: usize,
     /// How long connections may take to finish in-flight requests at shutdown.
     pub drain: Duration,
@@ -74,15 +74,16 @@ pub struct ServerConfig {
     pub tls: Option<Acceptor>,
     /// Whether a TLS listener also accepts plaintext (`plaintext.allowed`).
     pub plaintext_allowed: bool,
-    /// The limits per address and on the creation rate.
+    /// The limits on the number of connections per IP address and on the rate of new connections.
     pub limits: ConnectionLimits,
-    /// The budget for requests (`queued.max.request.bytes`).
+    /// The memory budget for requests, from when they start being read until they have been handled
+    /// (`queued.max.request.bytes`).
     pub memory: MemoryBudget,
     /// The memory budget for requests from other nodes. It is separate from the clients' budget.
     /// Otherwise Produce requests that wait for replication could use up the memory needed to read
     /// the follower fetches that would complete them.
     pub node_memory: MemoryBudget,
-    /// The budget for the requests of sessions that have not logged in.
+    /// The memory budget for requests on connections that have not completed their SASL login.
     pub login_memory: MemoryBudget,
     /// How long the TLS handshake and the login may take together.
     pub login_timeout: Duration,
@@ -410,7 +411,8 @@ async fn handle_requests<S: Service, L: Accepting>(
         }
     };
     drop((reader, reserved));
-    // No more requests are read, but the client may still read the responses to earlier ones.
+    // Stop reading requests, but still send the outstanding responses, because the client may be
+    // waiting to read them.
     let flush = async {
         while responses.len() > 0 {
             send::<L>(responses.next().await, stream, config, login_deadline).await?;

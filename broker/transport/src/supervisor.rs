@@ -1,7 +1,8 @@
-//! Supervises the essential tasks of a process, and signals that it must exit if one of them stops.
+//! Supervises the tasks and threads that a process cannot run without, and signals that the process
+//! must exit if one of them stops.
 //!
-//! Invariant: an essential task or thread that ends before shutdown is reported by name. Only the
-//! first report is kept; the code that runs the process waits for it and exits.
+//! Invariant: if such a task or thread ends before shutdown, its name is recorded as a failure.
+//! Only the first failure is kept. The process's main function waits for it and then exits.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -17,7 +18,8 @@ use tokio_util::task::TaskTracker;
 pub struct Ended {
     /// A description of the failure.
     pub what: String,
-    /// Whether the stored state is sound, so that a new process can continue on the same directory.
+    /// Whether the data on disk is still consistent, so that a restarted process can continue with
+    /// the same directory.
     pub can_restart: bool,
 }
 
@@ -48,8 +50,8 @@ struct Inner {
     injected_panic: Option<String>,
 }
 
-/// A guard that an essential task or thread holds while it runs. Dropping it early reports a
-/// failure.
+/// A guard held by a task or thread that the process cannot run without. If it is dropped before
+/// shutdown, the supervisor records a failure, which makes the process exit.
 #[derive(Debug)]
 pub struct Essential {
     what: &'static str,
@@ -58,7 +60,8 @@ pub struct Essential {
 }
 
 impl Essential {
-    /// Marks the task as finished normally, so that its end is not reported.
+    /// Marks the task as finished normally, so that the supervisor does not treat its end as a
+    /// failure.
     pub fn done(mut self) {
         self.is_done = true;
     }
@@ -141,7 +144,8 @@ impl Supervisor {
         })
     }
 
-    /// Spawns a task that may finish at any time. Only a panic is reported.
+    /// Spawns a task that is allowed to finish at any time. It counts as a failure, which makes the
+    /// process exit, only if it panics.
     pub fn spawn_finite(
         &self,
         what: &'static str,
@@ -167,8 +171,9 @@ impl Supervisor {
         essential
     }
 
-    /// Returns a guard for work that runs inside another task and may end with it. Only a panic is
-    /// reported.
+    /// Returns a guard to hold during a piece of work, named `what`, that has no task of its own
+    /// and runs as part of another. If the work panics, dropping the guard records a failure, which
+    /// makes the process exit. The work may finish or be cancelled without that effect.
     #[must_use]
     pub fn watch_finite(&self, what: &'static str) -> Essential {
         Essential {
@@ -190,7 +195,8 @@ impl Supervisor {
         let _ = what;
     }
 
-    /// Starts shutdown. From now on, tasks may end without being reported.
+    /// Starts shutdown. From now on, a task that ends is not treated as a failure, unless it
+    /// panics.
     pub fn start_shutdown(&self) {
         self.inner.shutdown.cancel();
     }
@@ -207,13 +213,13 @@ impl Supervisor {
         self.inner.tasks.wait().await;
     }
 
-    /// Logs and reports a failure that needs an operator's attention.
+    /// Logs a failure that needs an operator's attention, and signals that the process must exit.
     pub fn report(&self, what: String) {
         tracing::error!("{what}");
         self.end(Ended::fatal(what));
     }
 
-    /// Logs and reports a failure that a restart will fix.
+    /// Logs a failure that a restart will fix, and signals that the process must exit.
     pub fn report_transient(&self, what: String) {
         tracing::warn!("{what}");
         self.end(Ended {

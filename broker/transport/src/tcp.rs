@@ -18,7 +18,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::connection::{CallError, Connection};
 
-/// How long a rejected client's remaining input is discarded before its socket is closed.
+/// After rejecting a client, the server keeps reading and discarding its input for up to this long
+/// before closing the socket. Closing with unread input would reset the connection, and the client
+/// could lose the error response.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// A listening socket: the system's, or a simulated one.

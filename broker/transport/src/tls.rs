@@ -1,7 +1,8 @@
 //! TLS for listeners and outbound connections, configured by Kafka's `ssl.*` settings.
 //!
-//! Invariant: every handshake uses the most recent stores that loaded without error. Sessions are
-//! never resumed, so expiry and revocation are checked for each connection.
+//! Invariant: every handshake uses the most recent key store and trust store that loaded without
+//! error. TLS sessions are never resumed, so certificate expiry and revocation are checked for each
+//! connection.
 
 mod acceptor;
 mod certificate;

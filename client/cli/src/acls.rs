@@ -1,7 +1,7 @@
 //! `kuorum acls`: lists, creates, deletes and checks ACLs.
 //!
-//! Invariant: `delete` removes exactly the rules that it has shown, and DENY rules only with
-//! `--deny`.
+//! Invariant: `delete` removes exactly the rules that it has shown. It removes DENY rules only if
+//! `--deny` is given.
 
 mod selection;
 pub(crate) mod suggest;

@@ -22,9 +22,10 @@ use crate::waiting::NOTE_DELAY;
 
 /// Retry backoff when the response specifies none.
 const RETRY_BACKOFF: Duration = Duration::from_millis(300);
-/// How long a GET waits for one controller before trying the next. Quadruples each round.
+/// How long a GET waits for one controller before trying the next. The timeout quadruples each time
+/// all controllers have been tried.
 const FIRST_GET_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of the liveness check.
+/// Timeout of the `/livez` request that checks whether a controller responds.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client for the controllers' admin API.
@@ -74,8 +75,9 @@ impl Admin {
         .await
     }
 
-    /// Reads the state of the quorum. A new or removed controller answers too, but knows no leader.
-    /// If another one does, its answer is returned and it is asked first from now on.
+    /// Reads the state of the quorum. A new or removed controller responds without knowing the
+    /// leader, so in that case the other controllers are asked. If one of them knows the leader,
+    /// its response is returned, and later requests go to that controller first.
     pub(crate) async fn quorum(&mut self) -> Result<kuorum_admin_api::Quorum, Failure> {
         let first: kuorum_admin_api::Quorum = self.get("/quorum").await?;
         if first.leader.is_some() || self.addresses.len() == 1 {
@@ -209,7 +211,8 @@ impl Admin {
         self.request_in_rounds(u32::MAX, method, path, body).await
     }
 
-    /// Sends a request to each controller in turn, for at most `rounds` rounds.
+    /// Sends a request to each controller in turn until one serves it, going through the list of
+    /// controllers at most `rounds` times.
     async fn request_in_rounds(
         &self,
         rounds: u32,
@@ -233,8 +236,10 @@ impl Admin {
                         attempts.hint()
                     )));
                 }
-                // A paused controller accepts connections but never responds, so check liveness
-                // first. Each controller gets a share of the remaining time.
+                // A suspended controller process accepts connections but never responds, so check
+                // that the controller is alive before sending the request. Limit that check to an
+                // equal share of the remaining time, divided among the controllers not yet tried in
+                // this pass through the list.
                 let share = left / u32::try_from(self.addresses.len() - at).unwrap_or(1);
                 let url = format!("{address}/livez");
                 let check = self.http.anonymous(Method::GET, &url).await?;
@@ -368,8 +373,8 @@ impl Outcome {
     }
 }
 
-/// The latest outcome for each controller. Displays the controllers' errors if any responded, and
-/// otherwise the failure at each address.
+/// The outcome of the latest request to each controller. Its `Display` output shows the errors that
+/// controllers returned or, if none responded, why the request failed at each address.
 #[derive(Debug)]
 struct Attempts<'a> {
     outcomes: Vec<(&'a str, Outcome)>,
@@ -405,8 +410,8 @@ impl<'a> Attempts<'a> {
             })
     }
 
-    /// Returns a wrong-port hint if every reachable address closed the connection without a
-    /// response.
+    /// Returns a hint that the port may be wrong, if every reachable address closed the connection
+    /// without a response.
     fn hint(&self) -> &'static str {
         let is_closed = |outcome: &Outcome| matches!(outcome, Outcome::Closed(_));
         let mut outcomes = self.outcomes.iter().map(|(_, outcome)| outcome);

@@ -18,7 +18,8 @@ pub(crate) fn properties<E: Into<Failure>>(
     refuse(&problems.collect::<Vec<_>>())
 }
 
-/// Settings of topics, brokers or groups. Each text may have several, separated by commas.
+/// Parses topic, broker or group settings. Each string in `texts` may hold several `NAME=VALUE`
+/// pairs, separated by commas.
 pub(crate) fn settings(texts: &[String]) -> Result<BTreeMap<String, String>, Failure> {
     let (mut settings, mut problems) = (BTreeMap::new(), Vec::new());
     for text in texts {
@@ -54,7 +55,8 @@ fn split(text: &str) -> Option<Vec<(String, String)>> {
                 behind => behind.strip_prefix(',')?,
             };
         } else {
-            // The value ends at the comma before the next name.
+            // A value may itself contain commas, so it ends at the last comma before the next
+            // `NAME=`.
             let first_comma = after.find(',').unwrap_or(after.len());
             let next_equals = after[first_comma..].find('=');
             let end = next_equals.and_then(|at| after[..first_comma + at].rfind(','));

@@ -119,7 +119,8 @@ fn move_row(one: &BalancerMove) -> Vec<String> {
     ]
 }
 
-/// Formats a blocker: its code, what it holds back, and its message.
+/// Formats one reason why the balancer is blocked: its code, the affected broker and partitions,
+/// and its message.
 pub(crate) fn blocker_line(blocker: &BalancerBlocker) -> String {
     let mut about = Vec::from_iter(blocker.broker.map(|broker| format!(" broker {broker}")));
     if blocker.partitions > 0 {
@@ -132,7 +133,8 @@ pub(crate) fn blocker_line(blocker: &BalancerBlocker) -> String {
     format!("{}{}: {}", blocker.code, about.join(","), blocker.message)
 }
 
-/// Formats a number of bytes in the largest binary unit that leaves it at least 1.
+/// Formats a number of bytes, using the largest binary unit (KiB, MiB and so on) in which the value
+/// is at least 1.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     match (bytes.max(1).ilog(1024) as usize).min(UNITS.len()) {

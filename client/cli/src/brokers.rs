@@ -33,12 +33,12 @@ pub(crate) enum Brokers {
         /// The broker id
         id: i32,
     },
-    /// Let a broker lead again
+    /// Allow a drained broker to lead partitions again
     Undrain {
         /// The broker id
         id: i32,
     },
-    /// Move all replicas off a broker for good, whether it runs or not
+    /// Permanently move all replicas off a broker, whether or not it is running
     Decommission(Decommission),
     /// Unregister a stopped broker that holds no replicas
     Unregister {
@@ -144,7 +144,8 @@ pub(crate) fn show(brokers: &[Broker]) -> Result<(), Failure> {
     )
 }
 
-/// Formats a broker's state, or how long it has been silent.
+/// Formats a broker's state. For a broker that has gone silent, formats the duration of the silence
+/// instead.
 fn state(broker: &Broker) -> String {
     let state = match broker.state {
         BrokerState::Active => "active",

@@ -1,7 +1,8 @@
 //! The properties file of `--command-config`: how to connect and log in.
 //!
-//! Invariant: only connection settings are used. A file that an application also uses must not make
-//! a command join that application's group or fence its producer.
+//! Invariant: only connection settings are used. If the file is shared with an application, its
+//! `group.id` or `transactional.id` must not make a command join that application's group or fence
+//! its producer.
 
 use std::io;
 use std::path::{Path, PathBuf};

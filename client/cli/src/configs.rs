@@ -87,7 +87,7 @@ enum Entity {
     Topic(String),
     AllTopics,
     Group(String),
-    /// All groups that have a config override.
+    /// Every consumer group that has at least one config set on it.
     AllGroups,
     Broker(i32),
     ClusterDefault,
@@ -105,7 +105,8 @@ impl Entity {
         }
     }
 
-    /// Returns the config source of values set directly on this entity.
+    /// Returns the `ConfigSource` that marks a value as set directly on this topic, broker or
+    /// group, rather than inherited.
     fn own_source(&self) -> ConfigSource {
         match self {
             Self::Topic(_) | Self::AllTopics => ConfigSource::Topic,
@@ -178,8 +179,9 @@ impl Configs {
                             entry.name,
                             or_dash(entry.value),
                             match (self.entity_type, entry.source) {
-                                // Print just "file": DescribeConfigs does not say whether the value
-                                // came from the broker's config file or the controllers'.
+                                // Show the source as just "file", because DescribeConfigs does not
+                                // say whether the value came from the broker's config file or from
+                                // that of the controllers.
                                 (
                                     EntityType::Brokers | EntityType::Groups,
                                     ConfigSource::ControllerFile,

@@ -68,8 +68,9 @@ pub(crate) struct Consume {
     /// minutes ago
     #[arg(long, group = "start", value_name = "TIME", allow_hyphen_values = true)]
     from_time: Option<String>,
-    /// Stop at the current end offsets, as reported by the leaders. A broker that resumes after a
-    /// freeze reports a stale end for some tens of milliseconds, until it learns of the new leader
+    /// Stop at the current end offsets, as reported by the leaders. A former leader that resumes
+    /// after being paused can report an outdated end offset for some tens of milliseconds, until it
+    /// learns of the new leader
     #[arg(short, long)]
     exit: bool,
     /// Stop after this many records
@@ -87,14 +88,16 @@ pub(crate) struct Consume {
     property: Vec<String>,
 }
 
-/// The start position, and the consumer config used to search for the last N records.
+/// Where to start reading, and the consumer config with which to find the start offsets if the user
+/// asked for the last N records.
 type Start<'a> = (StartAt, &'a ConsumerConfig);
 
 impl Consume {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let format = Format::parse(&self.format)?;
         let mut config = global.consumer_config(self.bootstrap.servers(global)?, "kuorum-cli")?;
-        // An explicit offset must not be silently reset to another one.
+        // If the user gave an explicit offset that is out of range, fail instead of silently
+        // resetting to another offset.
         let reset = if self.offset.is_some_and(|offset| offset >= 0) {
             "none"
         } else {
@@ -120,8 +123,8 @@ impl Consume {
                 let message = "-p, --offset and --from-time cannot be used with a group; `kuorum groups reset` changes its offsets";
                 return Err(Failure::usage(message));
             }
-            // `auto.offset.reset` makes `--from-end` apply only to partitions without a committed
-            // offset.
+            // Implement `--from-end` through `auto.offset.reset`, so that it applies only to
+            // partitions for which the group has no committed offset.
             if self.from_end {
                 config.set("auto.offset.reset", "latest")?;
             }
@@ -163,8 +166,9 @@ impl Consume {
         }
     }
 
-    /// Reads `partitions`. With `--exit`, first reads those whose end offsets are available
-    /// immediately, then the others if their leaders respond in time.
+    /// Reads `partitions`. With `--exit`, reading needs each partition's end offset. Partitions
+    /// whose leaders report it promptly are read first, and the rest afterwards if their leaders
+    /// respond in time.
     async fn read_all(
         &self,
         consumer: &mut Consumer,

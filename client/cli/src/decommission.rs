@@ -22,14 +22,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Decommission {
     /// The broker id
     id: i32,
-    /// Return once the decommission has begun. Otherwise the command waits for its end, or for
-    /// --timeout if that is given
+    /// Return as soon as the decommission has started. By default, the command waits until it
+    /// finishes, or until --timeout expires if that is given
     #[arg(long, group = "action")]
     no_wait: bool,
-    /// Only show the progress and what is in the way
+    /// Only show the progress and what is blocking it
     #[arg(long, group = "action")]
     status: bool,
-    /// Let the broker keep its remaining replicas and take new ones
+    /// Cancel the decommission, so that the broker keeps its remaining replicas and can receive new
+    /// ones
     #[arg(long, group = "action")]
     cancel: bool,
 }
@@ -81,7 +82,8 @@ impl Decommission {
     }
 }
 
-/// Reports every change until the broker is empty.
+/// Polls the decommission and prints its progress whenever that changes, until the broker holds no
+/// replicas.
 async fn follow(global: &Global, path: &str, mut progress: Progress) -> Result<Progress, Failure> {
     let (id, started) = (progress.broker, Instant::now());
     let mut shown = Vec::new();
@@ -124,8 +126,8 @@ async fn follow(global: &Global, path: &str, mut progress: Progress) -> Result<P
     }
 }
 
-/// Whether the broker is known to be unregistered. The controllers unregister an empty broker that
-/// has been out for long enough.
+/// Returns whether the broker is known to be unregistered. The controllers unregister an empty
+/// broker by themselves once it has been down for `balancer.replace.after.ms`.
 async fn is_gone(global: &Global, id: i32) -> bool {
     let Ok(admin) = Admin::new(global) else {
         return false;

@@ -28,7 +28,8 @@ pub(crate) struct Dev {
 impl Dev {
     /// Replaces this process with the server. Returns only on failure.
     pub(crate) fn exec(&self) -> Failure {
-        // The server beside this program comes first, because it has the same version.
+        // Prefer the server binary in this program's directory over one on the `PATH`, because it
+        // has the same version.
         let beside = std::env::current_exe().map(|path| path.with_file_name(SERVER));
         let program = beside.ok().filter(|path| path.is_file());
         let mut command = Command::new(program.unwrap_or_else(|| SERVER.into()));

@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::output::{Output, counted, json, print_line, table};
 use crate::{Bootstrap, Global};
 
-/// How long each probe waits unless `--timeout` is given.
+/// How long `kuorum doctor` waits for each address that it probes, unless `--timeout` is given.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]

@@ -135,7 +135,8 @@ impl Dump {
         while at < bytes.len() {
             let rest = &bytes[at..];
             if rest.iter().all(|byte| *byte == 0) {
-                // Segments are preallocated with zeros, and trimmed on a clean close.
+                // Trailing zeros are not corruption: segments are preallocated with zeros, which
+                // are trimmed only on a clean close.
                 if self.output == Output::Table {
                     print_line(&format!(
                         "  {} bytes from {at} on are allocated and not written",
@@ -365,7 +366,8 @@ impl Dump {
     }
 }
 
-/// Hides the SCRAM credentials of a metadata entry, which allow an offline search for passwords.
+/// Hides the SCRAM credentials in a metadata entry, because they could be used to crack passwords
+/// offline.
 fn mask_credentials(mut entry: Value) -> Value {
     let records = entry.pointer_mut("/payload/Normal/records");
     for record in records.and_then(Value::as_array_mut).into_iter().flatten() {

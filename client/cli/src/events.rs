@@ -24,9 +24,11 @@ const DEFAULT_COUNT: usize = 50;
 const DEFAULT_COUNT_WITH_FOLLOW: usize = 10;
 /// Idle timeout of the stream. Controllers send a keep-alive every 15 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
-/// How long events of internal topics are buffered for merging before they are shown.
+/// How long events about internal topics are held back before they are shown, so that similar
+/// events on many partitions can be merged into one line.
 const MERGE_DELAY: Duration = Duration::from_secs(1);
-/// Minimum page size when several events may be merged into one line.
+/// The minimum number of events to request per page when similar events are being merged, because
+/// many events may then produce only one output line.
 const MIN_FOLDED_PAGE: usize = 200;
 /// How long to wait before another controller is asked.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
@@ -71,7 +73,7 @@ pub(crate) struct Events {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Add a note to the history, which the web page draws on its time axis
+    /// Add a note to the event history. The web page shows notes on its timeline
     Annotate(annotate::Annotate),
 }
 
@@ -87,7 +89,8 @@ impl Events {
             _ => usize::MAX,
         });
         let admin = Admin::new(global)?;
-        // JSON output and `--topic` show every event unmerged.
+        // Similar events are merged into one line only in table output, and only if `--topic` is
+        // not given.
         let folds = global.output == Output::Table && query.topic.is_none();
         let (lines, dropped_through) = newest(&admin, &query, max, folds).await?;
         if lines.is_empty()
@@ -135,7 +138,8 @@ impl Events {
         for line in &lines {
             show(line, global.output)?;
         }
-        // Resume after the last listed event, or else at the start of the retained events.
+        // Follow the stream from the last event listed. If none was listed, start at the oldest
+        // event that the controller retains.
         let seen = lines.last().map_or(dropped_through, |line| line.event.id);
         tokio::select! {
             ended = follow(global, &query, seen, folds) => ended,
@@ -171,7 +175,7 @@ fn path(query: &EventQuery) -> Result<String, Failure> {
     with_query("/events", query)
 }
 
-/// The event's cause, and who asked for the change.
+/// Formats the event's cause, and the user who requested the change.
 fn cause(event: &Event) -> String {
     match &event.actor {
         Some(actor) => format!(

@@ -95,7 +95,7 @@ impl Groups {
     }
 }
 
-/// Formats the reason, as in `stuck: it has rebalanced ten times in 2 minutes`.
+/// Formats why a group is stuck, as in `stuck: it has rebalanced ten times in 2 minutes`.
 fn stuck(why: &str) -> String {
     format!("stuck: {why}")
 }
@@ -230,8 +230,8 @@ impl Describe {
         if lag.estimated {
             note(ESTIMATED);
         }
-        // Note that the admin API could not tell whether the group is stuck. Skip the note for a
-        // group without members, which cannot be stuck.
+        // Tell the user that the admin API gave no usable answer on whether the group is stuck.
+        // Skip this for a group without members, which cannot be stuck.
         if let Err(failure) = watched
             && !description.members.is_empty()
         {

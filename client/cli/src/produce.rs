@@ -267,7 +267,8 @@ impl Produce {
         let mut config = global.producer_config(self.bootstrap.servers(global)?, "kuorum-cli")?;
         config.set("acks", &self.acks)?;
         config.set("compression.type", &self.compression)?;
-        // The command's timeout bounds each of the producer's waits.
+        // Use the command's `--timeout` to limit how long the producer may block and how long a
+        // delivery may take.
         config.own.delivery_timeout = global.timeout();
         config.own.max_block = global.timeout();
         assignments::properties(&self.property, |name, value| config.set(name, value))?;
@@ -403,8 +404,8 @@ fn print_offset(line: &str) -> Result<(), Failure> {
     }
 }
 
-/// Whether the error would also fail later records, as with a missing topic, a full buffer or a
-/// closed producer.
+/// Whether the error would make all later records fail too, as a missing topic, a full buffer or a
+/// closed producer does.
 fn refuses_all(error: &ProduceError) -> bool {
     !matches!(error, ProduceError::RecordTooLarge { .. })
 }

@@ -1,7 +1,8 @@
 //! Named cluster profiles, and the choice of the cluster that a command uses.
 //!
-//! Invariant: a profile's missing addresses never default to the environment or the local cluster.
-//! Otherwise a command could read from one cluster and change another.
+//! Invariant: if a profile omits the broker or admin addresses, they are never filled in from
+//! environment variables or the localhost defaults. Otherwise a command could read from one cluster
+//! and change another.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -20,7 +21,7 @@ use crate::{Global, admin};
 
 const LOCAL_ADMIN: &str = "localhost:9132,localhost:9133,localhost:9134";
 const LOCAL_BOOTSTRAP: &str = "localhost:9092,localhost:9093,localhost:9094";
-/// The profile that applies when nothing else names a cluster.
+/// The name of the profile that is used when no option or environment variable selects a cluster.
 const DEFAULT: &str = "default";
 const EXAMPLE: &str = "A profile looks like this:\n\n[prod]\n\
     bootstrap-server = \"node1:9092,node2:9092\"\nadmin = \"http://node1:9132,http://node2:9132\"";
@@ -80,17 +81,18 @@ fn addresses(value: &Value) -> Result<String, &'static str> {
 /// The cluster that a command talks to unless its options name another.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Target {
-    /// `None` if the settings come from the environment.
+    /// The name of the selected profile, or `None` if no profile is used, as when the settings come
+    /// from environment variables.
     name: Option<String>,
     pub(crate) settings: Profile,
 }
 
 impl Target {
-    /// Chooses by `--profile`, the environment and the profile file.
+    /// Selects the cluster from `--profile`, the environment and the profile file.
     pub(crate) fn find(option: Option<&str>) -> Result<Self, Failure> {
         let mut target = Self::choose(option, variable, || load(path().as_deref()))?;
-        // Ignore the environment variable if `--profile` is given, because it may hold the login
-        // for another cluster.
+        // Ignore `KUORUM_COMMAND_CONFIG` if `--profile` is given, because the file that it names
+        // may hold the credentials for another cluster.
         if let (None, Some(path)) = (option, variable("KUORUM_COMMAND_CONFIG")) {
             target.settings.command_config = Some(path.into());
         }
@@ -180,8 +182,8 @@ fn load(path: Option<&Path>) -> Result<Profiles, Failure> {
     let Some(path) = path else {
         return Ok(Profiles::new());
     };
-    // A service account often has an inaccessible home directory, which means that it has no
-    // profiles.
+    // Treat an inaccessible default profile file as having no profiles, because service accounts
+    // often cannot access their home directory.
     if variable("KUORUM_PROFILE_FILE").is_none() && !path.exists() {
         return Ok(Profiles::new());
     }
@@ -207,8 +209,8 @@ fn load(path: Option<&Path>) -> Result<Profiles, Failure> {
 fn parse(file: &[u8]) -> Result<Profiles, String> {
     let text = text::read(file).map_err(|error| error.to_string())?;
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    // Text pasted from a web page may contain no-break spaces, which would be invisible in an error
-    // message.
+    // Replace no-break spaces, which text pasted from a web page may contain. They would cause a
+    // syntax error whose cause the user cannot see.
     let text = text.replace('\u{a0}', " ");
     let file: Table = toml::from_str(&text).map_err(|_| syntax_errors(&text) + EXAMPLE)?;
     let (mut profiles, mut problems) = (Profiles::new(), Vec::new());
@@ -224,7 +226,8 @@ fn parse(file: &[u8]) -> Result<Profiles, String> {
     }
 }
 
-/// The first error of each line, with that line.
+/// Formats the TOML syntax errors in `text`, at most one per line of input. Each error quotes its
+/// line.
 fn syntax_errors(text: &str) -> String {
     let (_, errors) = toml::de::DeTable::parse_recoverable(text);
     let mut by_line = BTreeMap::new();

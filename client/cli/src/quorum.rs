@@ -15,7 +15,8 @@ use crate::admin::Admin;
 use crate::failure::Failure;
 use crate::output::{Output, confirm, json, list, note, or_dash, print_line, table};
 
-/// How long to wait for a new controller by default, which is longer than the controllers do.
+/// How long to wait by default for a new controller to catch up. This is longer than the default
+/// `quorum.learner.timeout.ms`, after which the controllers abandon the addition.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -46,7 +47,7 @@ pub(crate) enum Quorum {
         /// The host:port of the new controller's controller.listener; by default the voter's
         address: Option<String>,
     },
-    /// Record the address at which a voter runs now
+    /// Update the stored address of a voter that now runs at another address
     SetAddress {
         #[command(flatten)]
         target: Target,
@@ -119,7 +120,8 @@ impl Quorum {
                         &format!("Without controller {id}, {}.", outcome(&report, "are")),
                         yes,
                     )?;
-                    // The timeout starts again after the prompt.
+                    // The command's timeout restarts after the confirmation prompt, so the time
+                    // that the user takes to answer does not count.
                     let request = RemoveVoter { dry_run };
                     report = Admin::new(global)?
                         .send(Method::POST, &path, &request)
@@ -205,7 +207,7 @@ pub(crate) fn row(member: &QuorumVoter) -> Vec<String> {
         role.to_owned(),
         member.address.clone(),
         or_dash(member.log_end_offset),
-        // Hide the lag of an unreachable voter, because it is stale.
+        // Hide the lag of an unreachable voter, because the last known value is out of date.
         or_dash(member.lag.filter(|_| !silent)),
     ]
 }

@@ -72,7 +72,8 @@ pub(crate) struct Entity {
     default_ip: bool,
 }
 
-/// Names by entity type. `None` is the default entity.
+/// Maps each quota entity type (user, client id or IP address) to a name. `None` stands for the
+/// default entity of that type.
 type Names = BTreeMap<String, Option<String>>;
 
 impl Entity {

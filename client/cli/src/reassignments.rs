@@ -298,7 +298,7 @@ async fn moving(admin: &Admin) -> Result<(Vec<Reassignment>, Option<i64>, Vec<i3
         items.extend(page.items);
         unreachable.extend(page.unreachable_brokers);
         match page.next_page_token {
-            // Tokens are hexadecimal, so they need no escaping.
+            // Page tokens are hexadecimal, so they need no URL escaping.
             Some(token) => path = format!("/reassignments?page_token={token}"),
             None => {
                 unreachable.sort_unstable();

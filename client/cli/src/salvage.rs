@@ -24,8 +24,8 @@ use crate::{Global, topics};
 
 /// Bytes fetched per request in a segment export.
 const CHUNK: u64 = 4 * 1024 * 1024;
-/// Appended to the error when a broker was unreachable, so that the list of salvaged items may be
-/// incomplete.
+/// Text that is appended to an error if a broker was unreachable, because that broker may hold
+/// saved records that could not be listed.
 const INCOMPLETE_HINT: &str = "there may be more";
 
 /// Show, export, replay and delete records truncated after an unclean election
@@ -35,9 +35,9 @@ pub(crate) enum Salvage {
     List,
     /// Show one item
     Show(Show),
-    /// Write an item to a file: as a log segment, or as lines of JSON
+    /// Write saved records to a file: as a log segment, or as lines of JSON
     Export(Export),
-    /// Replay an item's records into a topic; repeating this writes no duplicates
+    /// Produce saved records to a topic; repeating this writes no duplicates
     Replay(Replay),
     /// Delete an item on every broker
     Delete(Delete),
@@ -120,7 +120,7 @@ fn named(brokers: &[i32]) -> String {
     }
 }
 
-/// Returns a partial failure if any broker was unreachable.
+/// Returns an error with the partial-success exit code if any broker was unreachable.
 fn partial(mut unreachable: Vec<i32>, consequence: &str) -> Result<(), Failure> {
     unreachable.sort_unstable();
     unreachable.dedup();
@@ -230,7 +230,7 @@ impl Show {
     }
 }
 
-/// Returns an item's fields as label-value pairs.
+/// Returns the details of one saved range of truncated records as label-value pairs, for display.
 fn lines(item: &SalvageItem) -> Vec<(&'static str, String)> {
     let time = |at: Option<i64>| or_dash(at.map(rfc3339));
     let epochs = item.epochs.iter();
@@ -276,7 +276,8 @@ fn sentence(replay: &SalvageReplay) -> String {
     format!("{records} replayed into {target}, partition {partition}, {state}")
 }
 
-/// Passes each of the item's records to `take` as a line of JSON, until `take` returns false.
+/// Passes each record of a saved range of truncated records to `take` as a line of JSON, until
+/// `take` returns false.
 async fn each_record(
     global: &Global,
     path: &str,
@@ -355,7 +356,8 @@ impl Export {
 
     fn file(&self, item: &SalvageItem) -> PathBuf {
         let name = match self.format {
-            // Kafka's tools take a segment's first offset from its name.
+            // Name the file after its first offset, because Kafka's tools read a segment's base
+            // offset from the file name.
             Format::Segment => format!("{:020}.log", item.first_offset),
             Format::Jsonl => format!("{}.jsonl", item.id),
         };
@@ -366,7 +368,8 @@ impl Export {
         }
     }
 
-    /// Writes the item to `out` and returns a summary.
+    /// Writes a saved range of truncated records to `out`, and returns a summary of what was
+    /// written.
     async fn write(
         &self,
         global: &Global,
@@ -418,8 +421,8 @@ impl Replay {
             target: self.target,
         };
         loop {
-            // A new `Admin` client has a new deadline, so a long replay does not time out as long
-            // as each poll is answered.
+            // Create a new `Admin` client for each poll, which restarts the timeout. A long replay
+            // then does not time out as long as each poll is answered.
             let admin = Admin::new(global)?;
             let replay: SalvageReplay = admin.send(Method::POST, &path, &request).await?;
             if replay.state == ReplayState::Done {
@@ -436,8 +439,8 @@ impl Replay {
     }
 }
 
-/// Returns a warning if the target's retention may delete the replayed records at once, since they
-/// keep their timestamps.
+/// Returns a warning if the target topic's retention may delete the replayed records immediately,
+/// because they keep their original timestamps.
 async fn expiry(admin: &Admin, id: &str, target: &str) -> Result<Option<String>, Failure> {
     let detail: SalvageDetail = admin.get(&path_of(id)).await?;
     let path = format!("/topics/{}/configs", percent_encoded(target));

@@ -20,8 +20,8 @@ impl Status {
         let mut admin = Admin::new(global)?;
         let quorum = admin.quorum().await?;
         let health: Health = admin.get("/cluster/health").await?;
-        // Listing brokers needs an active controller. Without one, try once and show the rest
-        // anyway.
+        // Listing brokers needs an active controller. If there is none, skip the retries, and show
+        // the rest of the status even if the request fails.
         let brokers: Result<Vec<Broker>, Failure> = match lacks_a_controller(&health) {
             true => admin
                 .get_now::<Page<Broker>>("/brokers")

@@ -8,7 +8,7 @@ use crate::admin::Admin;
 use crate::failure::Failure;
 use crate::output::{Output, json, print_line};
 
-/// How many partitions a message names. `-o json` has more.
+/// The maximum number of partitions listed in a message. The `-o json` output lists more.
 const NAMED: usize = 20;
 
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub(crate) struct CheckStop {
     scope: Scope,
 }
 
-/// Which roles of a node are meant.
+/// Selects whether a command applies to a node's broker, its controller or both.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Scope {
     /// Only this role. Without it, a broker and a controller with the same id count as one node
@@ -65,7 +65,7 @@ impl CheckStop {
     }
 }
 
-/// `broker`, `controller`, or `node` for both.
+/// Returns the name of the node's role: `broker`, `controller`, or `node` if it has both roles.
 pub(crate) fn role(check: &StopCheck) -> &'static str {
     match check.roles[..] {
         [NodeRole::Broker] => "broker",

@@ -35,7 +35,7 @@ fn since_1970(text: &str) -> Option<i64> {
     (number >= 0).then(|| moment::milliseconds(number))
 }
 
-/// The digits behind a decimal point, as thousandths.
+/// Converts the digits after a decimal point to thousandths.
 fn thousandths(digits: &str) -> Option<i64> {
     let is_valid = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     is_valid.then(|| format!("{digits:0<3}")[..3].parse().ok())?

@@ -476,7 +476,8 @@ fn settings(configs: &[ConfigEntry], replicas: usize) -> Vec<String> {
     always.chain(survival).chain(others.map(line)).collect()
 }
 
-/// Describes which failures an `acks=all` record survives, given the smallest replica count.
+/// Describes which broker failures a record written with `acks=all` survives. `replicas` is the
+/// lowest replica count among the topic's partitions.
 fn surviving(configs: &[ConfigEntry], replicas: usize) -> Option<String> {
     let unclean = value(configs, "unclean.leader.election.enable") == Some("true");
     let min_isr = min_isr(configs).min(replicas);

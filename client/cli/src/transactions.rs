@@ -1,7 +1,8 @@
 //! `kuorum transactions`: lists, describes and aborts transactions, and finds hanging ones.
 //!
-//! Invariant: an abort covers all of a transaction's partitions. A single partition is aborted on
-//! its own only for a hanging transaction, which no coordinator tracks.
+//! Invariant: an abort normally covers all of a transaction's partitions. The only exception is a
+//! hanging transaction that is still open in a partition although no coordinator tracks it. It is
+//! aborted in that partition alone.
 
 use std::collections::BTreeSet;
 
@@ -85,7 +86,7 @@ impl Transactions {
     }
 }
 
-/// Returns a partial failure if any coordinator was unreachable.
+/// Returns an error with the partial-success exit code if any coordinator was unreachable.
 fn partial(unreachable: &[i32], missing: &[i32]) -> Result<(), Failure> {
     let silent = match unreachable {
         [] => String::new(),

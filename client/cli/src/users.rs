@@ -137,8 +137,8 @@ impl Credentials {
         }
         let password = self.password()?;
         let mechanism = self.mechanism.as_deref().map(str::to_uppercase);
-        // Default to the caller's own SCRAM mechanism, because it is known to be enabled on the
-        // brokers.
+        // Default to the SCRAM mechanism that this command itself logged in with, because that one
+        // is known to be enabled on the brokers.
         let default_mechanism = match &global.config.security.sasl {
             Some(ClientSasl::Scram { mechanism, .. }) => *mechanism,
             _ => ScramMechanism::Sha512,

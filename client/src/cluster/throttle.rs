@@ -57,8 +57,8 @@ impl Throttle {
                 waited: begin.elapsed(),
                 last: "the broker throttles this client, which exceeds its quota".to_owned(),
             })?;
-        // Poll the call once before releasing the lock, because the first poll queues the request
-        // on the connection.
+        // Poll the call once before releasing the lock. The first poll is what queues the request
+        // on the connection, so this keeps throttled requests in their original order.
         let mut call = pin!(call);
         let first = poll_fn(|context| Poll::Ready(call.as_mut().poll(context))).await;
         drop(turn);

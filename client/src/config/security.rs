@@ -41,7 +41,8 @@ pub struct SecuritySettings {
 }
 
 impl SecuritySettings {
-    /// Returns whether `name` is a security setting. It may still be misspelt.
+    /// Returns whether `name` looks like a TLS or SASL setting. This does not check that such a
+    /// setting exists.
     pub fn accepts(name: &str) -> bool {
         is_security_key(name)
     }

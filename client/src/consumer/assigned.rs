@@ -16,12 +16,13 @@ pub(super) struct Assigned {
     pub(super) fetch_position: FetchPosition,
     /// The id of the topic that the position belongs to, or zero until it is known.
     pub(super) topic_id: TopicId,
-    /// The id of the deleted topic of the same name that was consumed before.
+    /// If the topic was deleted and recreated while it was being consumed, the id of the deleted
+    /// topic.
     pub(super) former_topic_id: Option<TopicId>,
     /// Whether `TopicRecreated` has been reported to the application.
     pub(super) recreation_reported: bool,
-    /// The generation of this partition's state. Responses to requests sent in an older generation
-    /// are ignored.
+    /// A counter that changes whenever this partition's in-flight requests become obsolete, for
+    /// example after a seek. Responses to requests that were sent under an older value are ignored.
     pub(super) generation: u64,
     /// The broker and the send time of the in-flight request.
     pub(super) in_flight: Option<(i32, Instant)>,
@@ -36,7 +37,8 @@ pub(super) struct Assigned {
     pub(super) last_epoch: LeaderEpoch,
     /// The high watermark or last stable offset from the last fetch.
     pub(super) readable_end: Option<i64>,
-    /// Buffered data. The partition is not fetched again until this is drained.
+    /// Fetched records that have not been returned to the application yet. The partition is not
+    /// fetched again until they all have been.
     pub(super) fetched: Option<Fetched>,
     /// The arrival number of the fetch response that the buffered data came from. Data with the
     /// lowest number is delivered first.
@@ -48,7 +50,8 @@ pub(super) struct Assigned {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadReplica {
     pub(super) broker: i32,
-    /// The redirect is valid during this leader epoch, for at most `metadata.max.age.ms`.
+    /// The leader epoch in which the leader named this read replica. The replica is used only
+    /// during that epoch, and for at most `metadata.max.age.ms`.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) until: Instant,
 }
@@ -81,9 +84,10 @@ impl Assigned {
         }
     }
 
-    /// Returns whether to tell the application now that this partition does not exist. That happens
-    /// once per `stall_timeout`, and not before the first one has passed, because a new topic takes
-    /// a moment to reach every broker.
+    /// Returns whether to report to the application now that this partition does not exist. The
+    /// first report comes only after the partition has been missing for `stall_timeout`, because a
+    /// new topic takes a moment to reach every broker. The report is then repeated once per
+    /// `stall_timeout`.
     pub(super) fn stays_missing(
         &mut self,
         why: &ClientError,

@@ -63,7 +63,7 @@ impl PollBatch {
 pub(super) struct Fetched {
     /// The remaining data, from the start of the current batch.
     bytes: Bytes,
-    /// The rest of the current batch, if it is open.
+    /// The reader for the remaining records of the current batch, if that batch is partly consumed.
     reader: Option<Peekable<RecordsReader>>,
     aborted: Aborted,
     check_crcs: bool,
@@ -113,7 +113,8 @@ impl Fetched {
         self.reader.is_some()
     }
 
-    /// Frees memory for a paused partition by keeping only its own bytes, still compressed.
+    /// Reduces the memory held for a paused partition. Drops the decompressed batch, and copies the
+    /// partition's bytes out of the shared response buffer so that the buffer can be freed.
     pub(super) fn shrink(&mut self) {
         self.reader = None;
         if std::mem::take(&mut self.is_shared) {
@@ -214,7 +215,8 @@ impl Fetched {
 
 /// Tracks which producers are inside an aborted transaction at the current batch.
 struct Aborted {
-    /// Aborted transactions not reached yet, by descending first offset.
+    /// The aborted transactions whose first offset the consumer has not reached yet, sorted by
+    /// descending first offset.
     ahead: Vec<AbortedTransaction>,
     producers: BTreeSet<i64>,
 }

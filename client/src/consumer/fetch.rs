@@ -110,7 +110,9 @@ impl Consumer {
         let mut lost = response.is_none();
         self.last_turn += 1;
         for (partition, generation) in requested {
-            // Match by the current topic id, because the epochs of a deleted topic no longer apply.
+            // Look the partition up in the response by the topic id from the current metadata. Data
+            // returned under the id of a deleted topic must be ignored, because that topic's leader
+            // epochs no longer apply.
             let id = view.topic_id(&partition.topic);
             let Some(assigned) = self.awaited(&partition, generation) else {
                 continue;

@@ -1,7 +1,8 @@
 //! Schedules the consumer's requests and dispatches their responses.
 //!
-//! Invariant: at most one fetch per broker is in flight. A response applies to a partition only if
-//! the partition's generation has not changed since the request.
+//! Invariant: at most one fetch per broker is in flight. Each partition has a generation counter,
+//! which changes when its in-flight requests become obsolete, for example after a seek. A response
+//! is applied to a partition only if that counter has not changed since the request was sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ use crate::cluster::Link;
 use crate::config::{IsolationLevel, OffsetReset};
 use crate::error::{ClientError, ConsumeError};
 
-/// The partitions of an in-flight request, each with its generation at send time.
+/// The partitions in an in-flight request. Each comes with the value that its `generation` counter
+/// had when the request was sent, so that an obsolete response can be ignored.
 pub(super) type RequestedPartitions = Vec<(TopicPartition, u64)>;
 
 pub(super) enum Event {
@@ -44,9 +46,9 @@ impl Consumer {
         let mut fetch: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         let mut find: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
         let stall_timeout = self.config.own.fetch_max_wait + STALL_TIMEOUT;
-        // Send no fetch to a broker whose last response is still partly buffered. That fetch would
-        // cover only its idle partitions, so it would wait at the broker for data and delay the
-        // next fetch of the busy ones.
+        // Do not fetch from a broker while records from its last response are still buffered. Such
+        // a fetch would include only the partitions that had no data, so it would wait at the
+        // broker and delay the next fetch for the partitions that do have data.
         let unread: BTreeSet<i32> = self
             .assigned
             .iter()
@@ -66,7 +68,8 @@ impl Consumer {
                 if source.is_none_or(|source| source == broker) {
                     continue;
                 }
-                // The source broker has changed, so ignore any late response from the old one.
+                // The partition is now fetched from a different broker, so ignore any late response
+                // from the previous one.
                 self.generation += 1;
                 assigned.generation = self.generation;
                 assigned.in_flight = None;
@@ -79,9 +82,9 @@ impl Consumer {
                 continue;
             }
             if assigned.is_replaced(view.topic_id(&partition.topic)) {
-                // The metadata shows another topic id than the one assigned, so do not fetch yet. A
-                // group member keeps the id that its coordinator assigned. It refreshes the
-                // metadata, which may have come from a lagging broker.
+                // The topic id in the metadata differs from the one in the assignment, so do not
+                // fetch yet. A group member trusts the id that its coordinator assigned. It
+                // refreshes the metadata, which may have come from a broker that is lagging.
                 wants_metadata |= self.keeps_topic_ids;
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);
@@ -133,7 +136,8 @@ impl Consumer {
             self.find(leader, &view, partitions);
         }
         for (leader, mut partitions) in fetch {
-            // Responses are size-limited, so a fixed order could starve the last partitions.
+            // Shuffle the partitions. A fetch response has a size limit and is filled in request
+            // order, so with a fixed order the last partitions might never get data.
             self.cluster.shuffle(&mut partitions);
             self.fetch(leader, &view, &partitions);
         }

@@ -37,8 +37,9 @@ impl Consumer {
         former.unwrap_or_else(|| self.topic_id(partition))
     }
 
-    /// Stops the consumer from switching to a recreated topic by itself. In a group that assigns by
-    /// topic id, the new partition of the same name may belong to another member.
+    /// Stops the consumer from automatically switching to the new topic when a topic is deleted and
+    /// recreated. In a group whose coordinator assigns partitions by topic id, the new topic's
+    /// partition with the same number may belong to another member.
     pub(crate) fn keep_topic_ids(&mut self) {
         self.keeps_topic_ids = true;
     }
@@ -58,8 +59,9 @@ impl Consumer {
         self.resets.insert(partition, reset);
     }
 
-    /// Applies new metadata to the assignment. This runs before records are taken, so that a poll
-    /// never returns records of a deleted topic together with the report of its recreation.
+    /// Checks new metadata for assigned topics that were recreated or gained partitions. This runs
+    /// before a poll collects its records, so that a poll never returns records of a deleted topic
+    /// while also reporting that the topic was recreated.
     pub(super) fn check_topics(&mut self) {
         let view = self.cluster.view();
         if self.checked_view == Some(view.version) {

@@ -1,4 +1,5 @@
-//! Delivery semantics combined with a deduplication store.
+//! Combines delivery semantics, such as at-least-once, with a store of processed event ids, so that
+//! a redelivered event has no second effect.
 
 use super::{BoxError, DedupError, DedupStore, Done, EventId, Source};
 use crate::config::{ConfigError, ConsumerConfig, ProducerConfig};
@@ -70,9 +71,11 @@ impl<S: DedupStore> Deduplicated<S> {
         self.semantics.apply(producer, consumer)
     }
 
-    /// Runs the effect, unless the store has seen the record's [`EventId`].
+    /// Runs the application's `effect` for a record, unless the store has already recorded the
+    /// record's [`EventId`] as processed.
     ///
     /// # Errors
+    ///
     /// If the record has no valid id, and as [`DedupStore::once`].
     pub async fn once<E: Into<BoxError>>(
         &self,

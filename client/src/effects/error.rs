@@ -1,7 +1,8 @@
 //! Errors of deduplication stores.
 //!
-//! Invariant: after any error, the effect and its event id are either both stored or both absent.
-//! Repeating the call reveals which.
+//! Invariant: after any error, the application's writes for an event (its effect) and the event's
+//! id are either both stored or both absent. Repeating the call is therefore safe, and its result
+//! tells which was the case.
 
 use thiserror::Error;
 
@@ -41,8 +42,9 @@ pub enum DedupError {
     /// The operation timed out or conflicted with other transactions.
     #[error("the store is busy: {0}")]
     Busy(#[source] BoxError),
-    /// The record is behind its partition's stored position but its event id is unknown, so its
-    /// effect may already have been applied.
+    /// The record's offset is below the position stored for its partition, but the store does not
+    /// know its event id. The id may have expired, so the record may or may not have been processed
+    /// already.
     #[error(
         "{partition} is done up to {position}, but the event id of record {offset} is not known: \
          the ids expired before the records were redelivered, or records are not processed in order \
@@ -84,8 +86,8 @@ pub enum DedupError {
 }
 
 impl DedupError {
-    /// Classifies an error returned by an effect. Store failures inside the effect keep their own
-    /// variants.
+    /// Converts an error that the application's effect closure returned. If it is a failure of the
+    /// store itself, it keeps its specific variant instead of being blamed on the effect.
     pub(super) fn of_effect(error: BoxError) -> Self {
         let error = match error.downcast::<Self>() {
             Ok(known) => return *known,
@@ -94,8 +96,9 @@ impl DedupError {
         #[cfg(any(feature = "postgres", feature = "sqlite"))]
         let error = match error.downcast::<sqlx::Error>() {
             Ok(error) => match Self::from(*error) {
-                // An unclassified SQL error comes from the effect's own statement, so do not report
-                // it as a store failure.
+                // A SQL error that is not recognized as a full disk, a lost connection or a
+                // conflict comes from the application's own statement, so do not report it as a
+                // failure of the store.
                 Self::Store(error) => error,
                 known => return known,
             },

@@ -10,7 +10,8 @@ use crate::consumer::TopicPartition;
 /// The next offset of each partition.
 pub(super) type Positions = BTreeMap<TopicPartition, i64>;
 
-/// Returns the partitions of the `Source::InOrder` events.
+/// Returns the partitions of those events for which the store tracks the offset, that is, whose
+/// source is `Source::InOrder`.
 pub(super) fn partitions(events: &[(EventId, Source)]) -> BTreeSet<&TopicPartition> {
     let sources = events.iter().map(|(_, source)| source);
     sources
@@ -85,7 +86,7 @@ mod tests {
             ("", Some(5), &[("a", 5), ("b", 9)], Ok(("ab", Some(10)))),
             ("a", Some(6), &[("a", 5), ("b", 6)], Ok(("b", Some(7)))),
             ("a", Some(6), &[("a", 5)], Ok(("", None))),
-            // A resent event still advances the position.
+            // A duplicate event at a new offset is skipped, but still advances the stored position.
             ("a", Some(6), &[("a", 6)], Ok(("", Some(7)))),
             ("", None, &[("a", 5), ("a", 6)], Ok(("a", Some(7)))),
             // An unknown event id below the stored position is an error. Either the id has expired,

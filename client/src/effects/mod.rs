@@ -1,6 +1,7 @@
-//! Deduplication stores, which apply an event's side effect once however often it is delivered.
+//! Deduplication stores, which make an event take effect once however often it is delivered. The
+//! effect is whatever the application writes to the store's database when it processes the event.
 //!
-//! Invariant: an effect, its event id and the event's offset are written atomically in one
+//! Invariant: the effect, the event's id and the event's offset are written atomically in one
 //! transaction.
 
 mod deduplicated;
@@ -58,7 +59,8 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 pub enum Done {
     /// This call applied the effect.
     Now,
-    /// An earlier call applied the effect, so it was skipped.
+    /// The event had already been processed by an earlier call, so its effect was not applied
+    /// again.
     Before,
 }
 
@@ -79,7 +81,8 @@ pub enum Done {
 /// period in which events can be redelivered. If the topic may be reread from the beginning, that
 /// is its `retention.ms`.
 pub trait DedupStore: Send + Sync {
-    /// The transaction that an effect writes to. Dropping it rolls it back.
+    /// The database transaction in which the application makes its changes for an event. Dropping
+    /// it rolls it back.
     type Transaction: Send;
 
     /// Begins a transaction that records these events, and returns which of them were seen before.
@@ -117,7 +120,8 @@ pub trait DedupStore: Send + Sync {
         async { Ok(None) }
     }
 
-    /// Saves the id of the topic that the positions under this name belong to.
+    /// Saves the topic id for a topic name, so that it can later be detected if the stored
+    /// positions belong to a deleted topic of that name.
     fn save_topic_id(
         &self,
         _topic: &str,

@@ -38,9 +38,9 @@ sql_store! {
         // waits for it and then sees the duplicate. At a stricter isolation level it would fail
         // instead.
         begin: "BEGIN ISOLATION LEVEL READ COMMITTED",
-        // Concurrent `CREATE TABLE` statements conflict, so take a lock first. Check `to_regclass`
-        // too, because `IF NOT EXISTS` needs the privilege to create tables even if the table
-        // exists.
+        // Concurrent `CREATE TABLE` statements conflict, so take a lock first. Use `to_regclass` to
+        // skip the statement if the table exists, because even `CREATE TABLE IF NOT EXISTS` needs
+        // the privilege to create tables.
         format: "
             SELECT pg_advisory_xact_lock(hashtext('kuorum_store'));
             DO $$ BEGIN

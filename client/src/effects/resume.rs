@@ -27,8 +27,9 @@ pub(super) async fn resume(
 
     let saved = store.topic_id(topic).await?;
     if !id.is_zero() && saved != Some(id) {
-        // If a different topic id was saved, the topic was recreated and the positions are
-        // outdated. If none was saved, as in older releases, assume that they are valid.
+        // If a different topic id was saved, the topic was recreated and the stored positions are
+        // outdated. If no id was saved, as with stores written by older releases, assume that the
+        // positions are valid.
         let outdated = saved.map(|_| std::mem::take(&mut positions));
         for (partition, offset) in outdated.unwrap_or_default() {
             if consumer.reset_policy() == OffsetReset::None {

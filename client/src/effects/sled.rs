@@ -102,9 +102,10 @@ impl SledStore {
         Self { clock, ..self }
     }
 
-    /// Returns the value that effects have committed under a key.
+    /// Returns the value that the application has committed under a key while processing events.
     ///
     /// # Errors
+    ///
     /// If the database cannot be read.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, DedupError> {
         Ok(self.db.get(data(key.as_ref()))?.map(|value| value.to_vec()))
@@ -156,8 +157,8 @@ impl SledStore {
     fn write(&self, transaction: SledTransaction) -> Result<(), DedupError> {
         let SledTransaction { changes, turn, .. } = transaction;
         self.db.apply(changes)?;
-        // Release the lock before syncing. This is safe because the next transaction cannot become
-        // durable before this one.
+        // Let the next transaction start before this one is synced. That is safe, because the next
+        // transaction cannot become durable before this one does.
         drop(turn);
         Ok(self.db.sync()?)
     }

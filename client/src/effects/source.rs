@@ -14,9 +14,9 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Source {
-    /// The store saves the offset in the effect's transaction, and
-    /// [`positions`](super::DedupStore::positions) returns where to start after a restart. Records
-    /// of a partition must be processed sequentially.
+    /// The store saves the record's offset in the same transaction as the application's changes,
+    /// and [`positions`](super::DedupStore::positions) returns where to start after a restart.
+    /// Records of a partition must be processed sequentially.
     InOrder {
         /// The partition.
         partition: TopicPartition,

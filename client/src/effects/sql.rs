@@ -11,15 +11,15 @@ pub(super) const FORMAT: i64 = 1;
 /// Returns the distinct event ids, sorted.
 pub(super) fn ids(events: &[(EventId, Source)]) -> Vec<String> {
     let mut ids: Vec<String> = events.iter().map(|(id, _)| id.to_string()).collect();
-    // A consistent lock order prevents deadlocks between transactions.
+    // Sort the ids, so that all transactions lock their rows in the same order and cannot deadlock.
     ids.sort_unstable();
     ids.dedup();
     ids
 }
 
 /// Returns the special `group_id` under which a group's topic ids are saved in the table
-/// `kuorum_positions`, as two rows per id. They have no table of their own, because an
-/// application's database role typically may not create one.
+/// `kuorum_positions`. Each 128-bit id takes two rows. Topic ids have no table of their own,
+/// because an application's database role typically lacks the privilege to create tables.
 pub(super) fn topic_ids_of(group: &str) -> String {
     format!("{group}\u{1f}topic-ids")
 }
@@ -136,8 +136,8 @@ macro_rules! sql_store {
         ///     sqlx::query(sql).execute(&mut **transaction).await.map(drop)
         /// }
         /// ```
-        // This newtype has no lifetime parameter, because one would keep the compiler from
-        // proving that a handler is `Send`.
+        // This wrapper type has no lifetime parameter, because that would keep the compiler from
+        // proving that the future of an application's handler is `Send`.
         #[derive(Debug)]
         pub struct $transaction(sqlx::Transaction<'static, $database>);
 
@@ -194,9 +194,9 @@ macro_rules! sql_store {
             }
 
             async fn commit(&self, mut transaction: Self::Transaction) -> Result<(), DedupError> {
-                // After a failed statement, PostgreSQL turns COMMIT into a rollback without an
-                // error. Probe first, or an effect that ignored the failure would appear to be
-                // committed.
+                // After a failed statement, PostgreSQL turns COMMIT into a rollback without
+                // reporting an error. Run a trivial query first, which fails in that state.
+                // Otherwise an effect that ignored a failed statement would appear to be committed.
                 sqlx::query("SELECT 1").execute(&mut *transaction).await?;
                 Ok(transaction.0.commit().await?)
             }

@@ -94,7 +94,8 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
             }
         }
     }
-    // Assign the partitions with the fewest eligible members first.
+    // Assign first the partitions whose topic has the fewest subscribers, because they leave the
+    // least choice.
     free.sort_by_key(|(who, _)| who.len());
     for (who, at) in free {
         if let Some(least) = shares.least(who) {
@@ -102,7 +103,8 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
         }
     }
     shares.even_out(&subscribers);
-    // Withhold partitions that another member still owns. The next rebalance assigns them.
+    // Leave out partitions that are moving to this member but that another member still owns. That
+    // member revokes them first, and the next rebalance then assigns them.
     for (member, share) in shares.of.iter_mut().enumerate() {
         share.retain(|at| match holders.get(at) {
             None => true,

@@ -37,8 +37,8 @@ pub(super) struct Shared {
     pub(super) news: Notify,
     /// The cached broker id of the coordinator.
     pub(super) coordinator: Mutex<Option<i32>>,
-    /// The latest failure of authentication or authorization, until it is reported or a request to
-    /// the coordinator succeeds.
+    /// The latest authentication or authorization error. It is cleared when it is reported to the
+    /// application or a request to the coordinator succeeds.
     pub(super) denial: Mutex<Option<ClientError>>,
     /// Timeout for requests that do not wait for other members.
     pub(super) max_wait: Duration,
@@ -140,8 +140,10 @@ impl Shared {
         self.learn(self.send(request).await, code)
     }
 
-    /// Fetches committed offsets and tags each with its topic id. The ids are fetched first, so
-    /// that a topic recreated in between causes repeated records rather than skipped ones.
+    /// Fetches the group's committed offsets, and attaches the topic id to each. The ids are
+    /// fetched before the offsets. If a topic is recreated between the two requests, the offsets
+    /// then carry the old id and are not used for the new topic, so records may be repeated but are
+    /// never skipped.
     async fn fetch_offsets(
         &self,
         request: &OffsetFetchRequest,
@@ -267,7 +269,8 @@ impl Shared {
         response.map_err(|error| self.note(error))
     }
 
-    /// Describes a failure for the state machine, which retries. A denial is also kept for the
+    /// Returns a description of `error` for the state machine, which retries the request. An
+    /// authentication or authorization error is also saved, so that it can be reported to the
     /// application.
     fn note(&self, error: ClientError) -> String {
         let description = error.to_string();
@@ -277,7 +280,7 @@ impl Shared {
         description
     }
 
-    /// Returns a denial that has not been reported yet.
+    /// Takes the saved authentication or authorization error, if any, and returns it as `Err`.
     pub(super) fn take_denial(&self) -> Result<(), ClientError> {
         self.denial.lock().take().map_or(Ok(()), Err)
     }

@@ -89,14 +89,15 @@ struct Heartbeat {
     confirmed_at: Monotonic,
 }
 
-/// The state that the group leader monitors to decide when to rebalance.
+/// What the group leader keeps checking after an assignment, such as the partition counts of the
+/// subscribed topics, to decide when to trigger a rebalance.
 #[derive(Debug)]
 struct Watched {
     counts: Counts,
     next_check: Monotonic,
     /// Whether the last cooperative assignment withheld partitions, which a second rebalance must
-    /// hand out. Their old owner normally triggers it after revoking them. If that owner is a
-    /// static member that restarts first, it never does, so the group leader must.
+    /// assign. Normally their old owner triggers that rebalance after revoking them. A static
+    /// member that restarts before then never triggers it, so the group leader has to.
     is_partial: bool,
     /// Whether this member rejoined as a static group leader and was told to skip the assignment.
     /// It must then still check that the existing assignment covers all partitions.
@@ -117,7 +118,8 @@ pub(super) struct Classic {
     strategy: AssignmentStrategy,
     phase: Phase,
     turn: u64,
-    /// Whether this phase's request is in flight.
+    /// Whether the request that belongs to the current `Phase`, such as JoinGroup or SyncGroup, is
+    /// in flight.
     requested: bool,
     retry_at: Monotonic,
     backoff: Backoff,
@@ -129,11 +131,12 @@ pub(super) struct Classic {
     watched: Option<Watched>,
     retry_commit_at: Monotonic,
     commit_backoff: Backoff,
-    /// Joining and leaving wait for pending commits until this time.
+    /// Before joining or leaving the group, the member waits for its pending offset commits, but
+    /// only until this time.
     commit_until: Monotonic,
-    /// Set if the consumer was closed during a rebalance. Holds the deadline for the final commit
-    /// and the deadline for leaving. The member stays in the group meanwhile, because the
-    /// coordinator may accept the commit only with the next generation.
+    /// Set if the consumer was closed during a rebalance. Holds the deadline for the final offset
+    /// commit and the deadline for leaving. The member stays in the group meanwhile, because the
+    /// coordinator may reject the commit until the rebalance has given the member a new generation.
     closing: Option<(Monotonic, Monotonic)>,
     /// A LeaveGroup request to send once, without waiting for the response.
     pending_leave: Option<LeaveGroupRequest>,
@@ -183,8 +186,9 @@ impl Classic {
 
     /// Starts joining the group, after any pending commits.
     fn join(&mut self, now: Monotonic) {
-        // The join waits for pending commits, and the other members wait for the join. Limit that
-        // wait to half a session timeout, in case a commit keeps failing.
+        // This member sends JoinGroup only after its pending offset commits have finished, and the
+        // rest of the group has to wait for that JoinGroup. So limit the wait for the commits to
+        // half a session timeout, in case one keeps failing.
         self.commit_until = now + self.settings.session_timeout / 2;
         self.enter(Phase::Joining);
     }

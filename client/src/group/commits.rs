@@ -40,9 +40,11 @@ pub(super) struct Commits {
     last: Number,
     /// The number of the latest commit call whose offsets were included in a request.
     sent: Number,
-    /// Commit calls up to this number have completed.
+    /// Commit calls are numbered in order. All those up to this number have completed, successfully
+    /// or not.
     settled: Number,
-    /// The result of the most recently completed calls. `ErrorCode::None` means success.
+    /// The result of the commit calls that completed most recently. `ErrorCode::None` means
+    /// success.
     outcome: ErrorCode,
 }
 
@@ -87,13 +89,14 @@ impl Commits {
         pending.any(|positions| positions.contains_key(partition))
     }
 
-    /// Returns the number of the latest commit call that was sent. It also serves to identify the
-    /// last request.
+    /// Returns the number of the latest commit call whose offsets were sent. This number also
+    /// identifies the latest OffsetCommit request.
     pub(super) fn sent(&self) -> Number {
         self.sent
     }
 
-    /// Returns whether the request identified by `sent` is still in flight.
+    /// Returns whether the OffsetCommit request that covers the commit calls up to number `sent` is
+    /// still in flight.
     pub(super) fn awaits(&self, sent: Number) -> bool {
         self.in_flight.is_some() && self.sent == sent
     }

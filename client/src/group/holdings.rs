@@ -1,7 +1,9 @@
-//! A member's partitions, their commits, and the changes not yet reported to the application.
+//! Tracks a group member's partitions, their offset commits, and the assignment changes that have
+//! not been reported to the application yet.
 //!
-//! Invariant: a partition is held from the poll that announces it until the poll after its
-//! revocation.
+//! Invariant: a partition counts as held from the poll that tells the application that it was
+//! assigned. It stays held during the poll that reports its revocation, and is released by the next
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,8 @@ use crate::consumer::TopicPartition;
 /// Partitions, each with the group's committed position if there is one.
 pub(super) type Starts = BTreeMap<TopicPartition, Option<Position>>;
 
-/// An assignment change to report to the application. Changes are reported in variant order.
+/// An assignment change to report to the application. If several are pending, they are reported in
+/// the order in which the variants are declared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum AssignmentEvent {
     /// Other members may already own these partitions.

@@ -1,8 +1,9 @@
 //! The member state machine for the consumer protocol (KIP-848). The coordinator computes the
 //! assignment, and the member reconciles with it through heartbeats. Does no I/O.
 //!
-//! Invariant: heartbeats claim a partition from the response that assigns it until it is released
-//! and its offset is committed, because the coordinator may reassign any partition that they omit.
+//! Invariant: once a partition is assigned, every heartbeat lists it as owned until the application
+//! has released it and its offset is committed. The coordinator may reassign any partition that a
+//! heartbeat omits.
 //!
 //! Every heartbeat carries the member's full state. The coordinator then repeats the assignment, so
 //! a lost response needs no special handling.
@@ -20,7 +21,7 @@ use super::holdings::Holdings;
 use super::membership::{GroupResponse, Membership, Settings, Step, Ticket, TopicNames};
 use crate::consumer::TopicPartition;
 
-/// Special member epochs for joining and leaving.
+/// The special member epochs with which a heartbeat joins or leaves the group.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 const LEAVE_STATIC: i32 = -2;
@@ -50,7 +51,8 @@ enum Phase {
     Refused(ErrorCode),
 }
 
-/// The kind of the in-flight heartbeat. Only one is in flight, so a leave cannot overtake a join.
+/// The kind of heartbeat request that is in flight. Only one is sent at a time, so that a heartbeat
+/// that leaves the group cannot overtake one that joins it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Beat {
     Stay,
@@ -119,15 +121,17 @@ pub(super) struct Incremental {
     /// The send time of the last successful heartbeat.
     confirmed_at: Monotonic,
     /// The send time of the last successful heartbeat after which the member had nothing to revoke.
-    /// The coordinator's rebalance timeout for a later revocation cannot have started before this
-    /// time.
+    /// The coordinator gives a member a limited time (the rebalance timeout) to revoke partitions.
+    /// For any later revocation, that time cannot have started before this moment.
     reconciled: Monotonic,
     lookup: Option<Lookup>,
-    /// Increases with every lookup, so that the response to an abandoned one is ignored.
+    /// A counter that increases with every request for topic names or committed offsets, so that
+    /// the response to an abandoned request can be recognized and ignored.
     turn: u64,
     lookup_retry: Retry,
     commit_retry: Retry,
-    /// Revoking and leaving wait for pending commits until this time.
+    /// Before giving up revoked partitions or leaving the group, the member waits for its pending
+    /// offset commits, but only until this time.
     commit_until: Monotonic,
     trouble: Option<String>,
 }
@@ -187,8 +191,9 @@ impl Incremental {
         self.next_beat = Monotonic::default();
     }
 
-    /// Revokes partitions that are no longer assigned or subscribed, and stops claiming those that
-    /// are released and committed.
+    /// Starts revoking the partitions that are no longer assigned or subscribed. Once the
+    /// application has released a partition and its offset is committed, stops listing it as owned
+    /// in heartbeats.
     fn reconcile(&mut self, now: Monotonic) {
         let stays = |at: &TopicPartition| {
             let is_assigned = |id: &TopicId| self.assigned.contains(&(*id, at.partition));

@@ -83,7 +83,8 @@ pub(super) enum GroupResponse {
     Names(Result<TopicNames, String>),
 }
 
-/// Context that accompanies a request and is passed back with its response.
+/// Data that is kept with a request and passed back to the state machine with the response, so that
+/// it can tell which request was answered and whether the response is stale.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
     /// The value, at send time, of a counter that the state machine increases whenever it abandons
@@ -93,11 +94,12 @@ pub(super) struct Ticket {
     pub(super) commit: Number,
 }
 
-/// The requests to send now, and when to step again.
+/// The result of advancing the membership state machine: the requests to send now, and when to
+/// advance it again.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) due_requests: Vec<(Ticket, GroupRequest)>,
-    /// When to step again if no event occurs earlier.
+    /// When to call `step` again, unless a response or another event comes first.
     pub(super) wake_at: Monotonic,
     /// Whether the member has left for good, so that the task can exit.
     pub(super) is_over: bool,
@@ -151,10 +153,10 @@ pub(super) trait Membership: Debug + Send {
         None
     }
 
-    /// Returns the generation to send with a transaction's offsets, or `None` if the member has
-    /// lost partitions and the application has not been told yet. The member may have rejoined in
-    /// the meantime. With its new generation, the coordinator would accept offsets for partitions
-    /// that now belong to others.
+    /// Returns the generation to send when committing offsets in a transaction. Returns `None` if
+    /// the member has lost its partitions and the application has not been told yet. The member may
+    /// have rejoined in the meantime, and with its new generation the coordinator would accept the
+    /// application's offsets for partitions that now belong to other members.
     fn generation_for_offsets(&self) -> Option<i32> {
         self.generation()
             .filter(|_| !self.holdings().has_unreported_loss())

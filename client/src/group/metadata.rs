@@ -37,8 +37,9 @@ enum MemberState {
 }
 
 impl GroupMetadata {
-    /// Creates metadata for an application that assigns partitions manually instead of joining the
-    /// group. The group does not fence two such applications from each other.
+    /// Creates group metadata for an application that assigns partitions manually instead of
+    /// joining the group. The coordinator then cannot stop two such applications from committing
+    /// offsets for the same partition.
     pub fn new(group_id: impl Into<String>) -> Self {
         Self {
             group: group_id.into(),

@@ -47,8 +47,8 @@ pub(super) fn request(group: &str, requested: &BTreeSet<TopicPartition>) -> Offs
             topics: Some(several.collect()),
             ..OffsetFetchRequestGroup::default()
         }],
-        // Wait for pending transactional commits, or the member could start before the offsets that
-        // a transaction is committing.
+        // Ask the coordinator for stable offsets. Otherwise the member could start at an old offset
+        // while a transaction is committing a newer one.
         require_stable: true,
     }
 }
@@ -60,7 +60,8 @@ pub(super) fn starts(
 ) -> Result<Starts, ErrorCode> {
     let (code, found) = committed_in(response);
     let codes = found.values().map(|(_, code)| *code).chain([code]);
-    // A topic that was just deleted must not block the other topics.
+    // Ignore `UNKNOWN_TOPIC_OR_PARTITION`, so that a topic that was just deleted does not fail the
+    // lookup for the other topics.
     let codes = codes.filter(|code| *code != ErrorCode::UnknownTopicOrPartition);
     let starts = requested.iter().map(|at| {
         let found = found.get(&(&*at.topic, at.partition));

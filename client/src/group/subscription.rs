@@ -88,8 +88,8 @@ pub(super) fn encode_assignment(partitions: &BTreeSet<TopicPartition>) -> Result
     Ok(out.finish())
 }
 
-/// Decodes this member's assignment. Empty bytes mean no partitions, because the leader did not
-/// know this member.
+/// Decodes this member's assignment. Empty bytes, which a member receives if the group leader did
+/// not know about it, decode to no partitions.
 pub(super) fn decode_assignment(bytes: &Bytes) -> Result<BTreeSet<TopicPartition>, WireError> {
     if bytes.is_empty() {
         return Ok(BTreeSet::new());

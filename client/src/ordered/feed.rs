@@ -1,8 +1,8 @@
-//! The feed: the loop that polls the group consumer, passes the records to the workers, and commits
-//! processed offsets.
+//! The loop that polls the group consumer, passes the records to the workers, and commits the
+//! processed offsets. It is called the feed.
 //!
-//! Invariant: the consumer is polled regardless of the workers' progress. The feed waits for them
-//! only while releasing partitions, and only for a bounded time.
+//! Invariant: the loop keeps polling the consumer however slow the workers are. It waits for them
+//! only when it has to give up partitions, and only for a bounded time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,13 +30,16 @@ const LOOK: Duration = Duration::from_secs(1);
 /// consumer.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often to check which dead letters have been replayed.
+/// How often to check how far the consumer group that reprocesses the dead-letter topic has
+/// progressed.
 const REPLAY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The result of a lookup that ran concurrently with polling.
 enum LookupResult {
-    /// A partition's failed records and dead-lettered keys, as saved by earlier owners. The `u64`
-    /// identifies the assignment that requested them, so that a stale result can be ignored.
+    /// The state that earlier owners of a partition saved: its failed records, and the keys whose
+    /// records go to the dead-letter topic. The `u64` is the number of the partition assignment for
+    /// which the state was loaded, so that the result can be ignored if the partition has been
+    /// reassigned since.
     SavedState(TopicPartition, u64, SavedState, FailedRecords),
     /// For each source partition, how far its dead letters have been replayed: the offset that the
     /// replaying consumer group has committed in the dead-letter topic.
@@ -53,8 +56,9 @@ pub(super) struct Feed {
     commit: Option<(u64, BTreeMap<TopicPartition, i64>)>,
     next_commit: Instant,
     lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,
-    /// Newly assigned partitions that are not processed yet, because their saved failure state is
-    /// still loading. The value identifies the assignment.
+    /// Newly assigned partitions that are not processed yet, because their saved failed records and
+    /// dead-lettered keys are still loading. The value is a number that distinguishes this
+    /// assignment of the partition from earlier ones.
     opening: BTreeMap<TopicPartition, u64>,
     opened: u64,
     /// Failed records loaded from the retry store. Each is kept until the consumer reaches its
@@ -63,7 +67,8 @@ pub(super) struct Feed {
     /// The offset, per partition, of a record whose handler has exceeded its timeout. Kept so that
     /// the warning is logged only once.
     hanging: BTreeMap<TopicPartition, i64>,
-    /// When to check the replay progress next, or `None` while a check is in flight.
+    /// When to next check how far the dead-letter topic has been reprocessed, or `None` while a
+    /// check is in flight.
     next_replay_check: Option<Instant>,
 }
 
@@ -97,7 +102,8 @@ impl Feed {
         let all = self.consumer.assignment().cloned().collect();
         let committed = self.give_back(all).await;
         let closed = self.consumer.close(SHUTDOWN_TIMEOUT).await;
-        // Discard any failure raised during shutdown. The next owner retries that record.
+        // Discard any error that a worker reported during shutdown. The partition's next owner
+        // retries the failed record.
         self.shared.take_ending();
         outcome?;
         committed?;
@@ -343,7 +349,8 @@ impl Feed {
         self.shared.wake_workers();
     }
 
-    /// Waits for these partitions to drain, commits their offsets, and drops their state.
+    /// Gives up revoked partitions: waits for their records in progress to finish, commits their
+    /// offsets, and drops their state.
     async fn give_back(&mut self, revoking: Vec<TopicPartition>) -> Result<(), ConsumeError> {
         let max_wait = self.shared.times.drain;
         let max_wait = max_wait.min(self.consumer.max_poll_interval() / 2);

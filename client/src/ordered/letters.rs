@@ -1,8 +1,10 @@
 //! The dead-letter topic for records that could not be processed.
 //!
-//! Invariant: a record counts as dead-lettered only once the broker has acknowledged it. A key is
-//! diverted while its later records must follow a failed one into that topic. The set of diverted
-//! keys is rebuilt from the topic, so it survives restarts and rebalances.
+//! Invariant: a record counts as dead-lettered only once the broker has acknowledged it.
+//!
+//! A key is called diverted while its later records are also sent to the dead-letter topic, to keep
+//! them in order behind a failed record. The set of diverted keys is rebuilt from that topic, so it
+//! survives restarts and rebalances.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -54,11 +56,13 @@ impl DeadLetters {
         }
     }
 
-    /// Diverts a failed key's later records to the dead-letter topic too, so that replaying them
-    /// preserves the key's order. `group` is the consumer group that replays the topic. Once it has
-    /// committed all dead letters of a key, that key is processed normally again.
+    /// After a record has been dead-lettered, sends later records with the same key to the
+    /// dead-letter topic too, so that replaying that topic preserves the key's order. `group` is
+    /// the consumer group that replays the topic. Once it has committed all dead letters of a key,
+    /// that key is processed normally again.
     ///
-    /// A key that receives records more often than `group` commits stays diverted.
+    /// If a key receives records more often than `group` commits, the replay never catches up, and
+    /// the key's records keep going to the dead-letter topic.
     #[must_use]
     pub fn in_order(self, group: impl Into<Arc<str>>) -> Self {
         Self {
@@ -157,8 +161,8 @@ impl DeadLetters {
         Ok(committed.filter(|(_, offset)| *offset >= 0).collect())
     }
 
-    /// Returns the keys of a source partition that have unreplayed dead letters, each with its last
-    /// one.
+    /// Returns the keys of a source partition that have dead letters not yet replayed, each with
+    /// its latest dead letter.
     pub(super) async fn outstanding(
         &self,
         source: &TopicPartition,

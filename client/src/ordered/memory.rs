@@ -20,9 +20,9 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 /// Records that failed in an earlier assignment, by offset.
 pub(super) type FailedRecords = BTreeMap<i64, ConsumerRecord>;
 
-/// Queues for processing the retry store's copies of failed records below `offset`, the consumer's
-/// position. The consumer has passed these offsets without receiving the records, which means that
-/// the log has deleted them.
+/// Queues for processing the stored copies of previously failed records whose offsets are below
+/// `offset`, the consumer's position. The consumer has passed those offsets without receiving the
+/// records, so the log has deleted them, and the copies in the retry store are all that is left.
 pub(super) fn recall(
     kept: &mut BTreeMap<TopicPartition, FailedRecords>,
     plan: &mut Plan<ConsumerRecord>,

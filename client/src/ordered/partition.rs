@@ -1,15 +1,16 @@
-//! The unfinished records of one partition: their per-key queues, and the frontier, which is the
-//! offset that may be committed.
+//! The unfinished records of one partition, in one queue per key. Also tracks the offset that may
+//! be committed, called the frontier: all records below it are finished.
 //!
-//! Invariant: each key has at most one record in progress, in log order. The frontier never passes
-//! a record that is neither processed nor dead-lettered.
+//! Invariant: the records of a key are processed one at a time, in log order. The frontier never
+//! passes a record that is neither processed nor dead-lettered.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Monotonic, Timestamp};
 
-/// The unit of ordering. A partition's records without a key count as one key.
+/// A record key. Records with the same key are processed in order. All of a partition's records
+/// without a key are treated as having the same key.
 pub(super) type Key = Option<Bytes>;
 
 /// The retry state of a failed record.
@@ -36,7 +37,8 @@ pub(super) struct Letter {
     pub(super) place: i64,
 }
 
-/// A partition's saved state from earlier assignments.
+/// The failure state that was saved for a partition before it was assigned to this processor, such
+/// as the keys whose records go to the dead-letter topic.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SavedState {
     pub(super) failures: BTreeMap<i64, Failure>,
@@ -78,7 +80,8 @@ pub(super) struct Partition<T> {
     /// The start time of each in-progress record, by offset.
     working: BTreeMap<i64, Monotonic>,
     failing: BTreeMap<i64, Failure>,
-    /// Saved failures of records that have not been fetched yet.
+    /// The saved retry state, by offset, of records that failed before this partition was assigned
+    /// and have not been fetched again yet.
     remembered: BTreeMap<i64, Failure>,
     /// All records before this offset have been received.
     next: Option<i64>,
@@ -208,9 +211,10 @@ impl<T> Partition<T> {
         self.make_runnable(offset);
     }
 
-    /// Prepares to give up the partition. Drops the queued records after the highest offset that
-    /// was started, leaving them to the next owner. Earlier records are still processed, so that
-    /// the commit can cover all finished work.
+    /// Prepares to give up the partition. Queued records above the highest offset whose processing
+    /// has started are dropped, and left to the next owner. Queued records below that offset are
+    /// still processed, because otherwise the committed offset could not advance past the records
+    /// that are already finished.
     pub(super) fn close(&mut self) {
         let end = self.begun.map_or(i64::MIN, |begun| begun + 1);
         let left = self.records.split_off(&end);

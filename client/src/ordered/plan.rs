@@ -14,9 +14,9 @@ use super::partition::{Failure, Key, Letter, Partition, SavedState};
 use crate::consumer::TopicPartition;
 use crate::partitioner::{murmur2, place};
 
-/// The maximum number of keys per partition whose records are diverted to the dead-letter topic. So
-/// many failures suggest an outage rather than bad records, so records of further keys keep being
-/// retried instead.
+/// The maximum number of keys per partition whose records are diverted to the dead-letter topic.
+/// That many failing keys suggest an outage rather than bad records, so once the limit is reached,
+/// failed records of other keys keep being retried instead.
 const MAX_DIVERTED_KEYS: usize = 10_000;
 
 /// What happens to a record that has run out of attempts.
@@ -25,7 +25,8 @@ pub(super) enum ExhaustedAction {
     /// The processor stops with an error that identifies the record.
     GiveUp,
     SetAside,
-    /// The record is dead-lettered, as are its key's later records until all have been replayed.
+    /// The record is dead-lettered. Later records with the same key are dead-lettered too, until
+    /// all dead letters of that key have been replayed.
     SetAsideWithKey,
 }
 
@@ -46,7 +47,8 @@ pub(super) struct Rules {
     pub(super) exhausted_action: ExhaustedAction,
 }
 
-/// Identifies a started job, and is passed back with its outcome.
+/// Identifies one attempt to process a record (a job). The worker passes it back together with the
+/// outcome.
 #[derive(Clone, Debug)]
 pub(super) struct Ticket {
     pub(super) at: TopicPartition,
@@ -83,7 +85,8 @@ pub(super) enum Verdict {
     TryAgain(Failure),
     /// The record failed and has run out of attempts.
     GiveUp(Failure),
-    /// The partition was removed or reassigned after the job started.
+    /// The record's partition was removed or reassigned while the record was being processed, so
+    /// the outcome is ignored.
     Gone,
 }
 
@@ -91,7 +94,8 @@ pub(super) enum Verdict {
 pub(super) struct Plan<T> {
     rules: Rules,
     partitions: BTreeMap<TopicPartition, Partition<T>>,
-    /// The partition of each worker's last job, for round-robin scheduling.
+    /// For each worker, the partition of the last record that it was given, so that partitions are
+    /// served in round-robin order.
     turns: Vec<Option<TopicPartition>>,
     generation: u64,
     frozen: bool,
@@ -123,8 +127,8 @@ impl<T: Clone> Plan<T> {
     }
 
     /// Returns the offset to fetch from after the consumer's position has moved back to `offset`.
-    /// That is the oldest unfinished record's offset, if it is lower: the log may have changed, so
-    /// unfinished records are fetched again.
+    /// This is the lower of `offset` and the offset of the oldest unfinished record. Unfinished
+    /// records are fetched again because the log may have changed.
     pub(super) fn back_to(&self, at: &TopicPartition, offset: i64) -> i64 {
         let frontier = self.partitions.get(at).and_then(Partition::frontier);
         frontier.map_or(offset, |frontier| frontier.min(offset))
@@ -156,7 +160,7 @@ impl<T: Clone> Plan<T> {
         }
     }
 
-    /// Returns whether the plan has no state for a partition.
+    /// Returns whether the scheduler has no state for a partition yet.
     pub(super) fn is_new(&self, at: &TopicPartition) -> bool {
         !self.partitions.contains_key(at)
     }
@@ -232,7 +236,8 @@ impl<T: Clone> Plan<T> {
             .min()
     }
 
-    /// Returns whether a job belongs to the partition's current assignment.
+    /// Returns whether the record identified by `ticket` was started during its partition's current
+    /// assignment, rather than an earlier one.
     pub(super) fn is_current(&self, ticket: &Ticket) -> bool {
         let partition = self.partitions.get(&ticket.at);
         partition.is_some_and(|partition| partition.generation == ticket.generation)
@@ -302,8 +307,8 @@ impl<T: Clone> Plan<T> {
         ])
     }
 
-    /// Records that the dead letters before offset `place` were replayed. Keys with no later dead
-    /// letters are processed normally again.
+    /// Notes that the dead-letter topic has been replayed up to offset `place` for this partition.
+    /// Keys that have no dead letters at or after that offset are processed normally again.
     pub(super) fn replayed(&mut self, at: &TopicPartition, place: i64) {
         if let Some(partition) = self.partitions.get_mut(at) {
             partition.aside.retain(|_, letter| letter.place >= place);

@@ -25,17 +25,17 @@ pub struct PartitionStatus {
     pub frontier: Option<i64>,
     /// The number of queued and in-progress records.
     pub waiting: usize,
-    /// The number of keys that are diverted because they have unreplayed [dead
-    /// letters](crate::DeadLetters::in_order).
+    /// The number of keys whose new records go straight to the dead-letter topic, because earlier
+    /// [dead letters](crate::DeadLetters::in_order) with that key have not been replayed yet.
     pub keys_aside: usize,
     /// The failing record with the lowest offset, if any.
     pub failing: Option<FailingRecord>,
     /// The offset and elapsed time of the longest-running record. Use this to detect a hung
     /// handler.
     pub longest: Option<(i64, Duration)>,
-    /// The latest position reset by `auto.offset.reset`: processed records were truncated, unread
-    /// ones were deleted, or the topic was recreated. With `none`, the processor stops with an
-    /// error instead.
+    /// The latest position reset made under `auto.offset.reset`. A reset happens when processed
+    /// records were truncated, unread records were deleted, or the topic was recreated. With
+    /// `auto.offset.reset=none`, the processor stops with an error instead.
     pub reset: Option<PositionReset>,
 }
 

@@ -32,7 +32,8 @@ pub(super) struct Shared {
     pub(super) times: Times,
     pub(super) clock: Clock,
     handler: Handler,
-    /// Wakes a worker when there may be a new job, or its current job may be cancelled.
+    /// One `Notify` per worker. It wakes the worker when a new job may be ready, or when its
+    /// current job may have been cancelled.
     wakes: Vec<Notify>,
     /// Wakes the loop that polls the consumer when a partition's state changes or the processor
     /// must stop.
@@ -81,7 +82,8 @@ impl Shared {
 
     async fn work(self: Arc<Self>, worker: usize) {
         loop {
-            // Handlers that never yield must not starve other tasks.
+            // Yield to the runtime periodically, so that handlers that never yield cannot starve
+            // other tasks.
             tokio::task::consume_budget().await;
             let now = self.clock.now().monotonic;
             let (job, due) = {
@@ -124,8 +126,9 @@ impl Shared {
                     Ok(place) => Outcome::SetAside(place),
                     Err(error) => {
                         tracing::warn!(%at, offset, error, "cannot write the dead letter yet");
-                        // The write will be retried. Keep the handler's error rather than this
-                        // write error, because the dead letter must report why the record failed.
+                        // Writing the record to the dead-letter topic failed, and will be retried.
+                        // Keep the handler's original error rather than this write error, because
+                        // the dead letter must report why processing the record failed.
                         let first = job.failure.as_ref().map(|failure| failure.error.clone());
                         Outcome::Failed(first.unwrap_or(error))
                     }

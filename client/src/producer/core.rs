@@ -44,8 +44,8 @@ const PRODUCER_STATE_EXPIRY: Duration = Duration::from_secs(600);
 /// soon.
 pub(super) const CONCURRENT_TRANSACTIONS_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The gap between the `batch_id` values of consecutive new batches. If a batch is split later, its
-/// parts take ids from the gap and so keep their place in the order.
+/// Consecutive new batches get `batch_id` values that are this far apart. If a batch is later
+/// split, its parts take the unused ids in between, and so keep their place in the order.
 const SPAN: u64 = 1 << 24;
 
 /// The producer settings that the core uses.
@@ -131,7 +131,8 @@ pub(crate) struct OutBatch {
     pub(crate) bytes: Bytes,
 }
 
-/// A request to one broker. It occupies an in-flight slot until [`Core::request_done`].
+/// A Produce request to send to one broker. It counts toward that broker's limit of in-flight
+/// requests until [`Core::request_done`] is called.
 #[derive(Clone, Debug)]
 pub(crate) struct OutRequest {
     pub(crate) id: u64,
@@ -152,7 +153,7 @@ pub(crate) struct Drained {
     pub(crate) needs_producer_id: bool,
     /// Partitions that must be added to the transaction before their batches can be sent.
     pub(crate) to_add: BTreeSet<Key>,
-    /// When to drain again if no event occurs earlier.
+    /// When to call `drain` again to look for batches to send, if no event occurs earlier.
     pub(crate) wake_at: Option<Monotonic>,
 }
 
@@ -210,7 +211,7 @@ struct Batch<T> {
     created: Monotonic,
     expires: Monotonic,
     sequence: Option<Sequence>,
-    /// How many batches of the partition got a sequence before this one.
+    /// How many batches of the same partition were given a sequence number before this batch.
     ordinal: u64,
     attempts: i32,
     /// Whether an earlier attempt may have written the batch.
@@ -254,8 +255,8 @@ impl<T> Batch<T> {
         }
     }
 
-    /// Fails the batch with a timeout. `in_flight_to` is the broker that it is in flight to, if
-    /// any.
+    /// Fails the batch with a timeout. If the batch is in flight, `in_flight_to` is the broker that
+    /// it was sent to.
     fn time_out(self, in_flight_to: Option<i32>, done: &mut Done<T>) {
         let last = match (in_flight_to, self.attempts) {
             (None, _) => self.last_error.clone(),
@@ -284,17 +285,19 @@ struct InFlight<T> {
 
 #[derive(Debug)]
 struct Queue<T> {
-    /// Unsent batches and retries, by ascending `batch_id`. Only the last may be open.
+    /// Batches waiting to be sent or resent, by ascending `batch_id`. Only the last batch may still
+    /// accept records.
     waiting: VecDeque<Batch<T>>,
     /// In-flight batches, by ascending `batch_id`.
     in_flight: VecDeque<InFlight<T>>,
     producer: Option<(ProducerId, ProducerEpoch)>,
     next_sequence: Sequence,
-    /// How many batches have been given a sequence.
+    /// How many of this partition's batches have been given a sequence number.
     numbered: u64,
     /// When the broker last acknowledged a batch of the current producer epoch.
     acknowledged: Option<Monotonic>,
-    /// Whether sequences must be reassigned once no batch is in flight or in doubt.
+    /// Whether the waiting batches need new sequence numbers. Renumbering is delayed while a batch
+    /// is in flight, or while an earlier send attempt may have written a waiting batch to the log.
     renumber: bool,
     /// Whether the partition has been added to the current transaction.
     added: bool,
@@ -330,7 +333,7 @@ impl<T> Queue<T> {
         self.waiting.insert(at, batch);
     }
 
-    /// Returns whether an unresolved batch before `batch_id` has a sequence.
+    /// Returns whether a waiting or in-flight batch older than `batch_id` has a sequence number.
     fn has_older(&self, batch_id: u64) -> bool {
         self.in_flight
             .iter()
@@ -341,7 +344,7 @@ impl<T> Queue<T> {
                 .any(|batch| batch.batch_id < batch_id && batch.sequence.is_some())
     }
 
-    /// Returns whether an unresolved batch after `batch_id` has a sequence.
+    /// Returns whether a waiting or in-flight batch newer than `batch_id` has a sequence number.
     fn has_younger(&self, batch_id: u64) -> bool {
         self.in_flight
             .iter()
@@ -396,9 +399,10 @@ impl<T> Queue<T> {
         if front.attempts > 0 || !self.is_known_to_broker(now) {
             return None;
         }
-        // A broker deduplicates only a producer's last five batches, and the oldest in-flight batch
-        // must still be among them if it is retried. So apply the in-flight limit to all batches
-        // that got a sequence since that one, including those already completed.
+        // A broker recognises a retry as a duplicate only if it matches one of the producer's last
+        // five batches, and the oldest in-flight batch may yet be retried. So count every batch
+        // that got a sequence number after the oldest in-flight batch towards the in-flight limit,
+        // even if it has already completed.
         let ordinal = front.sequence.map_or(self.numbered, |_| front.ordinal);
         (ordinal - oldest.batch.ordinal < settings.max_in_flight as u64).then_some(0)
     }
@@ -429,7 +433,8 @@ impl<T> Queue<T> {
         self.producer.is_some()
     }
 
-    /// Gives the batch its sequence, if it has none, and its final bytes.
+    /// Encodes the waiting batch at `index` for sending. An idempotent producer first gives the
+    /// batch a sequence number, if it has none.
     fn seal(&mut self, index: usize, idempotent: bool) -> Bytes {
         let batch = &mut self.waiting[index];
         let number = match (idempotent, batch.sequence, self.producer) {
@@ -468,7 +473,8 @@ impl<T> Queue<T> {
     }
 }
 
-/// All of a producer's unacknowledged batches. `T` is a per-record token, returned with the result.
+/// All of a producer's unacknowledged batches. `T` is a value that the caller attaches to each
+/// record (its token), and gets back together with that record's result.
 #[derive(Debug)]
 pub(crate) struct Core<T> {
     settings: Settings,
@@ -478,7 +484,8 @@ pub(crate) struct Core<T> {
     next_request: u64,
     /// The broker of each in-flight request, by request id.
     requests: HashMap<u64, i32>,
-    /// Rotates the queue that is drained first, for fairness.
+    /// A counter that rotates which partition's queue is checked first for batches to send, so that
+    /// no partition is starved.
     turn: usize,
     /// Whether partitions must be added to the transaction before their batches are sent.
     adds_first: bool,
@@ -684,7 +691,9 @@ impl<T> Core<T> {
                         continue;
                     }
                     if !queue.topic_id.is_zero() {
-                        // The topic was recreated, so none of these batches can be in its log.
+                        // The topic was recreated, so its new log cannot contain any of the waiting
+                        // batches, even those that were sent before. They can get new sequence
+                        // numbers without causing duplicates.
                         queue
                             .waiting
                             .iter_mut()
@@ -749,7 +758,8 @@ impl<T> Core<T> {
                 )
             });
             if *size > 0 && *size + bytes.len() > settings.max_request_size {
-                // The request is full. The batch stays queued with its sequence for the next pass.
+                // The request is full. The batch stays queued, keeps its sequence number, and goes
+                // into a later request.
                 continue;
             }
             *size += bytes.len();
@@ -1106,14 +1116,15 @@ fn split<T>(queue: &mut Queue<T>, batch: Batch<T>, settings: &Settings, done: &m
             last_error: "the batch was too large and has been split".to_owned(),
         }
     };
-    // Both parts will get new sequences. The first keeps the old one for now, because a
-    // transactional producer resumes its numbering from there.
+    // Both halves of the split batch will get new sequence numbers. Until then the first half keeps
+    // the original batch's number, because a transactional producer resumes its numbering from
+    // there.
     let first = part(batch.batch_id, batch.sequence, tokens, &records[..half]);
     let second = part(batch.batch_id + span, None, second_tokens, &records[half..]);
     queue.put_back(first);
     queue.put_back(second);
-    // The broker rejected this batch, so it cannot have accepted any later sequence. Renumber the
-    // later batches to follow the two parts.
+    // The broker rejected this batch, so it cannot have accepted a batch with a later sequence
+    // number. Renumber the later batches to follow the two halves of this one.
     queue.renumber = settings.idempotent;
 }
 

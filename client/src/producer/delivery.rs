@@ -1,6 +1,8 @@
-//! Delivery of each record's result to the caller. The records of a batch share one allocation.
+//! Reports each record's result to the caller of `send`. The results of a batch's records share one
+//! allocation.
 //!
-//! Invariant: every record gets exactly one result. Dropping its token completes it with `Closed`.
+//! Invariant: every record gets exactly one result. If the producer drops a record's `Token`
+//! without setting a result, the record fails with `Closed`.
 
 use std::future::Future;
 use std::mem::replace;
@@ -60,8 +62,9 @@ enum Slot {
 }
 
 impl Token {
-    /// Creates a record's token and its `Delivery`. `previous` is the preceding token in the same
-    /// batch.
+    /// Creates the `Token` through which the producer sets a record's result, and the `Delivery`
+    /// future on which the caller awaits it. `previous` is the token of the preceding record in the
+    /// same batch.
     pub(super) fn new(batch_id: &Key, previous: Option<&Self>, memory: usize) -> (Self, Delivery) {
         let (receipt, index) = match previous.and_then(|it| it.delivery.as_ref()) {
             Some(previous) => (Arc::clone(&previous.receipt), previous.index + 1),

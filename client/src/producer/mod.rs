@@ -31,7 +31,8 @@ use crate::config::{ConfigError, ProducerConfig};
 use crate::error::ProduceError;
 use crate::partitioner::{DefaultPartitioner, Partitioner};
 
-/// Per-record overhead charged to `buffer.memory`, for the token and the result slot.
+/// The bytes charged to `buffer.memory` for each record in addition to its data. They cover the
+/// structures that report the record's result to the caller.
 const RECORD_BOOKKEEPING: usize = 160;
 
 /// A record to send.
@@ -111,7 +112,8 @@ pub struct RecordMetadata {
     pub timestamp: i64,
 }
 
-/// The partition that keyless records of a topic go to for now (KIP-794).
+/// The partition to which the sticky partitioner currently sends a topic's records that have no key
+/// (KIP-794).
 #[derive(Clone, Copy, Debug)]
 struct Sticky {
     partition: i32,
@@ -282,7 +284,8 @@ impl Producer {
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ProduceError> {
         let shared = &self.shared;
         let own = &shared.config.own;
-        // Read the clock only when waiting, because a read costs 5% of sending a small record.
+        // Read the clock only if this call has to wait, because one clock read costs 5% of the time
+        // needed to send a small record.
         let begin = LazyLock::new(Instant::now);
         let deadline = || *begin + own.max_block;
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
@@ -311,7 +314,8 @@ impl Producer {
         let memory = match shared.memory.try_acquire_many(permits) {
             Ok(memory) => memory,
             Err(_) => {
-                // Lingering batches hold the memory that this call needs, so send them now.
+                // The buffer is full. Flush the batches that are waiting for `linger.ms`, so that
+                // their memory is freed sooner.
                 self.start_flush();
                 let memory = shared.memory.acquire_many(permits);
                 tokio::time::timeout_at(deadline(), memory)

@@ -1,7 +1,8 @@
-//! The producer's background task. It connects to brokers, sends the core's requests, refreshes
-//! metadata and feeds responses back to the core.
+//! The producer's background task. It connects to brokers, refreshes metadata, and does the I/O for
+//! `Core`, the state machine that holds the batches: it sends the requests that `Core` builds and
+//! passes the responses back.
 //!
-//! Invariant: requests to a broker are sent on one connection, in the order that the core chose.
+//! Invariant: requests to a broker are sent on one connection, in the order that `Core` chose.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -42,13 +43,14 @@ enum Event {
     Coordinator(Result<CoordinatorResponse, ClientError>),
 }
 
-/// Parameters shared by all produce requests of one drain.
+/// Parameters shared by all the produce requests that one call to `Core::drain` returns.
 #[derive(Clone)]
 struct ProduceOptions {
     acks: Acks,
     timeout: Duration,
     transactional_id: Option<String>,
-    /// The highest Produce version that the transaction version allows.
+    /// The highest Produce API version that may be used with the current transaction protocol
+    /// version (KIP-890).
     newest: i16,
 }
 
@@ -145,7 +147,8 @@ impl Sender {
                 let topic_id = view.topics.get(&*key.topic)?.id;
                 Some(Leader { broker, topic_id })
             };
-            // Batches for a throttled connection stay queued, where they can still grow.
+            // Treat a throttled connection as not connected. Its batches then stay queued, where
+            // more records can be added to them.
             let connected = |broker| match self.connections.get(&broker) {
                 Some(ConnectionState::Open(link)) => link.throttled_until().is_none(),
                 _ => false,
@@ -191,8 +194,9 @@ impl Sender {
                     self.refresh_wanted = true;
                     wake_at = wake_at.min(*until);
                 }
-                // A suspended broker's kernel still accepts connections, so a slow handshake counts
-                // as a stall.
+                // Count the time spent connecting towards the stall timeout. The kernel of a
+                // suspended broker still accepts connections, so the handshake hangs instead of
+                // failing.
                 Some(ConnectionState::Connecting { since }) => {
                     waiting_since = Some(waiting_since.map_or(*since, |other| other.min(*since)));
                 }
@@ -261,7 +265,8 @@ impl Sender {
         let cluster = self.shared.cluster.clone();
         let deadline = Instant::now() + self.shared.config.client.request_timeout;
         self.pending_events.push(Box::pin(async move {
-            // Without transactions the timeout is unused, but it must be positive.
+            // The broker ignores `transaction_timeout_ms` for a non-transactional producer, but the
+            // value must be positive.
             let request = InitProducerIdRequest {
                 transaction_timeout_ms: 60_000,
                 producer_epoch: -1,
@@ -471,7 +476,8 @@ async fn produce(link: &Link, request: OutRequest, options: ProduceOptions) -> P
                 )
             );
             if sent {
-                // A late response would match no request, so start over with a new connection.
+                // Close the connection, because a response that arrived late on it would match no
+                // pending request.
                 link.close();
             }
             let reason = error.to_string();

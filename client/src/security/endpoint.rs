@@ -110,7 +110,8 @@ impl Endpoint {
             .header(AUTHORIZATION, form.authorization.expose())
             .body(Full::new(Bytes::from(form.body)))?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // The task ends when the request and the response are dropped.
+        // Drive the HTTP connection in its own task, which ends when the request and the response
+        // are dropped.
         tokio::spawn(connection);
         let (head, body) = sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, MAX_RESPONSE_LEN).collect().await?;

@@ -73,7 +73,7 @@ pub(super) struct Tokens {
     source: Source,
     clock: Clock,
     current: Mutex<Option<Token>>,
-    /// Held during a fetch, so that concurrent logins share it.
+    /// Held while a token is being fetched, so that concurrent logins share one fetch.
     fetching: tokio::sync::Mutex<()>,
 }
 
@@ -140,7 +140,8 @@ mod tests {
 
     use super::*;
 
-    /// The provider returns the tokens 0 and 1, then fails once, and then hangs.
+    /// In this test, the token provider returns two tokens (numbered 0 and 1), then fails once, and
+    /// then hangs.
     #[tokio::test(start_paused = true)]
     async fn a_token_is_refreshed_early_and_kept_until_it_expires() {
         let calls = AtomicUsize::new(0);

@@ -8,15 +8,16 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::PageQuery;
 
-/// One rule.
+/// One ACL rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Acl {
-    /// Such as `User:alice`. `User:*` is every user.
+    /// The principal that the rule applies to, such as `User:alice`. `User:*` matches every user.
     pub principal: String,
     /// `TOPIC`, `GROUP`, `CLUSTER`, `TRANSACTIONAL_ID`, `DELEGATION_TOKEN` or `USER`.
     pub resource_type: String,
-    /// A name, a prefix, or `*`. The cluster's name is `kafka-cluster`.
+    /// The resource's name, a prefix of it, or `*` for all resources. The cluster resource is named
+    /// `kafka-cluster`.
     pub resource_name: String,
     /// `LITERAL` or `PREFIXED`.
     #[serde(default = "literal")]
@@ -26,7 +27,7 @@ pub struct Acl {
     /// `ALLOW` or `DENY`.
     #[serde(default = "allow")]
     pub permission: String,
-    /// An IP address, a CIDR range, or `*`.
+    /// The client hosts that the rule applies to: an IP address, a CIDR range, or `*` for all.
     #[serde(default = "any_host")]
     pub host: String,
 }
@@ -43,7 +44,7 @@ fn any_host() -> String {
     "*".to_owned()
 }
 
-/// Selects rules. An omitted field matches any value.
+/// Selects ACL rules to list or delete. An omitted field matches any value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AclFilter {
@@ -146,7 +147,7 @@ pub struct AclChanges {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AclCheck {
-    /// Such as `User:alice`. Defaults to the caller.
+    /// The principal to check, such as `User:alice`. Defaults to the caller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
     /// The client's IP address. Defaults to the caller's.
@@ -154,11 +155,11 @@ pub struct AclCheck {
     pub host: Option<String>,
     pub operation: String,
     pub resource_type: String,
-    /// The cluster's name is `kafka-cluster`.
+    /// The name of the resource to check. The cluster resource is named `kafka-cluster`.
     pub resource_name: String,
 }
 
-/// What the rules say about an operation.
+/// The result of checking an operation against the ACL rules.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AclDecision {
     pub principal: String,
@@ -168,6 +169,7 @@ pub struct AclDecision {
     pub enforced: bool,
     /// A human-readable explanation.
     pub reason: String,
-    /// The deciding rule; `null` for a super user, or if no rule matches.
+    /// The ACL rule that allowed or denied the operation; `null` for a super user, or if no rule
+    /// matches.
     pub acl: Option<Acl>,
 }

@@ -10,7 +10,8 @@ pub struct Annotation {
     /// One line of text.
     #[schema(min_length = 1, max_length = 500)]
     pub text: String,
-    /// When it happened, in epoch milliseconds. Seconds are also accepted. Defaults to now.
+    /// The time that the note refers to, in epoch milliseconds. Seconds are also accepted. Defaults
+    /// to now.
     #[serde(default)]
     pub at_ms: Option<i64>,
     /// The broker that the note is about.
@@ -19,7 +20,8 @@ pub struct Annotation {
     /// The controller that the note is about.
     #[serde(default)]
     pub controller: Option<u64>,
-    /// The topic that the note is about. Only those who may describe it then see the note.
+    /// The topic that the note is about. If set, only callers with DESCRIBE on that topic see the
+    /// note.
     #[serde(default)]
     pub topic: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! The balancer, and the decommissioning of brokers.
+//! Types for the balancer, which moves partition replicas between brokers automatically, and for
+//! the decommissioning of brokers.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -7,11 +8,12 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BalancerMode {
-    /// Replicas move only for a decommission.
+    /// Moves replicas only off brokers that are being decommissioned.
     Off,
-    /// The replicas of lost brokers and log directories are replaced too.
+    /// Like `off`, and also replaces the replicas of brokers and log directories that stay offline.
     Heal,
-    /// Disks, racks, replica counts and preferred leaders are evened out too.
+    /// Like `heal`, and also balances disk usage, rack placement, replica counts and preferred
+    /// leaders.
     Balance,
 }
 
@@ -20,38 +22,43 @@ pub enum BalancerMode {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct BalancerQuery {
-    /// Shows what the balancer would do in this mode. Nothing is changed.
+    /// Preview what the balancer would do in this mode, without changing anything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(inline)]
     pub mode: Option<BalancerMode>,
 }
 
-/// What the balancer does, and what holds it back.
+/// The balancer's running and planned replica moves, and anything that blocks them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Balancer {
-    /// The mode in force, also in a preview of another one.
+    /// The configured `balancer.mode`, even if the request previews another mode.
     pub mode: BalancerMode,
-    /// How long a broker must be out before its replicas are replaced.
+    /// How long a broker must be offline before its replicas are recreated on other brokers, in
+    /// milliseconds.
     pub replace_after_ms: u64,
-    /// The bytes per second that a broker sends for moves, unless it has a rate of its own.
+    /// The replication throttle for the balancer's moves, in bytes per second per broker. A
+    /// replication throttle that an operator has set takes precedence.
     pub throttle: i64,
-    /// The running moves, then those that start next.
+    /// The running moves, followed by the moves that will start next.
     pub moves: Vec<BalancerMove>,
-    /// At least this many more moves wait for their turn.
+    /// How many more replica moves are waiting to start, beyond those listed in `moves`. The true
+    /// number may be higher.
     pub queued: usize,
     pub blockers: Vec<BalancerBlocker>,
     pub brokers: Vec<BalancerBroker>,
-    /// Whether the caller's ACLs may hide moves and partition names; omitted if they hide none.
+    /// True if the caller's ACLs may hide some moves and partition names from this response.
+    /// Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
 
-/// A move of one partition.
+/// A reassignment of one partition by the balancer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BalancerMove {
     pub topic: String,
     pub partition: i32,
-    /// `decommission`, `heal`, `disk`, `rack`, `replicas` or `leaders`.
+    /// The reason for the move: `decommission`, `heal` (replacing a lost replica), or the balancing
+    /// of `disk`, `rack`, `replicas` or `leaders`.
     pub goal: String,
     /// `running` or `planned`.
     pub state: String,
@@ -61,20 +68,21 @@ pub struct BalancerMove {
     pub removing: Vec<i32>,
     /// The size of one replica, as measured up to ten seconds ago.
     pub size_bytes: Option<u64>,
-    /// The bytes that the added replicas had yet to copy at that time.
+    /// The bytes that the new replicas still had to copy, as measured up to ten seconds ago.
     pub bytes_remaining: Option<u64>,
 }
 
-/// Something that keeps replicas from moving.
+/// A condition that prevents the balancer from moving some replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BalancerBlocker {
-    /// Such as `WAITING`, `NO_BROKER`, `NO_ROOM` or `MOVE_STALLED`.
+    /// The kind of obstacle, such as `WAITING`, `NO_BROKER`, `NO_ROOM` or `MOVE_STALLED`.
     pub code: String,
-    /// The broker whose replicas are held back; `null` if the blocker concerns all brokers.
+    /// The broker whose replicas cannot be moved; `null` if the obstacle applies to all brokers.
     pub broker: Option<i32>,
-    /// The number of partitions that are held back, or 0 if it concerns no particular ones.
+    /// The number of partitions that cannot be moved; 0 if the obstacle is not specific to any
+    /// partitions.
     pub partitions: usize,
-    /// Some of these partitions, as `topic-index`.
+    /// A sample of the blocked partitions, as `topic-index`.
     pub sample: Vec<String>,
     /// The cause, and what to do about it.
     pub message: String,
@@ -84,13 +92,15 @@ pub struct BalancerBlocker {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BalancerBroker {
     pub id: i32,
-    /// `serving`, `draining`, `out`, `lost` or `decommissioning`.
+    /// `serving`, `draining`, `out` (offline, but may still return), `lost` (offline for at least
+    /// `balancer.replace.after.ms`) or `decommissioning`.
     pub state: String,
-    /// How long the broker has been out. Time under an earlier active controller does not count,
-    /// nor does time in which a third or more of the brokers were out.
+    /// How long the broker has been offline, in milliseconds. The timer restarts when the active
+    /// controller changes, and pauses while a third or more of the brokers are offline.
     pub out_ms: Option<u64>,
     pub replicas: usize,
-    /// The space on the file systems of the broker's log directories, if it reported that.
+    /// The used space on the file systems that hold the broker's log directories, in bytes; `null`
+    /// if the broker did not report it.
     pub used_bytes: Option<u64>,
     pub available_bytes: Option<u64>,
 }
@@ -100,16 +110,18 @@ pub struct BalancerBroker {
 pub struct Decommission {
     pub broker: i32,
     pub state: DecommissionState,
-    /// Whether the broker is fenced, so that it can be unregistered once it is empty.
+    /// Whether the broker is fenced. A fenced broker can be unregistered once it has no replicas.
     pub stopped: bool,
     /// The number of replicas that the broker still has.
     pub replicas: usize,
-    /// The size of those of them whose size is known.
+    /// The total size of the broker's remaining replicas, in bytes. Replicas of unknown size are
+    /// not counted.
     pub bytes: u64,
-    /// The running and planned moves that take a replica from the broker.
+    /// The running and planned moves that take a replica off this broker.
     pub moves: Vec<BalancerMove>,
     pub blockers: Vec<BalancerBlocker>,
-    /// Whether the caller's ACLs may hide moves and partition names; omitted if they hide none.
+    /// True if the caller's ACLs may hide some moves and partition names from this response.
+    /// Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }

@@ -8,15 +8,17 @@ use utoipa::ToSchema;
 pub struct Broker {
     pub id: i32,
     pub state: BrokerState,
-    /// Milliseconds since the broker was last heard from. Present only if it is overdue but still
-    /// considered alive, in which case it may have just failed.
+    /// Milliseconds since the controller last heard from the broker. Present only if the broker's
+    /// heartbeat is overdue but the broker is still considered alive, which suggests that it has
+    /// just failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
-    /// Whether the broker is draining. Leadership is kept off it, in any state, until `POST
-    /// /brokers/{id}/undrain`.
+    /// Whether an operator has asked to drain the broker of partition leadership. If so, leadership
+    /// is moved away from it, whatever its `state`, until `POST /brokers/{id}/undrain` is called.
     #[serde(default)]
     pub draining: bool,
-    /// Whether the broker is being emptied for good (`POST /brokers/{id}/decommission`).
+    /// Whether all replicas are being moved off the broker so that it can be removed (`POST
+    /// /brokers/{id}/decommission`).
     #[serde(default)]
     pub decommissioning: bool,
     /// The metadata log offset of the broker's registration (KIP-631).

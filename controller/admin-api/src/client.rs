@@ -7,22 +7,24 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConnectedClients {
     pub items: Vec<ConnectedClient>,
-    /// How many items are left out. Each broker reports the 1,000 with the most connections.
+    /// The number of clients left out of the list. Each broker reports only the 1,000 clients with
+    /// the most connections.
     pub omitted: usize,
     /// Brokers that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
 }
 
-/// The connections to one broker that agree in all of these fields.
+/// A group of connections to one broker that have the same listener, address, principal, client id
+/// and software.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConnectedClient {
     pub broker: i32,
     pub listener: String,
     /// The client's IP address.
     pub address: String,
-    /// Such as `User:alice`; `User:ANONYMOUS` before a login.
+    /// The client's principal, such as `User:alice`; `User:ANONYMOUS` if it has not authenticated.
     pub principal: String,
-    /// The first 256 characters of the id in the latest request; `null` if there is none.
+    /// The first 256 characters of the client id in the latest request; `null` if there is none.
     pub client_id: Option<String>,
     /// The name and version that the client reports; `null` if it reports none.
     pub software: Option<String>,

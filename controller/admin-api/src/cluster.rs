@@ -14,7 +14,7 @@ pub struct Health {
     /// Informational notes, which do not indicate a problem.
     #[serde(default)]
     pub notes: Vec<HealthNote>,
-    /// Whether the caller's ACLs may hide names from the samples; omitted if they hide none.
+    /// True if the caller's ACLs may hide names from the `sample` lists. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -34,14 +34,15 @@ pub struct HealthReason {
     pub cure: String,
 }
 
-/// A deliberate setting or state that is worth knowing about.
+/// A note in the health report about a deliberate setting or state. It does not make the cluster
+/// unhealthy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HealthNote {
     /// A stable upper-case code, such as `PAGE_CACHE_DURABILITY`.
     pub code: String,
-    /// The total number of items that the note applies to.
+    /// The total number of resources, such as topics or brokers, that the note applies to.
     pub count: usize,
-    /// The first few items that the note applies to.
+    /// The first few resources, such as topics or brokers, that the note applies to.
     pub sample: Vec<String>,
     /// An explanation of the note.
     pub meaning: String,

@@ -14,7 +14,7 @@ pub struct ConfigEntry {
     pub source: ConfigSource,
     /// The built-in default.
     pub default: Option<String>,
-    /// The value that applies if this topic override or cluster default is unset.
+    /// The value that would apply if this topic override or cluster default were removed.
     #[serde(default)]
     pub fallback: Option<String>,
     pub read_only: bool,

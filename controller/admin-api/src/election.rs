@@ -9,8 +9,8 @@ use utoipa::ToSchema;
 pub struct ElectionRequest {
     #[serde(rename = "type")]
     pub kind: ElectionType,
-    /// The partitions to elect leaders for. Omit to select all partitions (preferred elections
-    /// only).
+    /// The partitions to elect leaders for. For a preferred election, omit this field to select all
+    /// partitions.
     #[serde(default)]
     pub partitions: Option<Vec<TopicPartition>>,
     /// For an unclean election, repeat the topic name here to confirm that acknowledged records may
@@ -23,9 +23,10 @@ pub struct ElectionRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ElectionType {
-    /// The first replica of the assignment, if it is in sync.
+    /// Elect the first replica in the partition's assignment, if that replica is in sync.
     Preferred,
-    /// Any live replica. Applies to leaderless partitions of a single topic.
+    /// Elect any live replica, even one that is out of sync. Applies to leaderless partitions of a
+    /// single topic.
     Unclean,
 }
 
@@ -63,21 +64,24 @@ pub struct ElectionOutcome {
 }
 
 /// The data loss from an unclean election, as far as the controllers know. Excludes anything that
-/// the previous leader wrote after its last report.
+/// the previous leader wrote after it last reported its offsets to the controllers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Loss {
     /// The new leader's log end offset at the election, which is the offset of the next record.
     pub elected_end_offset: Option<i64>,
-    /// The previous leader's log end offset at its last report.
+    /// The log end offset that the previous leader last reported to the controllers.
     pub known_end_offset: Option<i64>,
-    /// The previous leader's high watermark at its last report. Records below it were visible to
-    /// consumers and acknowledged with `acks=all`.
+    /// The high watermark that the previous leader last reported to the controllers. Records below
+    /// it were visible to consumers and acknowledged with `acks=all`.
     pub known_high_watermark: Option<i64>,
-    /// The age of the previous leader's last report, in milliseconds.
+    /// How long ago the previous leader last reported its offsets to the controllers, in
+    /// milliseconds.
     pub known_ms_ago: Option<u64>,
-    /// The number of known records that the new leader lacks.
+    /// The number of records that the previous leader is known to have had and that the new leader
+    /// lacks.
     pub records: Option<i64>,
-    /// The number of lost records that were below the known high watermark.
+    /// The number of lost records that were below `known_high_watermark`, and so may have been
+    /// acknowledged to producers.
     pub acknowledged: Option<i64>,
     /// A human-readable summary of the loss.
     pub summary: String,

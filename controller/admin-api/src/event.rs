@@ -11,8 +11,8 @@ use utoipa::{IntoParams, ToSchema};
 pub struct Event {
     /// The event's position in the history. Ids increase but have gaps.
     pub id: i64,
-    /// When the event was decided or recorded, in epoch milliseconds by the active controller's
-    /// clock; −1 if unknown.
+    /// When the controllers decided on the change or recorded the event, in epoch milliseconds by
+    /// the active controller's clock; −1 if unknown.
     pub at_ms: i64,
     /// The event type, such as `leader_changed`.
     #[serde(rename = "type")]
@@ -40,7 +40,7 @@ pub struct Event {
 /// The client that requested a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Actor {
-    /// Such as `User:alice`.
+    /// The client's principal, such as `User:alice`.
     pub principal: String,
     /// The client's IP address.
     pub address: String,
@@ -51,9 +51,9 @@ pub struct Actor {
 pub struct EventPage {
     pub items: Vec<Event>,
     pub next_page_token: Option<String>,
-    /// Events up to this id are no longer retained; 0 if all are retained.
+    /// The id of the last event that was dropped from the history; 0 if all events are retained.
     pub dropped_through: i64,
-    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    /// True if the caller's ACLs may hide some events from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -63,14 +63,14 @@ pub struct EventPage {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct EventQuery {
-    /// The page size, from 1 to 1000. Defaults to 1000. Does not apply to streams.
+    /// The page size, from 1 to 1000. Defaults to 1000. Does not apply when events are streamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
-    /// The `next_page_token` of the previous page. Does not apply to streams.
+    /// The `next_page_token` of the previous page. Does not apply when events are streamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// The sort order. Defaults to oldest first. Does not apply to streams.
+    /// The sort order. Defaults to oldest first. Does not apply when events are streamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(inline)]
     pub order: Option<EventOrder>,
@@ -92,10 +92,11 @@ pub struct EventQuery {
     /// Only events at or after this time, in epoch milliseconds. Seconds are also accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<i64>,
-    /// Only events before this time. Does not apply to streams.
+    /// Only events before this time. Does not apply when events are streamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<i64>,
-    /// Only events after this id. On a stream, `Last-Event-ID` takes precedence.
+    /// Only events after this id. When events are streamed, the `Last-Event-ID` request header
+    /// takes precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 0)]
     pub after: Option<i64>,
@@ -117,7 +118,8 @@ pub struct EpochPage {
     /// The epochs, oldest first.
     pub items: Vec<Epoch>,
     pub next_page_token: Option<String>,
-    /// Contains the leader if it did not respond in time to the request for offsets.
+    /// The broker id of the partition's leader, if it did not respond in time when asked for the
+    /// start offset of each epoch. Empty otherwise.
     pub unreachable_brokers: Vec<i32>,
 }
 
@@ -125,18 +127,20 @@ pub struct EpochPage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Epoch {
     pub epoch: i32,
-    /// The leader. `null` means no leader if `since_ms` is set, and otherwise that the leader is no
-    /// longer known.
+    /// The leader during this epoch. If it is `null` and `since_ms` is set, the partition had no
+    /// leader. If both are `null`, the leader is no longer known.
     pub leader: Option<i32>,
     /// The epoch's first offset in the current leader's log; `null` if that log has no record from
     /// the epoch or the leader was unreachable.
     pub start_offset: Option<i64>,
     /// The epoch's end offset (exclusive).
     pub end_offset: Option<i64>,
-    /// When the epoch began, in epoch milliseconds; `null` if the event is no longer retained.
+    /// When the leader epoch began, in Unix milliseconds; `null` if the event that began it is no
+    /// longer retained.
     pub since_ms: Option<i64>,
     pub cause: Option<String>,
-    /// Whether the leader was elected uncleanly; `null` if the event is no longer retained.
+    /// Whether the leader was elected uncleanly; `null` if the event that began the epoch is no
+    /// longer retained.
     pub unclean: Option<bool>,
     /// The id of the event that began the epoch.
     pub event_id: Option<i64>,

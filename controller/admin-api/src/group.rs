@@ -13,13 +13,13 @@ use crate::PageQuery;
 pub struct GroupPage {
     pub items: Vec<Group>,
     pub next_page_token: Option<String>,
-    /// Brokers that did not respond in time: coordinators, whose groups are then missing, and
-    /// leaders of consumed partitions.
+    /// Brokers that did not respond in time. These are group coordinators, whose groups are then
+    /// missing from the list, or leaders of partitions that the groups consume.
     pub unreachable_brokers: Vec<i32>,
     /// Partitions of `__consumer_offsets` whose groups are missing, because the coordinator is
     /// absent, did not respond or is still loading.
     pub missing_partitions: Vec<i32>,
-    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    /// True if the caller's ACLs may hide some items from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -30,16 +30,18 @@ pub struct GroupLags {
     pub items: Vec<Group>,
     /// The number of groups, including those beyond `limit`.
     pub total: usize,
-    /// As in the list of groups.
+    /// If this is not empty, the response may be incomplete. See the field of the same name in the
+    /// response of `GET /groups`.
     pub unreachable_brokers: Vec<i32>,
-    /// As in the list of groups.
+    /// If this is not empty, the response may be incomplete. See the field of the same name in the
+    /// response of `GET /groups`.
     pub missing_partitions: Vec<i32>,
-    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    /// True if the caller's ACLs may hide some items from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
 
-/// Limits the list of groups by lag.
+/// The query of `GET /lag`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -74,10 +76,12 @@ pub struct Group {
     /// markers, aborted and deleted records, open transactions, and topics that the group no longer
     /// subscribes to.
     pub lag: Option<i64>,
-    /// Whether `lag` is an upper bound, because a long backlog has not been fully counted yet.
+    /// Whether `lag` is only an upper bound, because the readable records in a long backlog have
+    /// not all been counted yet.
     #[serde(default)]
     pub lag_estimated: bool,
-    /// An upper bound on the age of the oldest unread record, by its timestamp, in milliseconds.
+    /// An upper bound on the age of the oldest unread record, in milliseconds. The age is computed
+    /// from record timestamps.
     pub lag_ms: Option<i64>,
     /// The number of partitions excluded from `lag` because their lag is unknown: the leader did
     /// not respond, there are records but no committed offset, or the committed offset is past the
@@ -101,7 +105,7 @@ pub struct GroupDetail {
     pub partitions: Vec<GroupPartition>,
     /// Partition leaders that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
-    /// Whether the caller's ACLs may hide topics; omitted if they hide none.
+    /// True if the caller's ACLs may hide some topics from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -169,9 +173,9 @@ pub struct GroupPartition {
 #[serde(deny_unknown_fields)]
 pub struct ResetOffsets {
     pub to: ResetTo,
-    /// The argument of `to`. For `offset`, the offset. For `timestamp`, the time in epoch
-    /// milliseconds (seconds are detected by magnitude). For `shift`, the number of records to move
-    /// forward, or back if negative.
+    /// The argument for the reset type in `to`. For `offset`, it is the offset. For `timestamp`, it
+    /// is the time in epoch milliseconds (seconds are also accepted). For `shift`, it is the number
+    /// of records to move forward, or back if negative.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<i64>,
     /// The topics to reset. Omit to reset all of the group's committed offsets. An empty list is
@@ -191,9 +195,9 @@ pub enum ResetTo {
     Earliest,
     /// The end of the log, so that only new records are read.
     Latest,
-    /// The offset `value`.
+    /// The offset given in `value`.
     Offset,
-    /// The first record at or after the time `value`.
+    /// The first record at or after the time given in `value`.
     Timestamp,
     /// The committed offset plus `value`.
     Shift,

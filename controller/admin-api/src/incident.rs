@@ -1,6 +1,6 @@
 //! Failovers and unclean elections, summarized from the event history.
 //!
-//! Times are epoch milliseconds, each by the clock of the node that observed the step.
+//! Times are in epoch milliseconds. Each time comes from the clock of the node that observed it.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -17,69 +17,74 @@ pub struct IncidentQuery {
     /// The `next_page_token` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only those decided at or after this time. Seconds are also accepted.
+    /// Only failovers or elections at or after this time, in epoch milliseconds. Seconds are also
+    /// accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<i64>,
-    /// Only those decided before this time.
+    /// Only failovers or elections before this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<i64>,
-    /// Considers only the partitions of this topic.
+    /// Only the partitions of this topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
 }
 
-/// A decision that took leaderships from a broker that failed, restarted or shut down. A step is
-/// `null` if it has not been reached or was not measured.
+/// The timeline of moving leadership away from a broker that failed, restarted or shut down. A time
+/// is `null` if that stage has not been reached or was not measured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Failover {
-    /// The id of the event about the broker.
+    /// The id of the event that recorded the broker's failure, restart or shutdown.
     pub id: i64,
     pub broker: i32,
     pub cause: String,
     /// Whether the broker handed its leaderships over in a controlled shutdown.
     pub planned: bool,
-    /// The latest `last_write_ms` of the partitions.
+    /// The last write before the failover: the latest `last_write_ms` among the affected
+    /// partitions.
     pub last_write_ms: Option<i64>,
-    /// When the active controller made the decision.
+    /// When the active controller decided to move leadership away from the broker.
     pub detected_ms: i64,
-    /// When all partitions had a leader again.
+    /// When all affected partitions had a leader again.
     pub elected_ms: Option<i64>,
-    /// The earliest `first_write_ms` of the partitions.
+    /// The first write after the failover: the earliest `first_write_ms` among the affected
+    /// partitions.
     pub first_write_ms: Option<i64>,
-    /// When all partitions had as many in-sync replicas as before.
+    /// When all affected partitions again had as many in-sync replicas as before the failover.
     pub in_sync_ms: Option<i64>,
-    /// How long none of the partitions was written: from `last_write_ms` to `first_write_ms`. This
-    /// includes any time in which producers had nothing to send.
+    /// How long the affected partitions received no writes: the milliseconds from `last_write_ms`
+    /// to `first_write_ms`. This includes any time in which producers had nothing to send.
     pub pause_ms: Option<i64>,
-    /// Whether any successor was elected uncleanly.
+    /// Whether any of the new leaders was elected uncleanly.
     pub unclean: bool,
     pub partition_count: usize,
-    /// Up to 100 of the partitions, starting with those that were written.
+    /// Up to 100 of the affected partitions. Partitions that were being written to come first.
     pub partitions: Vec<FailoverPartition>,
 }
 
-/// The steps of a failover in one partition.
+/// The timeline of a failover in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverPartition {
     pub topic: String,
     pub partition: i32,
-    /// The successor; `null` while there is none.
+    /// The new leader; `null` if none has been elected yet.
     pub leader: Option<i32>,
     pub leader_epoch: i32,
-    /// When the successor last replicated records from the old leader, if that was in the ten
-    /// seconds before the decision.
+    /// When the new leader last replicated records from the old leader; `null` unless that was
+    /// within the ten seconds before the failover's `detected_ms`.
     pub last_write_ms: Option<i64>,
-    /// When the successor began to lead or, if it did not report that, when it was chosen.
+    /// When the new leader began to lead. If it did not report that time, this is when the
+    /// controller elected it.
     pub elected_ms: Option<i64>,
-    /// When the successor first appended to its log.
+    /// When the new leader first appended records to its log after the election.
     pub first_write_ms: Option<i64>,
-    /// When the partition had as many in-sync replicas as before.
+    /// When the partition again had as many in-sync replicas as before the failover.
     pub in_sync_ms: Option<i64>,
     pub unclean: bool,
 }
 
-/// An unclean election, and the records that it cut off. The loss is known only once a replica that
-/// had these records has returned and truncated its log. Until then the offsets are `null`.
+/// An unclean election, and the records that were lost in it. The loss becomes known only when a
+/// replica that had those records returns and truncates its log. Until then, the offsets are
+/// `null`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UncleanElection {
     /// The id of the election's event.
@@ -92,20 +97,24 @@ pub struct UncleanElection {
     pub cause: String,
     /// The replicas that had all committed records before the election.
     pub lost_replicas: Vec<i32>,
-    /// Those of them that have not returned yet, so the loss may be larger than is known.
+    /// The members of `lost_replicas` that have neither truncated their log nor rejoined the
+    /// in-sync replicas since the election. While there are any, the loss may be larger than
+    /// reported.
     pub awaited_replicas: Vec<i32>,
-    /// The first offset that was cut off.
+    /// The offset of the first record that a replica truncated because of this unclean election.
     pub diverged_offset: Option<i64>,
-    /// The offset after the last one that was cut off.
+    /// The offset after the last record that a replica truncated because of this unclean election.
     pub lost_end_offset: Option<i64>,
-    /// The leader epoch of the last record that was cut off.
+    /// The leader epoch of the last record that a replica truncated because of this unclean
+    /// election.
     pub lost_epoch: Option<i32>,
-    /// The number of offsets that were cut off. Not all of them need have been acknowledged.
+    /// The number of truncated offsets. This may include records that were never acknowledged to a
+    /// producer.
     pub lost_records: Option<i64>,
     pub truncations: Vec<ReplicaTruncation>,
-    /// The ids of the salvaged items that were saved from these truncations.
+    /// The ids of the copies that replicas saved of the truncated records (see `GET /salvage`).
     pub salvage: Vec<String>,
-    /// Whether a replica failed to save what it truncated.
+    /// Whether a replica failed to save a copy of the records that it truncated.
     pub salvage_failed: bool,
 }
 
@@ -113,9 +122,9 @@ pub struct UncleanElection {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaTruncation {
     pub broker: i32,
-    /// The log end before.
+    /// The log end offset before the truncation.
     pub from: i64,
-    /// The log end afterwards.
+    /// The log end offset after the truncation.
     pub to: i64,
     pub records: i64,
     pub at_ms: i64,

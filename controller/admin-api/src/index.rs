@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What is served at this address, and where.
+/// The entry points of the API: the paths that this controller serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Index {
     pub name: String,
@@ -13,6 +13,6 @@ pub struct Index {
     pub page: String,
     /// The path of the OpenAPI description.
     pub openapi: String,
-    /// The paths that can be read without naming a resource.
+    /// The paths that support `GET` and have no path parameters.
     pub resources: Vec<String>,
 }

@@ -103,13 +103,15 @@ pub use user::{Password, SetPassword, User, UserCredential};
 pub const BASE_PATH: &str = "/api/v1";
 /// The media type of a [`Problem`] (RFC 9457).
 pub const PROBLEM_JSON: &str = "application/problem+json";
-/// The header that counts how often controllers have forwarded a request. One hop is allowed.
+/// The HTTP header that counts how often a request has been forwarded from one controller to
+/// another. A request may be forwarded only once.
 pub const HEADER_HOPS: &str = "x-forwarded-hops";
 /// The header with the request id, which is supplied by the caller or else generated and returned
 /// in the response.
 pub const HEADER_REQUEST_ID: &str = "x-request-id";
-/// The header with the metadata offset that a response was read at.
+/// The HTTP header that tells how recent a response is: the metadata log offset of the cluster
+/// state from which the response was built.
 pub const HEADER_METADATA_OFFSET: &str = "kuorum-metadata-offset";
-/// The header that carries a browser session's `csrf_token`. A request that changes state and
-/// authenticates with a session cookie must send it.
+/// The header that carries a browser session's `csrf_token`. It is required on requests that change
+/// state and authenticate with a session cookie.
 pub const HEADER_CSRF: &str = "x-kuorum-csrf";

@@ -17,36 +17,39 @@ pub struct MatrixQuery {
     pub topic: Option<String>,
 }
 
-/// A state that may need attention. A partition can be in several.
+/// A partition state that may need attention. A partition can be in several states at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PartitionState {
-    /// It has no leader.
+    /// The partition has no leader.
     Offline,
-    /// It has a leader, but too few in-sync replicas for `acks=all`.
+    /// The partition has a leader, but too few in-sync replicas for `acks=all`.
     UnderMinIsr,
-    /// It has a leader, and just enough in-sync replicas for `acks=all`.
+    /// The partition has a leader, and exactly the minimum number of in-sync replicas for
+    /// `acks=all`.
     AtMinIsr,
     /// A replica is out of sync.
     UnderReplicated,
-    /// Its leader is not its first replica.
+    /// The partition is not led by its preferred leader, which is its first replica.
     NotPreferred,
-    /// Its replicas are being moved.
+    /// The partition is being reassigned.
     Reassigning,
 }
 
-/// The leaders and replicas of many partitions, from the metadata alone.
+/// The leaders and replicas of many partitions. Built from cluster metadata alone, without querying
+/// brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionMatrix {
-    /// The counts over the matching topics, regardless of the `state` filter.
+    /// The number of partitions in each state, across all topics that match the `topic` filter. The
+    /// `state` filter does not affect these counts.
     pub counts: PartitionCounts,
-    /// The brokers that are registered or hold one of the replicas.
+    /// The brokers that are registered, or that hold a replica of one of the partitions.
     pub brokers: Vec<i32>,
-    /// Those of them that are fenced or not registered.
+    /// The members of `brokers` that are fenced or not registered.
     pub offline_brokers: Vec<i32>,
-    /// The topics that have a matching partition, by name.
+    /// The topics that have a matching partition, sorted by name.
     pub topics: Vec<MatrixTopic>,
-    /// Whether the caller's ACLs may hide topics; omitted if they hide none.
+    /// True if the caller's ACLs may hide some topics from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -63,20 +66,21 @@ pub struct PartitionCounts {
     pub reassigning: usize,
 }
 
-/// A topic's partitions. `leaders`, `leader_epochs`, `replicas` and `isr` have one element for each
-/// element of `partitions`.
+/// A topic's partitions, as parallel arrays: element `i` of `leaders`, `leader_epochs`, `replicas`
+/// and `isr` describes element `i` of `partitions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MatrixTopic {
     pub name: String,
     pub internal: bool,
-    /// The topic's setting. A partition with fewer replicas than this needs all of them.
+    /// The topic's `min.insync.replicas`. A partition with fewer replicas than this needs all of
+    /// its replicas in sync.
     pub min_insync_replicas: usize,
     pub partitions: Vec<i32>,
     pub leaders: Vec<Option<i32>>,
     pub leader_epochs: Vec<i32>,
-    /// The first replica is the preferred leader.
+    /// The replicas of each partition, with the preferred leader first.
     pub replicas: Vec<Vec<i32>>,
     pub isr: Vec<Vec<i32>>,
-    /// The numbers of the partitions that are being reassigned.
+    /// The indexes of the partitions that are being reassigned.
     pub reassigning: Vec<i32>,
 }

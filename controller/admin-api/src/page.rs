@@ -18,7 +18,7 @@ pub struct Page<T> {
     pub items: Vec<T>,
     /// Pass this as `page_token` to get the next page; `null` on the last page.
     pub next_page_token: Option<String>,
-    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    /// True if the caller's ACLs may hide some items from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -65,8 +65,8 @@ pub struct NameQuery {
     pub name: Option<String>,
 }
 
-/// Filters and paging for items that belong to a partition, such as reassignments and salvaged
-/// items.
+/// Filters and paging for lists of things that belong to a partition, such as reassignments, or
+/// records saved from truncation after an unclean election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -81,7 +81,7 @@ pub struct PlaceQuery {
     /// Only items of this topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// Only items of this partition. Use with `topic`.
+    /// Only results that belong to this partition. Use with `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<i32>,
 }

@@ -46,15 +46,15 @@ pub struct Partition {
     pub osr: Vec<i32>,
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<i32>,
-    /// While there is no leader: formerly eligible replicas that came back with records missing,
-    /// the most recent last.
+    /// If the partition has no leader: the replicas that were eligible to lead but restarted with
+    /// records missing. The most recently eligible replica is last.
     #[serde(default)]
     pub last_known_elr: Vec<i32>,
     /// Replicas that started with an empty log, because they are new or lost their data, and have
     /// not been in sync since.
     #[serde(default)]
     pub unfilled: Vec<i32>,
-    /// While there is no leader: the replica that an unclean election would choose now.
+    /// If the partition has no leader: the replica that an unclean election would choose now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_heir: Option<i32>,
     pub log_start_offset: Option<i64>,
@@ -73,11 +73,11 @@ pub struct Partition {
     /// due above `min.cleanable.dirty.ratio`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dirty_ratio: Option<f64>,
-    /// True if the partition has no leader. The offsets are then the last known ones, or `null` if
-    /// none are known.
+    /// True if the partition has no leader. The log offsets in this response are then the last ones
+    /// that a leader reported, or `null` if none are known.
     pub stale: bool,
-    /// If `stale`: how long ago the last leader reported these offsets, in milliseconds. They
-    /// exclude anything written after that.
+    /// If `stale` is true: how long ago the last leader reported these offsets, in milliseconds.
+    /// The offsets do not reflect later writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub known_ms_ago: Option<u64>,
     pub replica_states: Vec<Replica>,

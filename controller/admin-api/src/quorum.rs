@@ -13,13 +13,14 @@ pub struct Quorum {
     pub controller_epoch: i32,
     /// The Raft term.
     pub term: u64,
-    /// The end of the committed and applied log on this controller (exclusive).
+    /// The offset (exclusive) up to which the metadata log is committed and has been applied on
+    /// this controller.
     pub high_watermark: i64,
     /// This controller's log end offset (exclusive).
     pub log_end_offset: i64,
     /// This controller's log start offset.
     pub log_start_offset: i64,
-    /// Milliseconds since a majority last acknowledged the leader.
+    /// Milliseconds since a majority of the voters last acknowledged the quorum's leader.
     pub quorum_acked_ms_ago: Option<u64>,
     pub voters: Vec<QuorumVoter>,
     /// The controllers that are catching up in order to become voters.
@@ -61,16 +62,17 @@ pub enum QuorumRole {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddVoter {
-    /// Its `node.id`.
+    /// The `node.id` of the controller to add.
     pub id: u64,
-    /// The `host:port` of its `controller.listener`.
+    /// The `host:port` of the new controller's `controller.listener`.
     pub address: String,
     /// Check the change without making it.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// A request to remove a voter, or to cancel the addition of a learner.
+/// A request to remove a voter, or to cancel the addition of a controller that is still catching up
+/// (a learner).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveVoter {
@@ -79,11 +81,13 @@ pub struct RemoveVoter {
     pub dry_run: bool,
 }
 
-/// A request to replace a voter by a running controller with the same id and a new directory.
+/// A request to replace a voter with a running controller that has the same id but a new metadata
+/// directory, for example after a disk failure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceVoter {
-    /// The `host:port` of the new controller's `controller.listener`; by default the voter's.
+    /// The `host:port` of the new controller's `controller.listener`. Defaults to the address of
+    /// the voter being replaced.
     #[serde(default)]
     pub address: Option<String>,
     /// Check the change without making it.
@@ -95,21 +99,21 @@ pub struct ReplaceVoter {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct VoterPatch {
-    /// The `host:port` at which the voter answers now.
+    /// The new `host:port` of the voter's `controller.listener`.
     pub address: String,
     /// Check the change without making it.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// The result of a change of the voters.
+/// The result of adding, removing or changing a voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VoterChangeReport {
     pub dry_run: bool,
-    /// Whether the new controller is still catching up. The status is then 202.
+    /// Whether the new controller is still catching up. If so, the HTTP status is 202.
     pub catching_up: bool,
     /// The voters once the change is complete.
     pub voters: Vec<u64>,
-    /// How many of these voters may be down at once.
+    /// How many of the voters can be down at once without the quorum losing its majority.
     pub tolerated_failures: usize,
 }

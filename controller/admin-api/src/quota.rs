@@ -8,7 +8,8 @@ use utoipa::ToSchema;
 /// The quotas of one entity.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Quota {
-    /// Names by entity type: `user`, `client-id`, both, or `ip`. `null` is the default entity.
+    /// The entity, as a map from entity type to name. The keys are `user`, `client-id`, both of
+    /// these, or `ip`. A `null` name selects the default entity of that type.
     pub entity: BTreeMap<String, Option<String>>,
     /// Limits by name, such as `producer_byte_rate`.
     pub values: BTreeMap<String, f64>,
@@ -18,7 +19,8 @@ pub struct Quota {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct QuotaPatch {
-    /// Names by entity type: `user`, `client-id`, both, or `ip`. `null` is the default entity.
+    /// The entity, as a map from entity type to name. The keys are `user`, `client-id`, both of
+    /// these, or `ip`. A `null` name selects the default entity of that type.
     pub entity: BTreeMap<String, Option<String>>,
     /// The limits to set: `producer_byte_rate`, `consumer_byte_rate`, `request_percentage`,
     /// `controller_mutation_rate`, or for an `ip`, `connection_creation_rate`.

@@ -1,24 +1,25 @@
-//! The traffic of the last hour.
+//! Time series of the cluster's traffic during the last hour.
 //!
-//! Invariant: an interval that a broker did not report is `null`, never 0.
+//! Invariant: the value for an interval that a broker did not report is `null`, never 0.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// The time range and resolution of rates.
+/// Query parameters that select the time range and resolution of the traffic time series.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct RatesQuery {
-    /// The start, in epoch milliseconds. Seconds are also accepted. Defaults to five minutes before
-    /// `to`.
+    /// The start of the range, in epoch milliseconds. Seconds are also accepted. Defaults to five
+    /// minutes before `to`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<i64>,
-    /// The end. Defaults to now.
+    /// The end of the range, in epoch milliseconds. Defaults to now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<i64>,
-    /// The length of an interval. It is rounded up to a multiple of 100, or of 5000 with `topic`,
-    /// and so that there are at most 3,600 intervals. By default there are at most 600.
+    /// The length of each interval, in milliseconds. It is rounded up to a multiple of 100 (5000 if
+    /// `topic` is set), and is increased if the range would have more than 3,600 intervals. The
+    /// default gives at most 600 intervals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step_ms: Option<u32>,
     /// Only the traffic of this topic.
@@ -32,9 +33,10 @@ pub struct RatesQuery {
 pub struct Rates {
     pub from_ms: i64,
     pub step_ms: i64,
-    /// The controller's clock.
+    /// The current time on the controller, in epoch milliseconds.
     pub now_ms: i64,
-    /// The sums over the brokers that reported the interval; `null` where none did.
+    /// The traffic of all brokers together. Each value is the sum over the brokers that reported
+    /// that interval, or `null` if none did.
     #[serde(flatten)]
     pub total: RateSeries,
     pub brokers: Vec<BrokerRates>,
@@ -56,6 +58,6 @@ pub struct RateSeries {
     pub bytes_in: Vec<Option<f32>>,
     /// Bytes sent to consumers.
     pub bytes_out: Vec<Option<f32>>,
-    /// Partitions that failed in Produce requests.
+    /// Failed writes. Each partition that fails in a Produce request counts once.
     pub failed_writes: Vec<Option<f32>>,
 }

@@ -59,8 +59,8 @@ pub struct PlannedReassignment {
     pub replicas: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,
-    /// Whether this exact reassignment was already running. `before` is then the assignment that
-    /// cancelling restores.
+    /// Whether this exact reassignment was already running. If so, `before` is the assignment that
+    /// a cancellation would restore.
     #[serde(default)]
     pub under_way: bool,
 }
@@ -74,7 +74,7 @@ pub struct ReassignmentPage {
     pub throttle: Option<i64>,
     /// Brokers that did not respond in time.
     pub unreachable_brokers: Vec<i32>,
-    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    /// True if the caller's ACLs may hide some items from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -89,7 +89,7 @@ pub struct Reassignment {
     pub replicas: Vec<i32>,
     /// The target replicas.
     pub target: Vec<i32>,
-    /// The replicas that cancelling restores.
+    /// The replicas that the partition returns to if the reassignment is cancelled.
     pub original: Vec<i32>,
     pub adding: Vec<i32>,
     pub removing: Vec<i32>,

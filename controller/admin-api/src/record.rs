@@ -5,7 +5,8 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::EventOrder;
 
-/// Selects records. By default these are the newest of all partitions, merged by timestamp.
+/// Selects the records to read. The default is the newest records of all partitions, merged by
+/// timestamp.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -17,7 +18,7 @@ pub struct RecordQuery {
     /// The `next_page_token` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_token: Option<String>,
-    /// Only this partition. Required if the topic has more than 256.
+    /// Only records of this partition. Required if the topic has more than 256 partitions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partition: Option<i32>,
     /// Starts at this offset. Use with `partition`.
@@ -31,17 +32,18 @@ pub struct RecordQuery {
     /// Only records with exactly this key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// Like `key`, in hexadecimal digits.
+    /// Like `key`, but with the key hex-encoded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_hex: Option<String>,
-    /// Defaults to oldest first with `offset` or `timestamp`, and otherwise to newest first.
+    /// The sort order. Defaults to oldest first if `offset` or `timestamp` is given, and to newest
+    /// first otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(inline)]
     pub order: Option<EventOrder>,
 }
 
-/// A page of records. A request reads a bounded part of the log, so a page may be short or empty
-/// and still be followed by another.
+/// A page of records. Each request scans only a limited part of the log, so even a short or empty
+/// page may have a next page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TopicRecords {
     pub items: Vec<TopicRecord>,
@@ -61,9 +63,10 @@ pub struct TopicRecord {
     pub offset: i64,
     pub timestamp: i64,
     pub leader_epoch: i32,
-    /// `null` unless the producer was idempotent.
+    /// The producer id; `null` if the producer was not idempotent.
     pub producer_id: Option<i64>,
-    /// `null` if the record was written outside a transaction.
+    /// The state of the transaction that wrote the record; `null` if it was written outside a
+    /// transaction.
     pub transaction: Option<RecordTransaction>,
     pub key: Option<RecordData>,
     pub value: Option<RecordData>,
@@ -82,18 +85,19 @@ pub enum RecordTransaction {
     Aborted,
 }
 
-/// The start of a key or value, as `text` if it is printable UTF-8, and otherwise as `hex`.
+/// The first bytes of a key or value. They are in `text` if they are printable UTF-8, and in `hex`
+/// otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordData {
     /// The full size in bytes.
     pub size: usize,
-    /// Up to 4,096 bytes, or 256 in a header.
+    /// The data as text: up to 4,096 bytes of a key or value, or 256 bytes of a header value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
-    /// Up to 512 bytes, or 256 in a header.
+    /// The data, hex-encoded: up to 512 bytes of a key or value, or 256 bytes of a header value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hex: Option<String>,
-    /// Whether the end is left out; omitted if not.
+    /// True if only the first part of the data is shown. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
 }
@@ -106,7 +110,8 @@ pub struct RecordHeader {
     pub value: Option<RecordData>,
 }
 
-/// The body of `POST /topics/{t}/truncate`. Without a bound, all records are deleted.
+/// The body of `POST /topics/{t}/truncate`. If neither `before_offset` nor `before_timestamp` is
+/// given, all records are deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TruncateTopic {
@@ -142,7 +147,7 @@ pub struct TopicTruncated {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionTruncated {
     pub partition: i32,
-    /// The first offset before the truncation.
+    /// The log start offset before the truncation.
     pub log_start_offset: Option<i64>,
     pub new_log_start_offset: Option<i64>,
     pub error: Option<String>,

@@ -1,29 +1,33 @@
-//! Salvage: records that replicas saved before truncating after an unclean election, and their
-//! replay.
+//! Types for salvaged records, which replicas save before truncating their logs after an unclean
+//! election, and for replaying those records into a topic.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A page of salvaged items, sorted by id.
+/// A page of salvaged items, sorted by id. An item is a range of records that a replica saved
+/// before truncating them after an unclean election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvagePage {
     pub items: Vec<SalvageItem>,
     pub next_page_token: Option<String>,
-    /// Brokers that did not respond in time. They may hold more items.
+    /// Brokers that did not respond in time. They may hold salvaged records that are not listed
+    /// here.
     pub unreachable_brokers: Vec<i32>,
-    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    /// True if the caller's ACLs may hide some items from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
 
-/// A salvaged item. Copies of the same records on several brokers are one item, and the longest of them is shown.
+/// A salvaged item: records that a replica saved before truncating them after an unclean election.
+/// If several brokers saved the same records, their copies form one item, and the longest copy is
+/// shown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageItem {
     /// The item id: `{topic_id}-{partition}-{unclean_epoch}-{first_offset}`. If brokers hold
     /// different records under one id, because different leaders wrote to the same offsets, each id
     /// ends with `.{epoch}`, the leader epoch of the item's last record.
     pub id: String,
-    /// The topic's name when the item was saved.
+    /// The topic's name at the time the records were saved.
     pub topic: String,
     pub topic_id: String,
     pub partition: i32,
@@ -32,10 +36,10 @@ pub struct SalvageItem {
     pub first_offset: i64,
     /// The item's end offset (exclusive).
     pub end_offset: i64,
-    /// The number of records. Excludes control records, aborted transactions and transactions that
-    /// do not end within the item.
+    /// The number of saved records. Excludes control records, records of aborted transactions, and
+    /// records of transactions whose commit or abort marker is not among the saved batches.
     pub records: u64,
-    /// The size of the item's batches as stored in the log, in bytes.
+    /// The size of the saved record batches as stored in the log, in bytes.
     pub bytes: u64,
     /// The timestamp of the first record, in epoch milliseconds.
     pub first_timestamp: Option<i64>,
@@ -44,7 +48,8 @@ pub struct SalvageItem {
     /// The number of transactions whose records are excluded from `records`.
     #[serde(default)]
     pub skipped_transactions: u64,
-    /// False if a limit was reached before all truncated records were saved.
+    /// False if only some of the truncated records were saved, because a limit on saving them was
+    /// reached.
     pub complete: bool,
     /// Where the saved data is corrupt, if it is. Records after that point are not counted.
     #[serde(default)]
@@ -55,7 +60,7 @@ pub struct SalvageItem {
     pub cause: Option<i64>,
     /// A human-readable description of the cause.
     pub reason: String,
-    /// When the item was saved, in epoch milliseconds.
+    /// When the replica saved these records, in epoch milliseconds.
     pub created_at: i64,
     /// The brokers that hold a copy.
     #[serde(default)]
@@ -65,14 +70,16 @@ pub struct SalvageItem {
     pub replays: Vec<SalvageReplay>,
 }
 
-/// A leader epoch of an item's records, and its first offset.
+/// A leader epoch that occurs in the salvaged records, and the offset of the first salvaged record
+/// in that epoch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageEpoch {
     pub epoch: i32,
     pub start_offset: i64,
 }
 
-/// One salvaged item, with the brokers that could not be queried about it.
+/// One salvaged item (records saved from truncation after an unclean election), with the brokers
+/// that could not be queried about it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageDetail {
     #[serde(flatten)]
@@ -90,7 +97,9 @@ pub struct SalvageRecords {
 /// A salvaged record. A key or value that is not text is hex-encoded in the matching `_hex` field.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageRecord {
-    /// The record's index among the item's counted records.
+    /// The record's position among the records that were salvaged together. Control records,
+    /// records of aborted transactions, and records of transactions whose commit or abort marker
+    /// was not saved with them are not counted.
     pub index: u64,
     pub offset: i64,
     pub leader_epoch: i32,
@@ -121,7 +130,8 @@ pub struct SalvageHeader {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaySalvage {
-    /// The topic to replay into. Defaults to the item's own topic.
+    /// The topic to write the salvaged records to. Defaults to the topic that they were truncated
+    /// from.
     #[serde(default)]
     pub target: Option<String>,
 }
@@ -130,28 +140,31 @@ pub struct ReplaySalvage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplayState {
-    /// The replay is running on the active controller, and continues after a failover.
+    /// The active controller is writing the salvaged records to the target topic. If it fails, the
+    /// next active controller continues.
     Running,
     /// The replay stopped because no broker could supply the records or the target rejected writes.
     /// Request it again to resume.
     Stopped,
-    /// Every record has been written to the target.
+    /// Every salvaged record has been written to the target topic.
     Done,
 }
 
-/// The replay of an item into a topic. Each record is written exactly once, however often the
-/// replay is requested.
+/// The progress of writing salvaged records to a topic. Each record is written exactly once,
+/// however often the replay is requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageReplay {
     pub id: String,
     /// The target topic.
     pub target: String,
-    /// The partition index, which applies to both the item and the target.
+    /// The index of the partition that the records were salvaged from. They are written to the same
+    /// partition index in the target topic.
     pub partition: i32,
     pub state: ReplayState,
-    /// The number of records written to the target.
+    /// The number of salvaged records written to the target topic so far.
     pub replayed: u64,
-    /// The producer id that writes the records. Each record's index is its sequence number.
+    /// The producer id under which the salvaged records are written. Each record's index among them
+    /// is used as its sequence number, so that brokers can detect duplicates.
     pub producer_id: i64,
     /// When the replay finished, in epoch milliseconds.
     pub finished_at: Option<i64>,
@@ -163,6 +176,7 @@ pub struct SalvageDeleted {
     pub id: String,
     /// The brokers that deleted their copy.
     pub deleted_from: Vec<i32>,
-    /// Brokers that did not respond. Any copies on them remain.
+    /// Brokers that did not respond. Any copies of the salvaged records on these brokers were not
+    /// deleted.
     pub unreachable_brokers: Vec<i32>,
 }

@@ -8,23 +8,25 @@ use crate::Password;
 /// Who the caller is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Session {
-    /// Such as `User:alice`; `User:ANONYMOUS` on an open listener.
+    /// The caller's principal, such as `User:alice`; `User:ANONYMOUS` if the listener requires no
+    /// authentication.
     pub principal: String,
-    /// `Basic`, `Bearer`, `SSL` for a certificate, or `none`.
+    /// How the caller authenticated: `Basic`, `Bearer`, `SSL` (a client certificate) or `none`.
     pub mechanism: String,
     /// Whether the principal is in `super.users`.
     pub super_user: bool,
     /// How this controller applies ACLs: `off`, `audit` or `enforce`.
     pub authorizer: String,
-    /// With a session cookie: the value that changes must send in `x-kuorum-csrf`.
+    /// If the caller uses a session cookie: the token to send in the `x-kuorum-csrf` header of
+    /// every request that changes something.
     pub csrf_token: Option<String>,
     /// Whether this controller refuses all changes, because of `admin.read.only`.
     #[serde(default)]
     pub read_only: bool,
 }
 
-/// A request to start a session. Give `username` and `password`, or `token`, or nothing to use the
-/// request's `Authorization` header or client certificate.
+/// A request to start a browser session. Give either `username` and `password`, or `token`. If
+/// neither is given, the request's `Authorization` header or client certificate is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateSession {

@@ -13,16 +13,17 @@ pub struct SizesQuery {
     pub topic: Option<String>,
 }
 
-/// Sizes by topic and by broker, up to ten seconds old.
+/// Log sizes by topic and by broker. The figures may be up to ten seconds old.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Sizes {
-    /// The topics of which a replica was reported, by name.
+    /// The topics for which a broker reported at least one replica, sorted by name.
     pub topics: Vec<TopicSize>,
-    /// The totals over all topics. Empty unless the caller may describe the cluster.
+    /// The total size of all replicas on each broker. Empty unless the caller has DESCRIBE on the
+    /// cluster.
     pub brokers: Vec<BrokerSize>,
     /// Brokers that are fenced or did not respond. Their replicas are not counted.
     pub unreachable_brokers: Vec<i32>,
-    /// Whether the caller's ACLs may hide topics; omitted if they hide none.
+    /// True if the caller's ACLs may hide some topics from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -31,14 +32,15 @@ pub struct Sizes {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TopicSize {
     pub name: String,
-    /// The sum over all replicas.
+    /// The total size of all the topic's replicas, in bytes.
     pub bytes: u64,
-    /// The sum over the largest replica of each partition.
+    /// The size without replication, in bytes. Only the largest replica of each partition is
+    /// counted.
     pub log_bytes: u64,
     pub brokers: Vec<BrokerSize>,
 }
 
-/// The size of some replicas on one broker.
+/// The total size of a set of replicas on one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BrokerSize {
     pub id: i32,

@@ -1,11 +1,12 @@
-//! Whether a node may stop now.
+//! Checks of whether a node can be stopped safely.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::HealthReason;
 
-/// Whether one node may stop now. A broker and a controller with the same id count as one node.
+/// Whether one node can be stopped safely now. A broker and a controller with the same id count as
+/// one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StopCheck {
     pub id: i32,
@@ -13,35 +14,41 @@ pub struct StopCheck {
     pub roles: Vec<NodeRole>,
     /// The host at which the other nodes reach this one.
     pub host: String,
-    /// True exactly if there are no obstacles. It holds only while no other node stops.
+    /// True if `obstacles` is empty. The answer assumes that no other node stops.
     pub safe: bool,
-    /// What a stop would break. The codes are `TOO_FEW_IN_SYNC` and `TOO_FEW_CONTROLLERS_UP`, which
-    /// pass when other nodes catch up, and `TOO_FEW_REPLICAS` and `TOO_FEW_VOTERS`, which do not.
+    /// The reasons why stopping the node is unsafe. The codes `TOO_FEW_IN_SYNC` and
+    /// `TOO_FEW_CONTROLLERS_UP` clear once other nodes catch up. `TOO_FEW_REPLICAS` and
+    /// `TOO_FEW_VOTERS` remain even when every node is up and in sync.
     pub obstacles: Vec<HealthReason>,
-    /// Whether the node is running, its replicas are in sync and its controller has applied the log.
+    /// Whether the node is running and up to date: a broker's replicas are in sync, and a
+    /// controller has applied the metadata log.
     pub caught_up: bool,
     /// Whether the node is the active controller.
     pub active_controller: bool,
     /// The broker's epoch, which changes when it restarts.
     pub broker_epoch: Option<i64>,
-    /// When the controller started, by its own clock; `null` if it does not say or does not respond.
+    /// When the controller started, in epoch milliseconds by its own clock; `null` if it did not
+    /// respond or does not report the time.
     pub controller_started_at_ms: Option<i64>,
 }
 
 impl StopCheck {
-    /// The obstacle of partitions that need every one of their replicas.
+    /// The code that reports a node as unsafe to stop because some partitions need all of their
+    /// replicas to meet `min.insync.replicas`.
     pub const TOO_FEW_REPLICAS: &str = "TOO_FEW_REPLICAS";
-    /// The obstacle of a quorum that needs every one of its voters.
+    /// The code that reports a node as unsafe to stop because the controller quorum needs all of
+    /// its voters for a majority.
     pub const TOO_FEW_VOTERS: &str = "TOO_FEW_VOTERS";
 
-    /// Whether an obstacle remains even when every node is up and in sync.
+    /// Whether this reason not to stop a node still applies when every node is up and in sync, so
+    /// that waiting will not clear it.
     #[must_use]
     pub fn is_lasting(obstacle: &HealthReason) -> bool {
         [Self::TOO_FEW_REPLICAS, Self::TOO_FEW_VOTERS].contains(&obstacle.code.as_str())
     }
 }
 
-/// The checks of all nodes, by id.
+/// For each node, whether it can be stopped safely now. Sorted by node id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StopChecks {
     pub items: Vec<StopCheck>,
@@ -60,7 +67,8 @@ pub enum NodeRole {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct StopCheckQuery {
-    /// Check only this role, for a broker and a controller that share an id but not a process.
+    /// Check only whether the node's broker, or only its controller, can be stopped. Use this if a
+    /// broker and a controller have the same id but run as separate processes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(inline)]
     pub role: Option<NodeRole>,

@@ -23,15 +23,15 @@ pub struct Topic {
     pub internal: bool,
     /// Partitions without a leader.
     pub leaderless: usize,
-    /// Partitions with a replica out of sync.
+    /// The number of partitions with a replica out of sync.
     pub under_replicated: usize,
-    /// Partitions with fewer in-sync replicas than `min.insync.replicas`.
+    /// The number of partitions with fewer in-sync replicas than `min.insync.replicas`.
     pub under_min_isr: usize,
-    /// Partitions that are being reassigned.
+    /// The number of partitions that are being reassigned.
     #[serde(default)]
     pub reassigning: usize,
-    /// The failures that a record acknowledged with `acks=all` survives, in words. Present only in
-    /// `GET /topics/{t}`.
+    /// A description of the failures that a record acknowledged with `acks=all` survives. Present
+    /// only in `GET /topics/{t}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survives: Option<String>,
 }

@@ -18,7 +18,7 @@ pub struct TransactionPage {
     /// Partitions of `__transaction_state` whose transactions are missing, because the coordinator
     /// is absent, did not respond or is still loading.
     pub missing_partitions: Vec<i32>,
-    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    /// True if the caller's ACLs may hide some items from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -38,13 +38,13 @@ pub struct Transaction {
     pub producer_epoch: i16,
     /// The timeout after which an ongoing transaction is aborted, in milliseconds.
     pub timeout_ms: i64,
-    /// When the transaction began, in epoch milliseconds. `null` unless it is open, and therefore
-    /// blocks `read_committed` consumers.
+    /// When the transaction began, in epoch milliseconds; `null` if it is not open. An open
+    /// transaction blocks `read_committed` consumers.
     pub started_at_ms: Option<i64>,
     /// How long the transaction has been open, in milliseconds.
     pub open_ms: Option<i64>,
-    /// The number of partitions in the transaction. While it ends, the number still waiting for a
-    /// marker.
+    /// The number of partitions in the transaction. During a commit or abort, only the partitions
+    /// still waiting for a transaction marker are counted.
     pub partitions: usize,
     /// When the coordinator last updated the transaction's state, in epoch milliseconds.
     pub updated_at_ms: i64,
@@ -58,7 +58,7 @@ pub struct TransactionDetail {
     /// The partitions in the transaction, by topic. Consumer group offsets appear as
     /// `__consumer_offsets`.
     pub topics: Vec<TransactionTopic>,
-    /// Whether the caller's ACLs may hide topics; omitted if they hide none.
+    /// True if the caller's ACLs may hide some topics from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -79,7 +79,7 @@ pub struct HangingTransactions {
     /// Partitions of `__transaction_state` that could not be queried. If there are any, the list
     /// may be incomplete.
     pub missing_partitions: Vec<i32>,
-    /// Whether the caller's ACLs may hide items; omitted if they hide none.
+    /// True if the caller's ACLs may hide some items from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub filtered: bool,
 }
@@ -100,7 +100,7 @@ pub struct HangingTransaction {
     pub transactional_id: Option<String>,
     /// Why the transaction is considered hanging.
     pub cause: String,
-    /// The command that ends the transaction.
+    /// The command that an operator can run to end the hanging transaction.
     pub cure: String,
 }
 

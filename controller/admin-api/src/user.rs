@@ -30,7 +30,7 @@ pub struct SetPassword {
     /// `SCRAM-SHA-256` or `SCRAM-SHA-512`. Defaults to both.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mechanism: Option<String>,
-    /// From 4096 to 16384. Defaults to 4096.
+    /// The SCRAM iteration count, from 4096 to 16384. Defaults to 4096.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 4096, maximum = 16384)]
     pub iterations: Option<u32>,

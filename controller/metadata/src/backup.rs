@@ -1,7 +1,8 @@
 //! The file that `kuorum cluster backup` writes: a header line and the records that build the
-//! metadata image, in the envelope of a snapshot.
+//! metadata image, in the snapshot file format.
 //!
-//! Invariant: a file that is cut short, damaged or from a newer release is refused by name.
+//! Invariant: a file that is truncated, corrupt or from a newer release is rejected with an error
+//! that says which of these applies.
 
 use kuorum_protocol::Timestamp;
 use serde::{Deserialize, Serialize};

@@ -103,7 +103,7 @@ pub struct MeteredReply {
 pub struct Outcome {
     /// Kafka's error code, 0 for success.
     pub error: i16,
-    /// The error message, if the item failed.
+    /// The error message, if this part of the request failed.
     pub message: Option<String>,
 }
 
@@ -381,8 +381,9 @@ pub enum ScramAction {
     Delete {
         mechanism: ScramMechanism,
     },
-    /// A change that the receiving node found invalid. It is still forwarded, because it must fail
-    /// every other change to the same user in the request.
+    /// A credential change that the node which received the request found invalid. It is still
+    /// forwarded to the controller, which must then also reject the request's other changes to the
+    /// same user.
     Invalid(Outcome),
 }
 

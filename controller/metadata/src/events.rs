@@ -25,8 +25,8 @@ pub use kind::{EventKind, IsrChange};
 /// The number of low bits of an event id that hold the event's position within its metadata log
 /// entry. The higher bits hold the entry's offset.
 const INDEX_BITS: u32 = 16;
-/// Maximum number of events per entry. If there are more, the last event reports how many were
-/// dropped.
+/// Maximum number of events per metadata log entry. If an entry produces more, the last event
+/// reports how many were dropped.
 const MAX_EVENTS_PER_ENTRY: usize = (1 << INDEX_BITS) - 1;
 
 /// An event's id: the offset of its entry in the metadata log, and its position among the events of
@@ -63,7 +63,8 @@ impl fmt::Display for EventId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     pub id: EventId,
-    /// When the controllers decided or recorded it; see [`crate::RecordBatch::decided_at`].
+    /// When the active controller made the change or recorded the report that this event describes.
+    /// See [`crate::RecordBatch::decided_at`].
     #[serde(rename = "at_ms")]
     pub at: Timestamp,
     /// The event's topic. Also `None` if the topic had already been deleted.

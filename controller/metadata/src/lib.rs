@@ -1,8 +1,8 @@
 //! Cluster metadata: the log records, the image they build, and the controller logic that changes
 //! it.
 //!
-//! Invariant: this crate performs no I/O and reads no clock. Decisions take an image and return
-//! records.
+//! Invariant: this crate performs no I/O and reads no clock. The controller logic consists of
+//! functions that take a metadata image and return the records to append.
 
 #[cfg(feature = "mutations")]
 #[macro_use(without)]

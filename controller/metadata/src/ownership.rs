@@ -14,7 +14,8 @@ pub const FOREIGN_QUORUM_ADVICE: &str = "Nothing was deleted. To keep the data, 
     restart the broker (docs/recovery.md). To start over without it, stop \
     the broker, move the contents of its log.dirs elsewhere and format them again";
 
-/// The quorum that owns a broker's log directories, according to the directories themselves.
+/// The controller quorum that a broker's log directories belong to, as far as the directories' own
+/// contents show.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// The directories record this quorum.
@@ -30,11 +31,11 @@ pub enum Owner {
 
 impl Owner {
     /// Whether a broker with these log directories may use the metadata of the controller quorum
-    /// that wrote `image`. With an outdated image this may refuse the right quorum, but it never
-    /// accepts a wrong one.
+    /// that wrote `image`. If `image` is outdated, this may return `false` for the broker's own
+    /// quorum, but it never returns `true` for a foreign one.
     ///
-    /// Any broker may join a quorum that is being recovered, because it does not act on the metadata
-    /// until the operator has seen which brokers have joined.
+    /// Any broker may join a quorum that is being recovered, because the broker does not act on the
+    /// metadata until the operator has seen which brokers have joined.
     pub fn accepts(&self, image: &MetadataImage) -> bool {
         match self {
             _ if image.recovery().is_some() => true,
@@ -73,9 +74,10 @@ pub fn foreign_quorum(of_logs: Option<QuorumId>, of_controllers: Option<QuorumId
     )
 }
 
-/// Whether a replica has had no role since a recovery chose its partition's replicas. If it is not
-/// among them, the reason is that its broker was absent, so its log may be the most complete one.
-/// `seen` is the highest leader epoch that the replica knows.
+/// Whether a replica has been neither leader nor follower since a cluster recovery chose its
+/// partition's replicas. If the recovery left this replica out, that was only because its broker
+/// was absent, so its log may still be the most complete one. `seen` is the highest leader epoch
+/// that the replica knows.
 pub fn missed_recovery(
     image: &MetadataImage,
     topic: TopicId,
@@ -86,7 +88,8 @@ pub fn missed_recovery(
     else {
         return false;
     };
-    // Partitions that were created after the recovery count their epochs from zero again.
+    // Check `last_unclean_epoch` to exclude partitions created after the recovery. Their leader
+    // epochs start at zero, so `seen < epoch` alone would match them too.
     partition.last_unclean_epoch >= Some(epoch) && seen < epoch
 }
 

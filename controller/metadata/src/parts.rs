@@ -1,7 +1,7 @@
-//! Cuts large decisions into log entries of bounded size, and puts them together again.
+//! Splits a large controller decision (the metadata records produced by one operation) into several
+//! log entries of bounded size, called parts, and reassembles them.
 //!
-//! Invariant: a decision that was cut into parts takes effect whole, at the offset of its last
-//! part, or not at all.
+//! Invariant: all parts take effect atomically at the offset of the last one, or not at all.
 
 use std::io;
 
@@ -12,15 +12,18 @@ use crate::image::{KUORUM_VERSION, MetadataImage, OPERATIONS_LEVEL};
 use crate::record::{MetadataRecord, RecordBatch, finish_entry};
 use crate::refusal::Refusal;
 
-/// The size of an entry's records as JSON. Only a single larger record exceeds it. A follower must
-/// be able to receive and sync an entry within one Raft heartbeat interval.
+/// The maximum size of a log entry's records as JSON, unless a single record is larger. It is small
+/// enough for a follower to receive and fsync an entry within one Raft heartbeat interval.
 pub const ENTRY_BYTES: usize = 64 * 1024;
-/// Larger informational records are left out. Only the stored reply to a huge command gets there.
+/// Informational records (those that do not change the image) above this size are not written. Only
+/// the stored reply to a very large command can reach it.
 const MAX_INFORMATIONAL_BYTES: usize = 1024 * 1024;
-/// Below [`OPERATIONS_LEVEL`], partition changes beyond this size take effect in several steps.
+/// Below the feature level [`OPERATIONS_LEVEL`], a set of partition changes larger than this is
+/// written as several entries that take effect one by one.
 const STEPWISE_BYTES: usize = 1024 * 1024;
-/// Below [`OPERATIONS_LEVEL`], other decisions beyond this size are refused. The log cannot read
-/// back an entry of 16 MiB.
+/// Below the feature level [`OPERATIONS_LEVEL`], an operation whose records must go into a single
+/// log entry is rejected if they exceed this size. The limit exists because the metadata log cannot
+/// read back an entry of 16 MiB.
 const MAX_UNCUT_BYTES: usize = 8 * 1024 * 1024;
 
 /// Records that take effect together.
@@ -29,7 +32,8 @@ pub struct Step {
     pub records: Vec<MetadataRecord>,
     /// The size of the records as JSON.
     pub bytes: usize,
-    /// The number of records in each part. Empty if the records go into one entry.
+    /// If the records are split across several log entries, the number of records in each. Empty if
+    /// they all go into one entry.
     parts: Vec<usize>,
 }
 
@@ -44,7 +48,8 @@ impl Step {
         self.bytes + next.bytes <= ENTRY_BYTES
     }
 
-    /// Adds `next` to an empty step, or to one that [has room](Self::has_room_for) for it.
+    /// Adds the records of `next` to this group of records, which must be empty or [have
+    /// room](Self::has_room_for) for them.
     pub fn append(&mut self, next: Self) {
         self.records.extend(next.records);
         self.bytes += next.bytes;
@@ -67,14 +72,20 @@ impl Step {
     }
 }
 
-/// Returns the steps in which a decision is written. From [`OPERATIONS_LEVEL`] on, there is one.
+/// Splits the metadata records of one operation into steps, each of which takes effect atomically.
+/// From the feature level [`OPERATIONS_LEVEL`] on, there is always one step, which may span several
+/// log entries.
 ///
-/// Older controllers cannot read parts, but a broker must be fenced however many partitions it has.
-/// So at lower levels, a large decision that consists mostly of partition changes becomes several
-/// steps. Each change is valid alone, and the next controller reconciles any that were not written.
+/// Older controllers cannot read a step that spans several entries, but fencing a broker must work
+/// however many partitions it has. So at lower feature levels, a large set of records that consists
+/// mostly of partition changes becomes several steps. Each partition change is valid on its own,
+/// and if the controller fails before writing them all, the next active controller makes the
+/// remaining changes.
 ///
 /// # Errors
-/// If the level is lower, and the decision can neither be divided nor fit into one entry.
+///
+/// If the feature level is too low, and the records can neither be split into steps nor fit into
+/// one entry.
 pub fn steps(
     image: &MetadataImage,
     mut records: Vec<MetadataRecord>,
@@ -89,7 +100,8 @@ pub fn steps(
     if let Some(bytes) = records.iter().try_fold(0, add) {
         return Ok(vec![step(records, bytes, Vec::new())]);
     }
-    // This decision shares no entry with another, so its records can get their final order now.
+    // No other operation's records will be added to the same log entry, so these records can be put
+    // in their final order now.
     finish_entry(&mut records);
     let sizes: Vec<usize> = records.iter().map(size).collect();
     let bytes = sizes.iter().sum();
@@ -152,7 +164,8 @@ fn size(record: &MetadataRecord) -> usize {
     counter.0
 }
 
-/// Holds the parts of a decision until its last one is committed.
+/// Reassembles a large batch of metadata records that was split into several log entries (parts).
+/// It buffers the parts until the last one is committed.
 #[derive(Clone, Debug, Default)]
 pub struct Assembler {
     held: Option<Held>,
@@ -169,26 +182,30 @@ struct Held {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Assembled {
-    /// The entry is not a part. Apply it as it is.
+    /// The log entry is self-contained, not a part of a batch that was split across entries. Apply
+    /// it as it is.
     Single,
-    /// More parts follow. Apply nothing yet.
+    /// The log entry is one part of a larger batch, and more parts follow. Apply nothing yet.
     Held,
-    /// The entry was the last part. Apply this batch in its place.
+    /// The log entry was the last part of a split batch. Apply this reassembled batch instead of
+    /// the entry.
     Whole {
         first_offset: i64,
         batch: RecordBatch,
     },
-    /// The part came from a deposed controller, or an earlier part is missing. Apply nothing.
+    /// The log entry is a part of a split batch, but it came from a deposed controller or an
+    /// earlier part is missing. Apply nothing.
     Discarded,
 }
 
 impl Assembler {
-    /// Whether a decision has begun and is not complete yet.
+    /// Whether some parts of a split batch are buffered and its last part has not arrived yet.
     pub fn is_holding(&self) -> bool {
         self.held.is_some()
     }
 
-    /// Takes the next committed entry. `current` is the controller epoch of the image.
+    /// Processes the next committed metadata log entry, and returns what the caller must apply.
+    /// `current` is the controller epoch of the metadata image.
     pub fn push(
         &mut self,
         current: ControllerEpoch,
@@ -196,7 +213,8 @@ impl Assembler {
         batch: &RecordBatch,
     ) -> Assembled {
         let [MetadataRecord::Part { index, count }, records @ ..] = &batch.records[..] else {
-            // Parts are written without other decisions between them, so the rest will never come.
+            // The parts of a split batch are always consecutive in the log. This entry is not such
+            // a part, so any parts buffered so far will never be completed.
             if batch.controller_epoch >= current {
                 self.held = None;
             }
@@ -231,7 +249,8 @@ impl Assembler {
     }
 }
 
-/// A part can be missing if its controller lost and regained Raft leadership while it was writing.
+/// Whether the part numbered `index` directly follows the buffered parts of a split batch. A part
+/// can be missing if its controller lost and regained Raft leadership while writing the batch.
 #[cfg_attr(feature = "mutations", without(MissingPartsGoUnnoticed => true))]
 fn continues(held: &Held, index: usize) -> bool {
     held.parts == index

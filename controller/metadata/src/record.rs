@@ -1,7 +1,7 @@
 //! The record types of the metadata log. Names follow KRaft (KIP-631, KIP-858, KIP-966).
 //!
-//! Invariant: a record holds the result of a decision, so applying it needs only the previous
-//! image.
+//! Invariant: a record holds the outcome that the controller computed, not the request, so applying
+//! it needs only the previous metadata image.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,14 +25,16 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The config key under which the quorum's id is stored, as if it were a topic config of
 /// [`CLUSTER_METADATA`].
 pub const QUORUM_ID: &str = "quorum.id";
-/// The key, stored like [`QUORUM_ID`], of the ids of the quorums that this one was recovered from.
+/// The config key, stored like [`QUORUM_ID`], that lists the ids of the quorums from which this
+/// quorum was recovered.
 pub const QUORUM_PREDECESSORS: &str = "quorum.predecessors";
-/// The key, stored like [`QUORUM_ID`], of the leader epoch that the last recovery gave to every
-/// partition.
+/// The config key, stored like [`QUORUM_ID`], that holds the leader epoch assigned to every
+/// partition by the last recovery.
 pub const RECOVERY_EPOCH: &str = "recovery.leader.epoch";
 
-/// One entry of the metadata log. Its records are applied atomically, together with those of the
-/// other [parts](crate::parts) if it is one.
+/// One entry of the metadata log. Its records are applied atomically. If a large batch of records
+/// was split into several entries ([parts](crate::parts)), all of them are applied atomically
+/// together.
 ///
 /// Informational records, which do not change the image, are serialized in a separate `told` field
 /// so that older builds can ignore them.
@@ -42,8 +44,8 @@ pub struct RecordBatch {
     /// The epoch of the controller that wrote the batch. Batches from deposed controllers are
     /// skipped.
     pub controller_epoch: ControllerEpoch,
-    /// The decision time by that controller's clock, or `NONE` if unknown. For display only:
-    /// controller clocks may differ, so a later batch can have an earlier time.
+    /// When the active controller created this batch, by its own clock, or `NONE` if unknown. For
+    /// display only: controller clocks may differ, so a later batch can have an earlier time.
     pub decided_at: Timestamp,
     /// The records, in the order in which they are applied.
     pub records: Vec<MetadataRecord>,
@@ -105,8 +107,8 @@ pub enum MetadataRecord {
         epoch: ControllerEpoch,
         controller_id: u64,
     },
-    /// Begins an entry that is one of the `count` parts of a large decision; see [`crate::parts`].
-    /// Needs `kuorum.version` 3.
+    /// Marks its log entry as one of the `count` entries into which a large batch of records was
+    /// split, and comes first in that entry. See [`crate::parts`]. Needs `kuorum.version` 3.
     Part { index: usize, count: usize },
     /// Registers a broker, initially fenced.
     RegisterBroker(RegisterBroker),
@@ -145,9 +147,10 @@ pub enum MetadataRecord {
     /// a topic that was deleted earlier.
     RemoveTopic { topic_id: TopicId },
     /// Removes a topic from the metadata without recording a deletion, so that brokers keep its
-    /// logs as strays. Only a recovery writes it.
+    /// logs on disk, unused. Only a cluster recovery writes this record.
     ForgetTopic { topic_id: TopicId },
-    /// Begins a recovery, or with `None` ends it. It needs `kuorum.version` 3.
+    /// Begins the recovery of a cluster that lost its controller quorum, or with `None` ends it.
+    /// Needs `kuorum.version` 3.
     Recovery { pending: Option<Recovery> },
     /// A partition is created.
     Partition(PartitionRecord),
@@ -166,8 +169,8 @@ pub enum MetadataRecord {
         broker_epoch: BrokerEpoch,
         next_producer_id: ProducerId,
     },
-    /// An event reported by a broker. Its only effect on the image is to advance the broker's last
-    /// report number.
+    /// An event reported by a broker. Its only effect on the image is to advance the sequence
+    /// number of the last event seen from that broker, which is used to detect duplicates.
     BrokerEvent(BrokerEvent),
     /// Tracks the replay of a salvaged item (records saved from truncation after an unclean
     /// election) into a topic. It reserves a producer id for this item and target, and is written
@@ -175,11 +178,11 @@ pub enum MetadataRecord {
     SalvageReplay {
         /// The id of the salvaged item that is being replayed.
         item: String,
-        /// The topic that the item is replayed into.
+        /// The topic that the salvaged records are written to.
         target: TopicId,
         partition: PartitionIndex,
         producer_id: ProducerId,
-        /// The item's record count when the replay was requested.
+        /// The number of salvaged records to replay, as counted when the replay was requested.
         #[serde(default)]
         records: u64,
         /// The offsets and leader epochs of the salvaged records, used to tell whether two brokers
@@ -188,7 +191,8 @@ pub enum MetadataRecord {
         history: SalvageHistory,
         /// The number of records known to have been written to the target topic.
         acknowledged: u64,
-        /// Whether the replay was stopped. It resumes when requested again.
+        /// Whether the writing of the salvaged records to the target topic was stopped before it
+        /// finished. It resumes when the replay is requested again.
         #[serde(default)]
         stopped: bool,
     },
@@ -273,7 +277,8 @@ impl MetadataRecord {
         Self::quorum_setting(QUORUM_ID, id.to_string())
     }
 
-    /// Builds a record that stores a fact about the quorum beside its id.
+    /// Builds a config record that stores a property of the quorum, in the same way as the quorum
+    /// id is stored.
     pub fn quorum_setting(name: &str, value: String) -> Self {
         Self::Config {
             resource: ConfigResource::Topic(CLUSTER_METADATA.to_owned()),
@@ -296,13 +301,13 @@ impl MetadataRecord {
     }
 }
 
-/// Prepares the concatenated records of several controller decisions to be written as one log
+/// Prepares the concatenated records of several controller operations to be written as one log
 /// entry.
 ///
 /// Informational records (those that do not change the image) are moved to the end. Serialization
-/// puts them there anyway, so the writer then applies the same order as the other controllers. The
-/// move separates each `RequestedBy` record from the records it describes, so their starting index
-/// is stored in it first.
+/// puts them there anyway, and moving them now makes this controller apply the records in the same
+/// order as the controllers that deserialize them. The move separates each `RequestedBy` record
+/// from the records it describes, so the index of the first of those is stored in it beforehand.
 pub fn finish_entry(records: &mut [MetadataRecord]) {
     let mut decided = 0_usize;
     for record in records.iter_mut() {
@@ -319,31 +324,31 @@ pub fn finish_entry(records: &mut [MetadataRecord]) {
     records.sort_by_key(MetadataRecord::is_informational);
 }
 
-/// A recovery that the operator has not confirmed yet. Until then, no broker is unfenced or acts on
-/// the metadata.
+/// A recovery from the loss of the controller quorum whose plan the operator has not confirmed yet.
+/// Until it is confirmed, no broker is unfenced or acts on the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Recovery {
     pub source: RecoverySource,
-    /// When the source was last current, if that is known.
+    /// The time as of which the restored metadata was up to date, if known.
     pub as_of: Option<Timestamp>,
     pub started_at: Timestamp,
 }
 
-/// Where a recovered quorum has its metadata from.
+/// The source from which a recovered quorum's metadata was restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecoverySource {
     Backup,
-    /// The directory of a surviving controller.
+    /// The metadata was restored from the directory of a surviving controller.
     Controller,
-    /// Nothing is left but the brokers' logs.
+    /// No metadata survived, so it is rebuilt from the brokers' logs alone.
     Brokers,
 }
 
 /// The client that requested a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actor {
-    /// Such as `User:alice`.
+    /// The client's principal, such as `User:alice`.
     pub principal: String,
     pub address: IpAddr,
 }
@@ -358,7 +363,7 @@ impl fmt::Display for Actor {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotation {
     pub text: String,
-    /// When it happened, according to the operator.
+    /// When the thing that the note describes happened, according to the operator.
     pub at: Timestamp,
     pub broker: Option<BrokerId>,
     pub controller: Option<u64>,
@@ -456,7 +461,7 @@ pub enum DeletionReason {
 /// brokers saved the same records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SalvageHistory {
-    /// The offset after the item's last record.
+    /// The offset after the last salvaged record.
     pub end_offset: Offset,
     /// Each leader epoch with its first offset, in ascending order.
     pub epochs: Vec<(LeaderEpoch, Offset)>,
@@ -477,7 +482,8 @@ impl SalvageHistory {
         below(self) == below(other)
     }
 
-    /// Returns the leader epoch of the last record. Diverging histories have different last epochs.
+    /// Returns the leader epoch of the last salvaged record. If two brokers saved different records
+    /// at the same offsets, their last epochs differ.
     #[must_use]
     pub fn last_epoch(&self) -> LeaderEpoch {
         let last = self.epochs.last();
@@ -504,7 +510,8 @@ pub enum ConfigResource {
 /// An address of a broker, by listener name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listener {
-    /// Any name for a client listener. The one that other nodes use is registered as `INTERNAL`.
+    /// The listener's name. A client listener may have any name. The inter-broker listener is
+    /// always registered as `INTERNAL`.
     pub name: String,
     /// The advertised host.
     pub host: String,
@@ -579,7 +586,7 @@ pub enum BrokerEventKind {
         to: Offset,
         /// The latest leader epoch among the truncated records.
         epoch: Option<LeaderEpoch>,
-        /// The epoch of the leader that caused the truncation.
+        /// The leader epoch of the leader that the follower truncated its log to match.
         leader_epoch: LeaderEpoch,
         /// Whether committed records may have been truncated, because they were written before the
         /// partition's last unclean election.
@@ -592,7 +599,7 @@ pub enum BrokerEventKind {
         from: Offset,
         /// The new log start offset.
         to: Offset,
-        /// The epoch of the leader that caused the restart.
+        /// The leader epoch of the leader at whose log start offset the follower restarted its log.
         leader_epoch: LeaderEpoch,
     },
     /// A replica saved a copy of the records that it had to truncate after an unclean election. The
@@ -601,9 +608,9 @@ pub enum BrokerEventKind {
         /// The id of the saved copy of the truncated records.
         item: String,
         first_offset: Offset,
-        /// The offset after the item's last record.
+        /// The offset after the last salvaged record.
         end_offset: Offset,
-        /// The size of the item's batches, in bytes.
+        /// The size of the saved record batches, in bytes.
         bytes: u64,
         /// Whether all truncated records were saved, and not only some of them.
         complete: bool,
@@ -614,9 +621,9 @@ pub enum BrokerEventKind {
     /// A broker deleted a salvaged item: its saved copy of records that were truncated after an
     /// unclean election.
     SalvageDeleted {
-        /// The id of the salvaged item that was deleted.
+        /// The id of the deleted copy of the truncated records.
         item: String,
-        /// The item's record count, if it had been computed.
+        /// The number of records in the deleted copy, if they had been counted.
         records: Option<u64>,
         /// The retention limit or the request that caused the deletion.
         reason: String,
@@ -733,8 +740,9 @@ pub struct PartitionChange {
     pub removing_replicas: Option<Vec<BrokerId>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original_replicas: Option<Vec<BrokerId>>,
-    /// Marks the reassignment that this change starts as the balancer's own. Any other change of
-    /// `adding_replicas` removes the mark. Needs `kuorum.version` 3.
+    /// If set, the balancer started this reassignment, for the given reason. A later change to
+    /// `adding_replicas` that does not set this field clears the stored reason. Needs
+    /// `kuorum.version` 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancer_goal: Option<BalancerGoal>,
     /// The human-readable reason shown in events, such as `broker fenced` or `preferred election`.
@@ -773,8 +781,8 @@ impl PartitionChange {
     }
 }
 
-/// Why the balancer moves a replica. The first two are equally urgent, and the others follow in
-/// this order.
+/// Why the balancer moves a replica, in order of decreasing priority. `Decommission` and `Heal`
+/// have equal priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BalancerGoal {

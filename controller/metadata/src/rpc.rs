@@ -31,8 +31,8 @@ pub use command_query::CommandQuery;
 /// The cluster the sender belongs to.
 pub const HEADER_CLUSTER_ID: &str = "kuorum-cluster-id";
 
-/// Whether a text may be a cluster's id: letters, digits, `-` and `_`, at most 64 of them, as it
-/// goes into a header and into `meta.properties`.
+/// Whether `text` is a valid cluster id: at most 64 letters, digits, `-` and `_`. The restriction
+/// exists because the id is written into an HTTP header and into `meta.properties`.
 pub fn is_cluster_id(text: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     !text.is_empty() && text.len() <= 64 && text.bytes().all(is_plain)
@@ -86,8 +86,8 @@ pub const PATH_CHANGE_VOTERS: &str = "/rpc/v1/quorum/voters";
 /// `FeedLine` per line. Any controller serves it.
 pub const PATH_FEED: &str = "/rpc/v1/feed";
 
-/// GET, without any of the headers → a controller's identity, of which brokers read the
-/// [`ControllerName`].
+/// GET → a controller's identity, from which brokers read the [`ControllerName`]. This request
+/// needs none of the `kuorum-*` headers.
 pub const PATH_IDENTITY: &str = "/raft/v1/identity";
 
 /// The part of a controller's identity that a broker needs to address requests to it.
@@ -103,11 +103,13 @@ pub struct ControllerPeer {
     pub address: String,
 }
 
-/// A committed set of voters, from which brokers learn where the controllers are.
+/// The voters of the controller quorum as committed in the metadata log. Brokers learn the
+/// controllers' addresses from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoterSet {
     pub quorum_id: Option<QuorumId>,
-    /// The offset of the entry that recorded the set. Within one quorum, the higher offset is newer.
+    /// The offset of the metadata log entry that recorded this set of voters. Of two sets from the
+    /// same quorum, the one with the higher offset is newer.
     pub offset: i64,
     pub voters: Vec<ControllerPeer>,
 }
@@ -294,8 +296,8 @@ pub enum VoterChange {
         id: u64,
         directory_id: Option<DirectoryId>,
     },
-    /// Removes a voter, and adds the controller that has its id and a new directory. The address
-    /// defaults to the voter's.
+    /// Replaces a voter with a controller that has the same id but a new metadata directory. The
+    /// address defaults to that of the old voter.
     Replace {
         id: u64,
         address: Option<String>,

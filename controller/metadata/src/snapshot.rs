@@ -143,8 +143,8 @@ fn unpack(body: &[u8], text_length: u64) -> Result<Vec<u8>, SnapshotError> {
     let not_understood =
         |why: &dyn std::fmt::Display| SnapshotError::NotUnderstood(why.to_string());
     let decoder = zstd::stream::read::Decoder::with_buffer(body).map_err(|e| not_understood(&e))?;
-    // Reading one byte more than declared detects excess data. The buffer grows only as bytes
-    // arrive.
+    // Read up to one byte more than the declared length, to detect excess data. Do not preallocate
+    // that length: the buffer grows only as bytes are actually decompressed.
     let mut text = Vec::new();
     decoder
         .take(text_length + 1)

@@ -1,5 +1,5 @@
-//! Replica sizes and disk space, as the brokers last reported them. They are not in the metadata
-//! log, so they may be older than the image that they are used with.
+//! Replica sizes and disk space, as the brokers last reported them. These figures are not in the
+//! metadata log, so they may be older than the metadata image that they are used with.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ pub use crate::rpc::internal::{DiskUsage, UsageReport};
 /// The reports of all brokers that answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The disk space of each broker that answered, or `None` if its file system does not tell.
+    /// The disk space of each broker that answered, or `None` if its file system does not report
+    /// it.
     pub brokers: BTreeMap<BrokerId, Option<DiskUsage>>,
     /// The brokers that have an offline log directory.
     pub degraded: BTreeSet<BrokerId>,
@@ -23,7 +24,8 @@ pub struct Usage {
 pub struct ReplicaUsage {
     pub broker: BrokerId,
     pub bytes: u64,
-    /// Whether the replica was in sync when it was measured. If not, it has yet to grow.
+    /// Whether the replica was in sync when it was measured. If not, it was still catching up, so
+    /// its final size will be larger.
     pub in_sync: bool,
 }
 

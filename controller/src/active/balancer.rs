@@ -10,8 +10,9 @@ use kuorum_protocol::BrokerId;
 use super::Active;
 
 impl Active {
-    /// Updates the brokers' standings, with `usage` if given. Returns them with the image that they
-    /// belong to, or `None` unless this controller is active.
+    /// Updates the balancer's state for each broker, such as how long it has been offline and, if
+    /// `usage` is given, how full its disk is. Returns that state with the metadata image that it
+    /// is based on, or `None` if this controller is not active.
     pub(crate) fn standings(&self, usage: Option<&Usage>) -> Option<(MetadataImage, Standings)> {
         let has_majority = self.inner.quorum.has_recent_majority();
         let mut state = self.inner.state.lock();
@@ -28,7 +29,8 @@ impl Active {
         Some((image.clone(), standings.clone()))
     }
 
-    /// Starts the moves of a plan that was made for `planned`, and returns how many started.
+    /// Starts the moves of a plan that was computed from the image `planned`, and returns how many
+    /// started.
     pub(crate) async fn start_moves(
         &self,
         planned: &MetadataImage,

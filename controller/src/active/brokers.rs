@@ -16,7 +16,8 @@ impl Active {
     /// Handles a broker registration.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    ///
+    /// If the registration is rejected, or NOT_CONTROLLER.
     pub async fn register(&self, request: RegisterRequest) -> Result<RegisterReply, RpcError> {
         self.decide(|image, heartbeats, now, _| {
             control::brokers::register(image, heartbeats, &request, now)
@@ -49,7 +50,8 @@ impl Active {
     /// Handles a broker heartbeat.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    ///
+    /// If the heartbeat is rejected, or NOT_CONTROLLER.
     pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<HeartbeatReply, RpcError> {
         let decided = self
             .decide(|image, heartbeats, now, _| {
@@ -59,9 +61,11 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Records that a broker has opened its session stream.
+    /// Records that a broker has opened its session stream, the long-lived connection whose loss
+    /// tells the controller that the broker may have died.
     ///
     /// # Errors
+    ///
     /// NOT_CONTROLLER, or the broker is not registered under this epoch.
     pub fn open_session(&self, request: &SessionRequest) -> Result<Session, RpcError> {
         let mut state = self.inner.state.lock();
@@ -114,7 +118,8 @@ impl Active {
     /// Handles a leader's request to change ISRs.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    ///
+    /// If the request is rejected, or NOT_CONTROLLER.
     pub async fn alter_partition(
         &self,
         request: AlterPartitionRequest,
@@ -128,7 +133,8 @@ impl Active {
     /// Records the log directories of a broker's replicas.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    ///
+    /// If the request is rejected, or NOT_CONTROLLER.
     pub async fn assign_directories(
         &self,
         request: AssignDirectoriesRequest,
@@ -143,7 +149,8 @@ impl Active {
     /// Records a broker's events in the event history.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    ///
+    /// If the request is rejected, or NOT_CONTROLLER.
     pub async fn report_events(&self, request: ReportEventsRequest) -> Result<(), RpcError> {
         self.decide(|image, _, _, _| control::reports::report(image, &request))
             .await?;
@@ -153,7 +160,8 @@ impl Active {
     /// Allocates a block of producer ids.
     ///
     /// # Errors
-    /// Returns the decision's error, or NOT_CONTROLLER.
+    ///
+    /// If the request is rejected, or NOT_CONTROLLER.
     pub async fn allocate_producer_ids(
         &self,
         request: AllocateProducerIdsRequest,
@@ -165,7 +173,8 @@ impl Active {
     }
 }
 
-/// An open session stream. Dropping it records the end of the stream.
+/// A broker's open session stream (its long-lived connection to the controller). Dropping this
+/// value records that the connection has closed.
 #[derive(Debug)]
 pub struct Session {
     active: Active,

@@ -91,10 +91,11 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Ends a pending recovery by recording its plan.
+    /// Ends a pending cluster recovery by recording its plan.
     ///
     /// # Errors
-    /// If something is in the way, or NOT_CONTROLLER.
+    ///
+    /// If the plan has blockers, or NOT_CONTROLLER.
     pub async fn finish_recovery(
         &self,
         survey: &Survey,

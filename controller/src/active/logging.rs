@@ -3,8 +3,8 @@
 use kuorum_metadata::{MetadataImage, MetadataRecord};
 use kuorum_protocol::ControllerEpoch;
 
-/// How many partition changes of one decision are logged. Writing 100,000 lines would hold up the
-/// decisions that follow.
+/// The maximum number of partition changes that are logged for one controller operation. Writing
+/// 100,000 lines would delay the operations that follow.
 const MAX_PARTITION_LINES: usize = 1_000;
 
 /// Logs the applied records that matter to operators, one line each.

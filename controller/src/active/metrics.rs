@@ -1,7 +1,9 @@
-//! Metrics of the active controller: leader elections and decision latency.
+//! Metrics of the active controller: leader elections, and the time it takes to commit and apply a
+//! metadata change.
 //!
-//! Only applied entries count, at the cost of a few atomic additions each. Standby controllers
-//! count nothing, so summing over all controllers counts each event once.
+//! The metrics are updated only when a metadata log entry is applied, at the cost of a few atomic
+//! additions. Standby controllers count nothing, so summing over all controllers counts each event
+//! once.
 
 use std::time::Duration;
 
@@ -69,9 +71,9 @@ impl Default for ActiveMetrics {
 }
 
 impl ActiveMetrics {
-    /// Updates the metrics for a metadata entry that has been applied. `elections` counts the
-    /// leader elections in it, and `after` is the time from its first decision until it was
-    /// applied.
+    /// Updates the metrics for a metadata log entry that has been applied. `elections` counts the
+    /// leader elections in it, and `after` is the time from when its first records were queued
+    /// until it was applied.
     pub(crate) fn applied(&self, elections: Elections, after: Duration) {
         let seconds = after.as_secs_f64();
         self.commit_seconds.observe(seconds);

@@ -1,4 +1,5 @@
-//! The active controller: makes decisions, proposes their records, and responds once they are
+//! The active controller. For each request it makes a decision, that is, it computes the metadata
+//! records to write and the response. It proposes the records to Raft, and responds once they are
 //! applied.
 //!
 //! Invariant: decisions run one at a time, and each sees the effects of all earlier ones, even
@@ -74,7 +75,7 @@ struct Inner {
     /// becomes the cluster's first active controller.
     initial_users: Vec<UserCredential>,
     state: Mutex<Option<ActiveState>>,
-    /// Notified whenever a session stream ends.
+    /// Notified whenever a broker's long-lived session connection to this controller closes.
     stream_ended: Notify,
     epoch: watch::Sender<Option<ControllerEpoch>>,
     metrics: ActiveMetrics,
@@ -312,7 +313,8 @@ impl Active {
         }
     }
 
-    /// Returns the current time used for sessions and decisions.
+    /// Returns the current time, as used for broker session timeouts and for the controller's
+    /// decisions.
     #[cfg_attr(feature = "mutations", without(
         SessionsByWallClock => {
             let now = self.inner.clock.now();

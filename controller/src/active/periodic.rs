@@ -15,11 +15,12 @@ use super::state::{ActiveState, MAX_WAITING};
 
 /// How often to scan all partitions for missing leaders and other pending changes.
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
-/// A longer gap between ticks counts as a stall: the process was paused or had no quorum.
+/// If two periodic ticks are further apart than this, the controller is considered to have stalled:
+/// its process was paused or it had no quorum.
 const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 /// How many partitions get their preferred leader back at once.
 const REBALANCE_PARTITIONS: usize = 1_000;
-/// Maximum number of decisions per tick.
+/// Maximum number of operations, such as fencing one broker, that one periodic tick performs.
 const TICK_DECISIONS: usize = 64;
 
 impl Active {
@@ -64,7 +65,8 @@ impl Active {
                         tracing::info!(partitions, "reassignments completed");
                     }
                 }
-                // Drop the receiver, because no request is waiting for this decision.
+                // Queue the records and drop the receiver for their result, because no request is
+                // waiting for them to be applied.
                 drop(state.record(decision.records));
             }
             if let Some(record) = control::security::missing_salt_key(&state.projected, kuorum_security::nonce) {
@@ -118,7 +120,8 @@ impl Active {
         });
     }
 
-    /// Returns the image with all pending decisions applied, if this controller is active.
+    /// Returns the metadata image as it will be once all queued and in-flight records are applied,
+    /// or `None` if this controller is not active.
     pub(crate) fn projected(&self) -> Option<MetadataImage> {
         let state = self.inner.state.lock();
         state.as_ref().map(|state| state.projected.clone())
@@ -133,7 +136,8 @@ impl Active {
         }
     }
 
-    /// Waits until a session stream has ended since the previous call.
+    /// Waits until some broker's session connection to this controller has closed since the
+    /// previous call.
     pub(crate) async fn stream_ended(&self) {
         self.inner.stream_ended.notified().await;
     }
@@ -174,7 +178,8 @@ impl Active {
         silent
     }
 
-    /// Records that a missing broker's address refuses connections.
+    /// Records that a broker with which this controller has no contact also refuses connections at
+    /// its address, so its process is probably gone.
     pub(crate) fn refused(&self, broker: BrokerId, epoch: BrokerEpoch) {
         self.with_state(|state, now| state.heartbeats.refused(broker, epoch, now));
     }

@@ -1,4 +1,5 @@
-//! Runs decisions, proposes their records in order, and completes requests once they are applied.
+//! Computes the metadata records for each request, proposes them to Raft in order, and completes
+//! the request once they are applied.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,13 +21,14 @@ use crate::quorum::{Outcome, ProposeError, Term};
 
 /// Maximum number of entries in flight.
 const MAX_IN_FLIGHT: usize = 2;
-/// Maximum number of entries in flight while the parts of a large decision are written. More would
-/// keep Raft from sending its heartbeats on time, because it syncs each entry before it goes on.
+/// Maximum number of Raft entries in flight while a large batch of records is written as several
+/// entries. Raft fsyncs each entry before it does anything else, so a higher limit would delay its
+/// heartbeats.
 const MAX_PARTS_IN_FLIGHT: usize = 8;
 /// How long a request waits for its records to be committed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A decision whose records have been applied.
+/// The result of a request whose metadata records have been committed and applied.
 #[derive(Debug)]
 pub(super) struct Decided<R> {
     pub response: R,
@@ -37,7 +39,8 @@ pub(super) struct Decided<R> {
 /// Why a request's metadata change was not made, or is not known to have been committed.
 enum DecideError {
     NotActive,
-    /// Leadership was lost while waiting. Another controller may have committed the decision.
+    /// This controller lost leadership while waiting for the records to be committed. The next
+    /// leader may still have committed them.
     LostLeadership,
     Busy,
     Refused(Refusal),
@@ -80,7 +83,8 @@ impl Active {
         }
     }
 
-    /// Takes the next queued entry, and returns its batch or the batches of its parts.
+    /// Takes the next queued metadata log entry and returns the record batches to propose to Raft:
+    /// one, or several if the entry is too large and must be split.
     fn next_batches(&self, term: Term) -> Option<VecDeque<RecordBatch>> {
         let mut state = self.inner.state.lock();
         let state = state.as_mut().filter(|state| state.term == term)?;
@@ -95,7 +99,8 @@ impl Active {
         Some(batches)
     }
 
-    /// Handles the result of the oldest in-flight entry. `is_last` is false if more parts follow.
+    /// Handles the result of the oldest in-flight metadata log entry. `is_last` is false if the
+    /// entry is one part of a split batch and more parts follow.
     fn on_applied(
         &self,
         term: Term,
@@ -135,8 +140,8 @@ impl Active {
         Ok(())
     }
 
-    /// Runs a decision and waits until its records are applied. The closure runs with the `state`
-    /// lock held.
+    /// Runs a closure that computes metadata records and a response from the current state, and
+    /// waits until the records are applied. The closure runs with the `state` lock held.
     pub(super) async fn decide<R>(
         &self,
         decide: impl FnOnce(

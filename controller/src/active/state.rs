@@ -16,14 +16,15 @@ use tokio::sync::{Notify, oneshot};
 use super::metrics::Elections;
 use crate::quorum::Term;
 
-/// Maximum number of pending decisions. Further requests are rejected as busy.
+/// Maximum number of requests waiting for their metadata records to be applied. Further requests
+/// are rejected as busy.
 pub(super) const MAX_WAITING: usize = 8_192;
 
 /// State that exists only while this controller is active.
 pub(super) struct ActiveState {
     pub term: Term,
     pub epoch: ControllerEpoch,
-    /// The applied image, with all pending decisions applied on top.
+    /// The metadata image as it will be once all queued and in-flight records are applied.
     pub projected: MetadataImage,
     pub heartbeats: Heartbeats,
     pub mutation_quotas: MutationQuotas,
@@ -37,8 +38,10 @@ pub(super) struct ActiveState {
     pub waiting: usize,
     /// When the last periodic scan ran.
     pub last_scan: Monotonic,
-    /// The brokers' eligibility during the last scan, if it found nothing to do and nothing has been
-    /// decided since. While it stays the same, another scan would find nothing either.
+    /// Each broker's eligibility to become a leader, as of the last scan of all partitions. It is
+    /// set only if that scan found nothing to change and no metadata records have been queued
+    /// since. While it is set and the brokers' eligibility is the same, scans are skipped, because
+    /// they would find nothing either.
     pub settled: Option<Vec<Eligibility>>,
     pub last_tick: Monotonic,
     pub wake: Arc<Notify>,
@@ -46,11 +49,13 @@ pub(super) struct ActiveState {
 }
 
 /// A metadata log entry that has not been applied yet. It batches the records of one or more
-/// decisions, or stands for all the parts of a large one.
+/// controller operations. If one operation's records are too large for a single entry, this
+/// represents all the entries that they are split into.
 pub(super) struct PendingEntry {
-    /// The predicted offset of the entry, or of its last part.
+    /// The offset that this entry is expected to get in the metadata log. If it is split into
+    /// several entries, the offset of the last.
     pub offset: i64,
-    /// The time of the entry's first decision.
+    /// When the first records were added to this entry.
     pub decided_at: Timestamp,
     /// `decided_at` on the monotonic clock.
     pub decided: Monotonic,
@@ -63,8 +68,8 @@ pub(super) struct PendingEntry {
 }
 
 impl ActiveState {
-    /// Queues a decision's records. The receiver gets their offset once they are applied.
-    /// It fails if [`Self::try_record`] refuses them.
+    /// Queues the metadata records of one operation to be proposed to Raft. The returned receiver
+    /// yields their offset once they are applied, or an error if [`Self::try_record`] rejects them.
     pub(super) fn record(&mut self, records: Vec<MetadataRecord>) -> oneshot::Receiver<i64> {
         self.try_record(records).unwrap_or_else(|refusal| {
             tracing::error!("dropped a decision: {}", refusal.message);
@@ -72,8 +77,8 @@ impl ActiveState {
         })
     }
 
-    /// Like [`Self::record`], but returns the refusal of a decision that is too large for the
-    /// cluster's feature level.
+    /// Like [`Self::record`], but returns an error directly if the records are too large to be
+    /// written at the cluster's feature level.
     pub(super) fn try_record(
         &mut self,
         records: Vec<MetadataRecord>,
@@ -114,8 +119,9 @@ impl ActiveState {
         entry.step.append(step);
     }
 
-    /// Returns a receiver that completes when all pending decisions are applied, since a response
-    /// may depend on them. Returns `None` if none are pending.
+    /// Returns a receiver that completes when all queued and in-flight records are applied, or
+    /// `None` if there are none. Even a request that changes nothing must wait for this, because
+    /// its response may reflect those uncommitted records.
     pub(super) fn wait_for_last(&mut self) -> Option<oneshot::Receiver<i64>> {
         let entry = self.queued.back_mut().or(self.in_flight.back_mut())?;
         let (sender, receiver) = oneshot::channel();

@@ -1,7 +1,9 @@
-//! This controller's copy of the brokers' recent traffic and takeovers.
+//! This controller's copy of the brokers' recent traffic counts, and of the times at which they
+//! became leader of partitions.
 //!
-//! Every controller keeps its own, so the history outlives both a broker and the active controller.
-//! It is held in memory only. After a restart it is filled from what the brokers have kept.
+//! Every controller keeps its own copy, so the history survives the failure of a broker or of the
+//! active controller. The copy is only in memory. After a restart, it is refilled from what the
+//! brokers have retained.
 
 mod store;
 
@@ -22,16 +24,19 @@ use crate::quorum::Quorum;
 
 /// How often to look for new brokers, and to retry one that did not respond.
 const RETRY: Duration = Duration::from_secs(1);
-/// The pause between two requests to a broker, for each broker in the cluster. This keeps the cost
-/// the same in a large cluster, at the price of losing more of a killed broker's last moments.
+/// The pause between two polls of one broker is this value times the number of brokers. This keeps
+/// the total request rate constant as the cluster grows. The cost is that more of a broker's latest
+/// traffic counts are lost if it crashes between polls.
 const PAUSE_PER_BROKER: Duration = Duration::from_millis(25);
-/// The longest such pause.
+/// The upper limit of the pause between two polls of a broker.
 const MAX_PAUSE: Duration = Duration::from_millis(400);
 
-/// The activity that the admin API reads.
+/// The brokers' recent traffic counts and leadership changes, shared between the task that collects
+/// them and the admin API.
 pub type Activity = Arc<Mutex<Store>>;
 
-/// Copies the activity of all unfenced brokers, until dropped.
+/// Keeps polling all unfenced brokers for their traffic counts and leadership changes, and stores
+/// them in `activity`. Runs until the future is dropped.
 pub async fn collect(activity: Activity, quorum: Quorum, client: BrokerClient, clock: Clock) {
     let mut followed = BTreeSet::new();
     let mut tasks = FuturesUnordered::new();
@@ -53,7 +58,8 @@ pub async fn collect(activity: Activity, quorum: Quorum, client: BrokerClient, c
     }
 }
 
-/// Copies one broker's activity until the broker is fenced, and returns its id.
+/// Keeps polling one broker for its traffic counts and leadership changes. Returns the broker's id
+/// once it is fenced.
 async fn follow(
     id: BrokerId,
     activity: &Activity,

@@ -1,6 +1,8 @@
-//! Holds an hour of the brokers' traffic and their latest takeovers, and computes rates.
+//! Stores an hour of the brokers' traffic counts and their latest reports of becoming a partition's
+//! leader (takeovers), and computes rates.
 //!
-//! Invariant: memory is bounded, and time that a broker has not reported is unknown, not idle.
+//! Invariant: memory is bounded. A period that a broker has not reported counts as unknown, not as
+//! zero traffic.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
@@ -14,15 +16,19 @@ use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionIndex, Timestamp, TopicId}
 
 /// How long traffic is kept.
 const RETENTION_MS: i64 = 3_600_000;
-/// How many intervals of a broker's total are kept, in case its clock is ahead.
+/// The maximum number of intervals kept of a broker's total traffic. Expiry by age alone would not
+/// bound memory if the broker's clock is ahead.
 const MAX_INTERVALS: usize = (RETENTION_MS / BROKER_INTERVAL_MS) as usize + 100;
-/// How many intervals of single topics are kept for each broker: an hour of 50 busy topics.
+/// The maximum number of per-topic intervals kept for each broker, which is enough for an hour of
+/// 50 busy topics.
 const MAX_TOPIC_INTERVALS: usize = 36_000;
-/// How many separate reported periods are kept for each broker.
+/// The maximum number of entries in each broker's list of the time ranges for which it has reported
+/// its traffic.
 const MAX_PERIODS: usize = 1_000;
-/// How many takeovers are kept, which is as many as there are events by default.
+/// The maximum number of takeovers (reports that a broker became a partition's leader) to keep. It
+/// equals the default size of the event history.
 const MAX_TAKEOVERS: usize = 20_000;
-/// A broker that has reported this recently is expected to report again.
+/// A broker whose last report is at most this old is expected to report again.
 const EXPECTED_WITHIN_MS: i64 = 1_500;
 
 /// Records in, bytes in, bytes out and failed writes. Floats halve the memory, and their precision
@@ -50,16 +56,17 @@ pub struct Store {
 #[derive(Debug, Default)]
 struct BrokerTraffic {
     cursor: ActivityCursor,
-    /// The periods that the broker has reported, oldest first.
+    /// The time ranges for which the broker has reported its traffic, oldest first.
     periods: VecDeque<Range<i64>>,
     total: BTreeMap<i64, Counts>,
     topics: BTreeMap<(i64, TopicId), Counts>,
-    /// Intervals of single topics before this time have been dropped for lack of room.
+    /// Per-topic intervals before this time have been evicted to bound memory.
     topics_since: i64,
 }
 
 impl Store {
-    /// Returns where to continue reading a broker's feed.
+    /// Returns the position from which to continue polling a broker for its traffic counts and
+    /// leadership changes.
     pub fn cursor(&self, broker: BrokerId) -> ActivityCursor {
         self.brokers
             .get(&broker)
@@ -119,7 +126,7 @@ impl Store {
         });
     }
 
-    /// Returns what the leader of this epoch reported about its takeover.
+    /// Returns the report that a partition's leader sent when it became leader in this epoch.
     pub fn takeover(
         &self,
         topic_id: TopicId,
@@ -129,8 +136,8 @@ impl Store {
         self.takeovers.get(&(topic_id, partition, epoch)).copied()
     }
 
-    /// Returns the time up to which all live brokers have reported. A total beyond it would seem to
-    /// fall only because some reports are still to come.
+    /// Returns the time up to which all live brokers have reported. Totals after that time would be
+    /// too low, because some reports have not arrived yet.
     pub fn complete_until(&self, now: Timestamp) -> i64 {
         let ends = self
             .brokers
@@ -199,7 +206,7 @@ impl BrokerTraffic {
         }
     }
 
-    /// Returns the counts of each interval of which the broker has reported any part.
+    /// Returns the counts of each interval that the broker has reported at least partly.
     fn counts(&self, intervals: Intervals, topic: Option<TopicId>) -> Vec<Option<Counts>> {
         let Intervals { from, step, count } = intervals;
         let to = from + step * count as i64;
@@ -272,7 +279,7 @@ mod tests {
         Some(TopicId(Uuid::from_u128(number)))
     }
 
-    /// Builds a report of the process that started at the beginning of `period`.
+    /// Builds a report from a broker process that started at the beginning of `period`.
     fn report(period: Range<i64>, writes: &[(i64, Option<TopicId>, u64)]) -> ActivityReport {
         let entries = writes
             .iter()

@@ -20,7 +20,8 @@ tokio::task_local! {
     static ACCESS: Access;
 }
 
-/// A caller's rights at one moment. Handlers receive it as an extension.
+/// The permissions of an admin API request's caller, as of the time of the request. Handlers
+/// receive it as a request extension.
 #[derive(Clone, Debug)]
 pub(super) struct Access {
     pub security: Arc<Security>,

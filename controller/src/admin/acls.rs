@@ -24,7 +24,8 @@ use super::page::page;
 use super::problem::{ApiError, ProblemCode};
 use super::{Admin, mismatched};
 
-/// Lists ACLs by principal. They can be listed and changed before the authorizer is turned on.
+/// Lists ACLs, sorted by principal. ACLs can be listed and changed even while the authorizer is
+/// disabled.
 #[utoipa::path(get, operation_id = "listAcls", tag = "acls", path = "/api/v1/acls", params(AclQuery),
     responses((status = 200, body = Page<Acl>)))]
 pub(super) async fn list(

@@ -15,8 +15,8 @@ use super::extract::Body;
 use super::problem::ApiError;
 use super::{Admin, mismatched};
 
-/// Adds a note to the event history, such as the start of a deployment. With `topic`, the caller also
-/// needs DESCRIBE on it.
+/// Adds a note to the event history, such as the start of a deployment. If `topic` is given, the
+/// caller also needs DESCRIBE on that topic.
 #[utoipa::path(post, operation_id = "createAnnotation", tag = "events", path = "/api/v1/events/annotations",
     request_body = Annotation, responses((status = 201, body = Annotation, description = "Recorded"), (status = 404)))]
 pub(super) async fn create(

@@ -75,7 +75,8 @@ impl Asset {
                 .filter_map(|line| line.to_str().ok());
             lines.flat_map(|line| line.split(',')).map(str::trim)
         };
-        // The tag is weak, because it stands for the compressed form too.
+        // Use a weak ETag, because the same tag is sent for the compressed and the uncompressed
+        // file.
         let etag = format!("W/{}", self.etag);
         let headers = [
             (header::CONTENT_TYPE, self.media_type),

@@ -22,8 +22,9 @@ pub(super) const OWN_PATH: &str = "/audit";
 const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
 
-/// Lists the refused requests, failed logins and anonymous logins that brokers and controllers
-/// remember. Each node keeps its latest 1,000 distinct requests and logins until it restarts.
+/// Lists recent denied requests, failed logins and anonymous logins from all brokers and
+/// controllers. Each node keeps its latest 1,000 distinct requests and logins in memory, and loses
+/// them when it restarts.
 #[utoipa::path(get, operation_id = "getAudit", tag = "audit", path = "/api/v1/audit",
     responses((status = 200, body = AuditReport)))]
 pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> Json<AuditReport> {

@@ -1,6 +1,7 @@
 //! `GET /balancer`, and `GET`, `POST` and `DELETE /brokers/{id}/decommission`.
 //!
-//! Each response comes from a plan made for it, so it shows the cluster as it is now.
+//! Each request runs the balancer's planner afresh, so the response reflects the current state of
+//! the cluster.
 
 use std::sync::Arc;
 
@@ -27,10 +28,10 @@ use super::context::Json;
 use super::extract::{NoParameters, Path, Query};
 use super::problem::ApiError;
 
-/// How many partitions a blocker names.
+/// The maximum number of partitions listed for each blocker.
 const SAMPLE: usize = 10;
 
-/// The balancer's running and planned moves, and what blocks it.
+/// Returns the balancer's running and planned replica moves, and anything that blocks them.
 #[utoipa::path(get, operation_id = "getBalancer", tag = "balancer", path = "/api/v1/balancer", params(BalancerQuery), responses(
     (status = 200, body = Balancer)))]
 pub(super) async fn get(
@@ -85,8 +86,8 @@ pub(super) async fn get(
     }))
 }
 
-/// Moves all replicas off a broker, whether it runs or not, and gives it no new ones. Refused if a
-/// replica has nowhere to go. Idempotent.
+/// Starts moving all replicas off a broker, whether or not it is running, and stops placing new
+/// replicas on it. Fails if no other broker can take one of its replicas. Idempotent.
 #[utoipa::path(post, operation_id = "decommissionBroker", tag = "brokers", path = "/api/v1/brokers/{id}/decommission",
     params(("id" = i32, Path)), responses((status = 202, body = Decommission)))]
 pub(super) async fn decommission(
@@ -99,7 +100,8 @@ pub(super) async fn decommission(
         .active
         .decommission(BrokerId(id), &usage, access.actor())
         .await?;
-    // The decommission has begun, so a failure from here on must not say that nothing was done.
+    // The decommission has already started, so an error from here on must not tell the caller that
+    // nothing changed.
     let view = View::new(&admin, None).await;
     let view = view.map_err(|_| ApiError::unknown_outcome("the active controller has changed"))?;
     Ok((
@@ -108,7 +110,7 @@ pub(super) async fn decommission(
     ))
 }
 
-/// The progress of a broker's decommission, and what is in its way.
+/// Returns the progress of a broker's decommission, and anything that blocks it.
 #[utoipa::path(get, operation_id = "getDecommission", tag = "brokers", path = "/api/v1/brokers/{id}/decommission",
     params(("id" = i32, Path)), responses((status = 200, body = Decommission)))]
 pub(super) async fn progress(
@@ -125,7 +127,7 @@ pub(super) async fn progress(
     Ok(Json(view.progress(BrokerId(id), &access)))
 }
 
-/// Cancels a broker's decommission. Moves that have started run to their end. Idempotent.
+/// Cancels a broker's decommission. Replica moves that have already started continue. Idempotent.
 #[utoipa::path(delete, operation_id = "cancelDecommission", tag = "brokers", path = "/api/v1/brokers/{id}/decommission",
     params(("id" = i32, Path)), responses((status = 204, description = "Cancelled")))]
 pub(super) async fn cancel(
@@ -149,7 +151,8 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Plans in `mode`, or in the mode in force. Fails unless this controller is active.
+    /// Runs the balancer's planner in `mode`, or in the configured mode if that is `None`. Fails
+    /// unless this controller is active.
     pub(super) async fn new(admin: &Admin, mode: Option<Mode>) -> Result<Self, ApiError> {
         let usage = admin.broker_client.usage(&admin.quorum.image()).await;
         let Some((image, standings)) = admin.active.standings(Some(&usage)) else {

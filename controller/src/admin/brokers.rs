@@ -26,7 +26,7 @@ struct Load {
     in_sync: usize,
 }
 
-/// Registered brokers, by id.
+/// Lists the registered brokers, sorted by id.
 #[utoipa::path(get, operation_id = "listBrokers", tag = "brokers", path = "/api/v1/brokers", params(BrokerQuery), responses(
     (status = 200, body = Page<Broker>)))]
 pub(super) async fn list(
@@ -44,7 +44,7 @@ pub(super) async fn list(
     .map(Json)
 }
 
-/// One broker.
+/// Describes a broker.
 #[utoipa::path(get, operation_id = "getBroker", tag = "brokers", path = "/api/v1/brokers/{id}", params(("id" = i32, Path)), responses(
     (status = 200, body = Broker)))]
 pub(super) async fn get(
@@ -74,7 +74,8 @@ pub(super) async fn drain(
     set_draining(&admin, id, true).await
 }
 
-/// Lets a broker lead again. It gets its partitions back after `leader.return.delay.ms`.
+/// Ends the draining of a broker, so that it can lead partitions again. Its preferred leaderships
+/// move back to it after `leader.return.delay.ms`.
 #[utoipa::path(post, operation_id = "undrainBroker", tag = "brokers", path = "/api/v1/brokers/{id}/undrain", params(("id" = i32, Path)), responses(
     (status = 200, body = Broker)))]
 pub(super) async fn undrain(
@@ -139,7 +140,8 @@ fn loads(image: &MetadataImage) -> BTreeMap<BrokerId, Load> {
 
 fn state(broker: &BrokerImage) -> BrokerState {
     match (broker.fenced, broker.in_controlled_shutdown) {
-        // A fenced broker has finished any controlled shutdown.
+        // Report a fenced broker as `Fenced` even if it is marked as shutting down, because its
+        // controlled shutdown is over.
         (true, _) => BrokerState::Fenced,
         (false, true) => BrokerState::ShuttingDown,
         (false, false) if broker.draining => BrokerState::Draining,

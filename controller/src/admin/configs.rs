@@ -37,7 +37,7 @@ pub(super) async fn get_topic(
     )
 }
 
-/// Changes a topic's overrides, all of them or none.
+/// Changes a topic's config overrides atomically.
 #[utoipa::path(patch, operation_id = "changeTopicConfigs", tag = "configs", path = "/api/v1/topics/{topic}/configs", params(("topic" = String, Path)),
     request_body = ConfigPatch, responses((status = 200, body = Page<ConfigEntry>)))]
 pub(super) async fn patch_topic(
@@ -60,7 +60,7 @@ pub(super) async fn get_cluster(
     entries(&query, "cluster/configs", of_cluster(&admin.quorum.image()))
 }
 
-/// Changes the cluster's defaults while it runs.
+/// Changes the cluster-wide config defaults without a restart.
 #[utoipa::path(patch, operation_id = "changeClusterConfigs", tag = "configs", path = "/api/v1/cluster/configs", request_body = ConfigPatch, responses(
     (status = 200, body = Page<ConfigEntry>)))]
 pub(super) async fn patch_cluster(
@@ -72,7 +72,8 @@ pub(super) async fn patch_cluster(
     entries(&NameQuery::default(), "", values)
 }
 
-/// Lists a broker's effective settings. The broker is asked for its file. Secrets have no value.
+/// Lists a broker's effective settings, including those from its config file, which are fetched
+/// from the broker. The values of secrets are omitted.
 #[utoipa::path(get, operation_id = "getBrokerConfigs", tag = "configs", path = "/api/v1/brokers/{id}/configs",
     params(("id" = i32, Path), NameQuery), responses((status = 200, body = Page<ConfigEntry>)))]
 pub(super) async fn get_broker(
@@ -237,8 +238,8 @@ fn entries(
     let entries = values.into_iter().map(|(value, fallback)| ConfigEntry {
         name: value.key.name.to_owned(),
         source: source(value.source),
-        // Report the default of this key itself. The default of a synonym such as
-        // `log.retention.hours` may be in another unit.
+        // Report the default of this key itself, not that of a key it falls back to, such as
+        // `log.retention.hours`, which may be in another unit.
         default: value.key.default_value().map(str::to_owned),
         fallback,
         value: value.value,

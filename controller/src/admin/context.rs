@@ -1,8 +1,8 @@
 //! Per-request context of the admin API.
 //!
-//! Invariant: every response carries the request id, and every problem response the request path,
-//! without help from handlers. With `int64=string`, 64-bit integers are encoded as strings, because
-//! JavaScript numbers are exact only up to 2^53.
+//! Invariant: every response carries the request id, and every error response also carries the
+//! request path, without help from handlers. If the query has `int64=string`, 64-bit integers are
+//! encoded as strings, because JavaScript numbers are exact only up to 2^53.
 
 use std::io;
 use std::sync::Arc;

@@ -11,7 +11,8 @@ use super::page::{after, page};
 use super::problem::{ApiError, ProblemCode};
 use crate::broker_client::Coordinated;
 
-/// A page, with the brokers and partitions whose items may be missing from it.
+/// A page of groups or transactions, with the brokers and coordinator partitions that could not be
+/// queried, and whose groups or transactions may therefore be missing.
 pub(super) struct Listed<T> {
     pub page: Page<T>,
     pub unreachable_brokers: Vec<i32>,
@@ -47,8 +48,9 @@ pub(super) async fn list<T: Coordinated>(
         unreachable.extend(merged.unreachable);
         missing.extend(merged.missing);
         let is_all = merged.items.len() < batch_size;
-        // Use only the first `batch_size` merged items. Each broker returned at most that many, so
-        // further on in the sort order some items may be missing.
+        // Use only the first `batch_size` names of the merged, sorted list. Each broker returned at
+        // most that many, so beyond that point the list may lack names that a broker has not sent
+        // yet.
         for (name, item) in merged.items.into_iter().take(batch_size) {
             query.after = name;
             if wanted.as_ref().is_none_or(|wanted| wanted(&item)) {

@@ -157,7 +157,8 @@ async fn estimate_losses(
                 let epoch = topic
                     .partition(index)
                     .map(|partition| partition.leader_epoch.0);
-                // A broker does not report the partition until it has learned of its election.
+                // Use the report only if it is from the new leader epoch or a later one. The new
+                // leader does not report the partition until it has learned that it was elected.
                 if epoch.is_some_and(|epoch| report.leader_epoch >= epoch) {
                     starts.extend(report.leader_epoch_start_offset.map(|start| (index, start)));
                 }
@@ -182,7 +183,8 @@ async fn estimate_losses(
 }
 
 /// Estimates how many records an unclean election lost. `start` is the new leader's log end offset
-/// when it took over, `known` is the old leader's last report, and `ms_ago` is that report's age.
+/// when it took over, `known` holds the offsets that the old leader last reported, and `ms_ago` is
+/// how long ago it reported them.
 fn loss(start: Option<i64>, known: Option<&PartitionReport>, ms_ago: Option<u64>) -> Loss {
     let known_end_offset = known.and_then(|known| known.log_end_offset);
     let known_high_watermark = known.and_then(|known| known.high_watermark);

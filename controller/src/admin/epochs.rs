@@ -20,7 +20,7 @@ use super::page::{number_key, page};
 use super::problem::ApiError;
 use super::topics::unknown;
 
-/// A partition's leader epochs, oldest first.
+/// Lists a partition's leader epochs, oldest first.
 #[utoipa::path(get, operation_id = "listLeaderEpochs", tag = "epochs", path = "/api/v1/topics/{topic}/partitions/{partition}/epochs",
     params(("topic" = String, Path), ("partition" = i32, Path), PageQuery), responses(
     (status = 200, body = EpochPage)))]
@@ -312,8 +312,8 @@ mod tests {
             let lines: Vec<String> = found.iter().map(line).collect();
             assert_eq!(lines, expected, "{what}");
         }
-        // Events of another topic are ignored, and so is a topic's creation for a partition that
-        // was added later.
+        // Events of another topic are ignored. The topic's creation event is also ignored for a
+        // partition that was added to the topic later.
         let found = epochs(topic(2), 0, &partition(0, Some(1)), story.iter(), None);
         assert_eq!(found.len(), 1);
         let found = epochs(topic(1), 1, &partition(0, Some(1)), story.iter(), None);

@@ -12,15 +12,16 @@ use super::extract::{Body, NoParameters, Query};
 use super::problem::ApiError;
 use super::{Admin, mismatched};
 
-/// The cluster's feature levels, and the highest that the active controller supports.
+/// Returns the cluster's feature levels, and the highest levels that the active controller
+/// supports.
 #[utoipa::path(get, operation_id = "getFeatures", tag = "features", path = "/api/v1/cluster/features",
     responses((status = 200, body = Features)))]
 pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> Json<Features> {
     Json(view(&admin.quorum.image()))
 }
 
-/// Raises feature levels, all or none. Every controller and every registered broker must support
-/// them. Answers with the levels in force afterwards.
+/// Raises feature levels atomically, and returns the resulting levels. Every controller and every
+/// registered broker must support the new levels.
 #[utoipa::path(patch, operation_id = "upgradeFeatures", tag = "features", path = "/api/v1/cluster/features",
     request_body = FeatureUpgrade, responses((status = 200, body = Features)))]
 pub(super) async fn upgrade(

@@ -32,8 +32,8 @@ const STATES: [&str; 7] = [
     "Dead",
 ];
 
-/// Lists consumer groups by name, with each group's lag and how long it has been waiting. Each
-/// coordinator is queried once.
+/// Lists consumer groups, sorted by name, with each group's lag and the age of its oldest unread
+/// record. Each coordinator is queried once.
 #[utoipa::path(get, operation_id = "listGroups", tag = "groups", path = "/api/v1/groups", params(GroupQuery), responses(
     (status = 200, body = GroupPage)))]
 pub(super) async fn list(

@@ -50,9 +50,9 @@ pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Ne
             .flat_map(|tls| tls.stores().names()),
     );
     let policy = Policy {
-        // With authentication, accept only the configured origins. Browsers send saved passwords
-        // and certificates automatically, so a page from another service on this machine could
-        // otherwise act as the user.
+        // If the listener requires authentication, accept only the explicitly configured origins.
+        // Browsers send saved passwords and certificates automatically, so a web page from another
+        // service on this machine could otherwise act as the user.
         origins: if is_open { names.clone() } else { allowed },
         names,
         any_host: is_exposed && config.admin_allowed_hosts.is_empty(),
@@ -90,8 +90,8 @@ pub(super) async fn check_relayed(
     }
 }
 
-/// Adds the headers that keep browsers from embedding, reinterpreting or storing a response,
-/// unless it has its own.
+/// Adds the headers that stop browsers from framing, content-sniffing or caching a response.
+/// Headers that the response already has are kept.
 pub(super) async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),

@@ -12,8 +12,9 @@ use super::access::Access;
 use super::context::Json;
 use super::extract::Query;
 
-/// Lists all consumer groups by how long their oldest unread record has waited, and then by their
-/// unread records. Each coordinator is queried once for every 1,000 of its groups.
+/// Lists all consumer groups, furthest behind first. Groups are sorted by the age of their oldest
+/// unread record, and then by their number of unread records. Each coordinator is queried once per
+/// 1,000 of its groups.
 #[utoipa::path(get, operation_id = "listLag", tag = "groups", path = "/api/v1/lag", params(LagQuery),
     responses((status = 200, body = GroupLags)))]
 pub(super) async fn list(

@@ -20,7 +20,8 @@ use prometheus_client::registry::Registry;
 use super::Admin;
 use crate::quorum::Status;
 
-/// How many entries may wait to be applied before this controller is not ready.
+/// The maximum number of metadata log entries that may be waiting to be applied while this
+/// controller still reports itself as ready.
 const MAX_APPLY_LAG: i64 = 1_000;
 
 /// The label for metrics broken down by `acks.durability`.
@@ -61,7 +62,7 @@ pub(super) async fn readyz(
     ])
 }
 
-/// How many entries wait to be applied here.
+/// Returns the number of metadata log entries that this controller has not applied yet.
 fn waiting(status: &Status) -> i64 {
     status.log.1 as i64 - status.applied_end
 }

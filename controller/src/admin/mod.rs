@@ -112,7 +112,8 @@ pub struct Admin {
     pub clock: Clock,
     pub config: Arc<ControllerConfig>,
     pub security: Arc<Security>,
-    /// A permit for each stream of events that may be open.
+    /// Limits how many event history streams may be open at once. Each open stream holds one
+    /// permit.
     pub event_streams: Arc<Semaphore>,
     pub going_down: CancellationToken,
 }
@@ -286,7 +287,8 @@ paths! {
     get "/openapi.json" openapi::get, Public;
 }
 
-/// Returns a row's path as a nested router expects it, which writes its own root as `/`.
+/// Converts a path declared in the `paths!` macro to the form that a nested router expects, in
+/// which the root is written as `/`.
 fn route_path(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }
@@ -298,7 +300,7 @@ fn api(admin: Admin) -> Router<Admin> {
         .layer(middleware::from_fn_with_state(admin, relay::to_active))
 }
 
-/// Whether a request needs no login. Every other path needs one, also if it does not exist.
+/// Whether a request needs no login. All other paths require a login, even paths that do not exist.
 fn is_public(admin: &Admin, method: &Method, path: &str) -> bool {
     let method = if method == Method::HEAD {
         "get"

@@ -48,7 +48,7 @@ pub(super) async fn list(
     }))
 }
 
-/// One partition.
+/// Describes a partition, with live state from its leader.
 #[utoipa::path(get, operation_id = "getPartition", tag = "partitions", path = "/api/v1/topics/{topic}/partitions/{partition}",
     params(("topic" = String, Path), ("partition" = i32, Path)), responses(
     (status = 200, body = PartitionDetail)))]

@@ -36,8 +36,8 @@ pub(super) enum Permission {
     Group(Operation),
     /// Requires the operation on the transactional id in the path's `{id}`.
     TransactionalId(Operation),
-    /// Requires the operation on the topic that a salvaged item (records saved from truncation)
-    /// came from. The path's `{id}` names the item.
+    /// Requires the operation on the topic from which some salvaged records were truncated after an
+    /// unclean election. The path's `{id}` identifies the salvaged records.
     Salvage(Operation),
     /// Any authenticated caller may use the route, but the handler omits the items for which the
     /// caller lacks the named permission.
@@ -87,7 +87,8 @@ pub(super) async fn check(
     let (mut head, body) = request.into_parts();
     let mut access = access_of(&admin, &head, &format!("{BASE_PATH}{}", route.path))?;
     access.audit_allowed |= route.path == recovery::BACKUP_PATH;
-    // Reads of records are audited like changes.
+    // Requests that read record contents are written to the audit log even when they are allowed,
+    // as changes are.
     access.audit_allowed |= route.permission == Permission::Salvage(Operation::Read)
         || route.path.ends_with("/records");
     match route.permission {
@@ -115,9 +116,9 @@ pub(super) async fn check(
         Permission::Salvage(operation) => {
             let id = parameter(&mut head, "id").await?;
             let topic = salvage::topic_of(&admin, &access.image, &id).await;
-            // If the salvaged item does not exist or its topic is unknown, require the permission
-            // on all topics. Callers without it then get the same denial whether or not the item
-            // exists.
+            // If no salvaged records have this id, or their topic is unknown, require the
+            // permission on all topics. Callers without it then get the same denial whether or not
+            // the id exists.
             let topic = Resource::topic(topic.as_deref().unwrap_or(WILDCARD));
             access.require_as(operation, topic, "the topic of this item")?;
         }

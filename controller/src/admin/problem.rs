@@ -109,8 +109,9 @@ impl ApiError {
         let mut refused = Self::with(status, name_of(code), detail);
         let details = &mut *refused.0;
         details.kafka = Some(code);
-        // Kafka treats a missing topic and a timeout as retriable. Here a missing topic is final,
-        // and a timed-out request may have succeeded.
+        // Kafka treats a missing topic and a timeout as retriable errors, but this API does not.
+        // Retrying will not make a missing topic appear, and a request that timed out may already
+        // have succeeded.
         let is_final = matches!(status, StatusCode::NOT_FOUND | StatusCode::GATEWAY_TIMEOUT);
         details.retriable = code.is_retriable() && !is_final;
         if matches!(

@@ -68,7 +68,8 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
     })
 }
 
-/// Adds a running controller. It catches up as a learner, and then becomes a voter.
+/// Adds a running controller to the quorum. It first catches up as a non-voting learner, and then
+/// becomes a voter.
 #[utoipa::path(post, operation_id = "addVoter", tag = "quorum", path = "/api/v1/quorum/voters",
     request_body = AddVoter,
     responses((status = 200, body = VoterChangeReport), (status = 202, body = VoterChangeReport)))]
@@ -81,7 +82,8 @@ pub(super) async fn add(State(admin): State<Admin>, Body(request): Body<AddVoter
     make(&admin, change, request.dry_run).await
 }
 
-/// Removes a voter if a majority of the others answers, or cancels the addition of a learner.
+/// Removes a voter from the quorum, provided that a majority of the remaining voters respond. For a
+/// controller that is still catching up, cancels its addition.
 #[utoipa::path(post, operation_id = "removeVoter", tag = "quorum", path = "/api/v1/quorum/voters/{id}/remove",
     params(("id" = u64, Path)), request_body = RemoveVoter, responses((status = 200, body = VoterChangeReport)))]
 pub(super) async fn remove(
@@ -105,7 +107,8 @@ pub(super) async fn delete(admin: State<Admin>, Path(id): Path<u64>) -> Changed 
     remove(admin, Path(id), Body(RemoveVoter { dry_run: false })).await
 }
 
-/// Replaces a voter by a running controller with the same id and a new directory.
+/// Replaces a voter with a running controller that has the same id but a new metadata directory,
+/// for example after a disk failure.
 #[utoipa::path(post, operation_id = "replaceVoter", tag = "quorum", path = "/api/v1/quorum/voters/{id}/replace",
     params(("id" = u64, Path)), request_body = ReplaceVoter,
     responses((status = 200, body = VoterChangeReport), (status = 202, body = VoterChangeReport)))]
@@ -117,7 +120,8 @@ pub(super) async fn replace(
     make(&admin, VoterChange::Replace { id, address }, dry_run).await
 }
 
-/// Records a voter's new address, once the active controller has reached it there.
+/// Changes a voter's address. The active controller must be able to reach the voter at the new
+/// address.
 #[utoipa::path(patch, operation_id = "setVoterAddress", tag = "quorum", path = "/api/v1/quorum/voters/{id}",
     params(("id" = u64, Path)), request_body = VoterPatch, responses((status = 200, body = VoterChangeReport)))]
 pub(super) async fn patch(

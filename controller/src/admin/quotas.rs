@@ -32,7 +32,7 @@ pub(super) async fn list(
     ))
 }
 
-/// Sets and deletes quotas of one entity, all or none, and returns its quotas afterwards.
+/// Atomically sets and deletes quotas of one entity, and returns the entity's resulting quotas.
 #[utoipa::path(patch, operation_id = "changeQuotas", tag = "quotas", path = "/api/v1/quotas",
     request_body = QuotaPatch, responses((status = 200, body = Quota)))]
 pub(super) async fn patch(

@@ -18,8 +18,8 @@ const DEFAULT_RANGE_MS: i64 = 5 * 60 * 1_000;
 const DEFAULT_INTERVALS: i64 = 600;
 const MAX_INTERVALS: i64 = 3_600;
 
-/// Returns writes and reads per second, in total and by broker, from the controller's memory. It
-/// holds the last hour, and less of single topics if a broker has more than 50 busy ones.
+/// Returns writes and reads per second, in total and by broker. The controller keeps the last hour
+/// in memory. Per-topic history is shorter for a broker with more than 50 busy topics.
 #[utoipa::path(get, operation_id = "getRates", tag = "rates", path = "/api/v1/rates", params(RatesQuery),
     responses((status = 200, body = Rates), (status = 404)))]
 pub(super) async fn get(
@@ -53,8 +53,9 @@ pub(super) async fn get(
     }))
 }
 
-/// Chooses intervals that cover the requested range, without those that end after `complete_until`.
-/// They start at multiples of their length, so that a chart does not change shape as time passes.
+/// Chooses intervals that cover the requested range, omitting any that end after `complete_until`.
+/// Each interval starts at a multiple of its length, so that a chart does not change shape as time
+/// passes.
 fn intervals(query: &RatesQuery, now: i64, complete_until: i64) -> Result<Intervals, ApiError> {
     let to = query.to.map_or(now, moment::milliseconds);
     let from = query

@@ -1,7 +1,7 @@
-//! `admin.read.only`: refuses every request that could change the cluster.
+//! `admin.read.only`: rejects every request that could change the cluster.
 //!
-//! Invariant: the method decides, so a new route is covered without being listed. The controller
-//! that receives a request applies its own setting.
+//! Invariant: the check is based on the HTTP method, so new routes are covered automatically. The
+//! setting that applies is that of the controller which receives the request.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -13,7 +13,7 @@ use super::problem::{ApiError, ProblemCode};
 /// Paths that change nothing in the cluster, whatever the method.
 const EXEMPT: [&str; 2] = ["/api/v1/session", "/api/v1/acls/check"];
 
-/// Middleware of the admin listener.
+/// Middleware of the admin listener: rejects changes if `admin.read.only` is set.
 pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Next) -> Response {
     if admin.config.admin_read_only
         && !request.method().is_safe()

@@ -289,8 +289,8 @@ fn view(
     survey: Option<&Survey>,
 ) -> Reassignment {
     let found = survey.and_then(|survey| survey.reports.get(&index));
-    // Use only a fresh report. One that has an age comes from the cache, was made by a former
-    // leader, and does not show current progress.
+    // Use only a report that the leader has just sent. A report that has an age comes from the
+    // cache and was sent by a former leader, so it does not show current progress.
     let report = found.and_then(|(report, age)| age.is_none().then_some(report));
     let end = report.and_then(|report| report.log_end_offset);
     let progress = partition.adding_replicas.iter().map(|broker| {

@@ -20,16 +20,18 @@ use super::topics::{chosen_partitions, unknown};
 
 const DEFAULT_PAGE_SIZE: usize = 50;
 const MAX_PAGE_SIZE: usize = 500;
-/// How many partitions one request reads. This bounds the page token.
+/// The maximum number of partitions that one request reads. This limits the size of the page token.
 const MAX_PARTITIONS: usize = 256;
 /// How many records the brokers send for one page, over all partitions.
 const MAX_CANDIDATES: usize = 4_096;
 
-/// Where each partition that has more to read continues. `None` means where the query starts.
+/// For each partition with records left to read, the offset at which to continue. `None` means the
+/// query's starting point.
 type Positions = BTreeMap<PartitionIndex, Option<Offset>>;
 
-/// Reads records: the newest, or those from an offset or a time, or those with a key. It includes the
-/// records of open and aborted transactions, and marks them.
+/// Reads a topic's records: by default the newest, or else starting at an offset or a time. Records
+/// can be filtered by key. Records of open and aborted transactions are included and marked as
+/// such.
 #[utoipa::path(get, operation_id = "listRecords", tag = "records", path = "/api/v1/topics/{topic}/records",
     params(("topic" = String, Path), RecordQuery), responses((status = 200, body = TopicRecords)))]
 pub(super) async fn list(
@@ -75,7 +77,9 @@ pub(super) async fn list(
         return Err(ApiError::kafka(ErrorCode::LeaderNotAvailable, detail));
     }
     let mut page = merge(scanned, &scan, page_size, &mut positions);
-    // Partitions that cannot be read stay in the token, but are no reason for another page.
+    // Return a page token only if a partition that could be read has records left. Partitions that
+    // could not be read keep their position in the token, but do not by themselves cause another
+    // page.
     if positions.len() > page.missing_partitions.len() {
         let positions = serde_json::to_string(&positions).expect("numbers serialize to JSON");
         page.next_page_token = Some(token(&list, &positions));
@@ -175,8 +179,9 @@ fn merge(
             break;
         };
         page.items.extend(records.pop_front());
-        // This partition's next record has not been read, and may belong before all the others. A
-        // search goes on regardless, because its matches are usually in one partition.
+        // End the page here, because this partition's next record has not been fetched and may sort
+        // before the remaining records of the other partitions. A search by key does not stop,
+        // because its matches are usually all in one partition.
         if records.is_empty() && next.is_some() && scan.key.is_none() {
             break;
         }

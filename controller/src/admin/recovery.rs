@@ -23,8 +23,8 @@ use super::problem::{ApiError, ProblemCode};
 /// The path of the backup, whose downloads are audited because it holds credentials.
 pub(super) const BACKUP_PATH: &str = "/cluster/backup";
 
-/// The cluster's metadata, as a file for `kuorum-controller recover`. It holds credentials, but
-/// neither records nor groups' offsets.
+/// Downloads a backup of the cluster's metadata, for use with `kuorum-controller recover`. The file
+/// contains credentials, but no topic records or consumer group offsets.
 #[utoipa::path(get, operation_id = "getBackup", tag = "recovery", path = "/api/v1/cluster/backup",
     responses((status = 200, description = "The backup", content_type = "application/octet-stream")))]
 pub(super) async fn backup(
@@ -44,8 +44,9 @@ pub(super) async fn backup(
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response())
 }
 
-/// Compares a recovered quorum's metadata with the brokers' logs. With `confirm`, carries out the
-/// plan of that id, after which the brokers serve again.
+/// Plans the recovery of a cluster by comparing the restored metadata with the brokers' logs. If
+/// `confirm` holds the plan's id, carries out the plan, after which the brokers serve clients
+/// again.
 #[utoipa::path(post, operation_id = "recoverCluster", tag = "recovery", path = "/api/v1/cluster/recovery",
     request_body = RecoveryRequest, responses((status = 200, body = RecoveryPlan), (status = 409)))]
 pub(super) async fn recover(

@@ -64,8 +64,9 @@ pub(super) async fn to_active(
     }
     let local_fallback = LOCAL_FALLBACK.contains(&path);
     if admin.active.may_decide() {
-        // Writes wait for a majority anyway. Reads need a barrier to confirm that this controller
-        // is still the leader.
+        // Before serving a read, confirm with a majority that this controller is still the leader,
+        // or the response could be stale. Writes need no such check, because they wait for a
+        // majority anyway.
         if request.method() == Method::GET {
             let barrier = timeout(BARRIER_TIMEOUT, admin.quorum.read_barrier());
             if !matches!(barrier.await, Ok(Ok(()))) && !local_fallback {
@@ -197,8 +198,8 @@ async fn replaced(admin: &Admin, previous: ControllerId) {
         .is_none_or(|leader| leader == previous)
     {
         if !changes.changed().await {
-            // The local quorum member has stopped, so only the request's own timeout can end the
-            // wait.
+            // This controller's Raft node has stopped, so it will never learn of a new leader. Wait
+            // forever, and let the forwarded request's own timeout end the wait.
             return std::future::pending().await;
         }
     }

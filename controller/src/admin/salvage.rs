@@ -40,7 +40,8 @@ const REPLAY_WAIT: Duration = Duration::from_secs(10);
 /// Bytes to fetch from a broker per request.
 const CHUNK: usize = 4 * 1024 * 1024;
 
-/// Lists salvaged items by id, gathered from all brokers.
+/// Lists the salvaged items of all brokers, sorted by id. A salvaged item holds records that a
+/// replica saved before truncating them after an unclean election.
 #[utoipa::path(get, operation_id = "listSalvage", tag = "salvage", path = "/api/v1/salvage", params(PlaceQuery), responses(
     (status = 200, body = SalvagePage)))]
 pub(super) async fn list(
@@ -65,9 +66,9 @@ pub(super) async fn list(
         ));
     }
     let size = query.page_size.unwrap_or(MAX_PAGE_SIZE);
-    // How many items to request from each broker at a time. Normally that is the page size plus
-    // one, to learn whether there is a next page. If this controller will filter some out, request
-    // the maximum.
+    // How many salvaged items (saved ranges of truncated records) to request from each broker at a
+    // time. Normally that is the page size plus one, to learn whether there is a next page. If this
+    // controller will filter some out, request the maximum.
     let at_once = match location.is_some() || is_filtered {
         true => MAX_PAGE_SIZE,
         false => (size + 1).min(MAX_PAGE_SIZE),
@@ -77,8 +78,8 @@ pub(super) async fn list(
         let survey = admin.broker_client.salvage(&image, &after, at_once).await;
         unreachable.extend(survey.unreachable);
         let is_all = survey.items.len() < at_once;
-        // Use only the first `at_once` merged items. Each broker returned at most that many, so
-        // further on in the sort order some items may be missing.
+        // Use only the first `at_once` ids of the merged, sorted list. Each broker returned at most
+        // that many, so beyond that point the list may lack ids that a broker has not sent yet.
         for (id, mut namesakes) in survey.items.into_iter().take(at_once) {
             after.clone_from(&id);
             namesakes.retain(|held| {
@@ -94,8 +95,8 @@ pub(super) async fn list(
         }
     }
     let causes = causes(&admin);
-    // Paginate by the id that brokers store an item under. Different items can share that id, and
-    // they must stay on one page.
+    // Paginate by the id under which brokers store the salvaged records. Brokers can hold different
+    // records under the same id. Those are listed separately, but must stay on one page.
     let page = page(&asked, &list, found.into_iter(), |(id, _)| id.clone())?;
     let items = page.items.into_iter().flat_map(|(_, namesakes)| namesakes);
     Ok(Json(SalvagePage {
@@ -112,7 +113,8 @@ fn is_plain(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '-'
 }
 
-/// One salvaged item.
+/// Describes a salvaged item: records that a replica saved before truncating them after an unclean
+/// election.
 #[utoipa::path(get, operation_id = "getSalvage", tag = "salvage", path = "/api/v1/salvage/{id}", params(("id" = String, Path)), responses(
     (status = 200, body = SalvageDetail), (status = 409)))]
 pub(super) async fn get(
@@ -129,8 +131,8 @@ pub(super) async fn get(
     }))
 }
 
-/// Returns the name of the topic that a salvaged item came from. If the topic has been deleted, the
-/// name is fetched from the brokers that hold the item.
+/// Returns the name of the topic that some salvaged records were truncated from. If the topic has
+/// been deleted, the name is fetched from the brokers that hold the records.
 pub(super) async fn topic_of(admin: &Admin, image: &MetadataImage, id: &str) -> Option<String> {
     match image.topic_by_id(parse(id).ok()?.topic_id) {
         Some(topic) => Some(topic.name.clone()),
@@ -267,7 +269,8 @@ fn report(
     }
 }
 
-/// Lists the item's decoded records, one page at a time.
+/// Lists the decoded records of a salvaged item (records saved from truncation after an unclean
+/// election), one page at a time.
 #[utoipa::path(get, operation_id = "getSalvageRecords", tag = "salvage", path = "/api/v1/salvage/{id}/records", params(("id" = String, Path), PageQuery), responses(
     (status = 200, body = SalvageRecords), (status = 409)))]
 pub(super) async fn records(
@@ -312,16 +315,16 @@ fn no_holder(held: &LocatedItem) -> ApiError {
     )
 }
 
-/// Selects a byte range of the raw batches.
+/// Selects a byte range of the raw batches of salvaged records.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SegmentQuery {
-    /// The byte to begin at.
+    /// The byte position at which to start.
     #[serde(default)]
     #[param(format = "uint64")]
     from: u64,
-    /// How many bytes at most; all that follow when left out.
+    /// The maximum number of bytes to return. Defaults to all remaining bytes.
     #[param(format = "uint64")]
     max_bytes: Option<u64>,
 }
@@ -373,10 +376,10 @@ pub(super) async fn segment(
         .into_response())
 }
 
-/// Replays the item's records into a topic exactly once, even if the request is repeated. Responds
-/// when the replay finishes, or with its progress after a few seconds. The replay then continues in
-/// the background, and repeating the request waits for it again. The caller also needs WRITE on the
-/// target.
+/// Writes the records of a salvaged item (records saved from truncation after an unclean election)
+/// to a topic exactly once, even if the request is repeated. Responds when this replay finishes, or
+/// with its progress after a few seconds. The replay then continues in the background, and
+/// repeating the request waits for it again. The caller also needs WRITE on the target topic.
 #[utoipa::path(post, operation_id = "replaySalvage", tag = "salvage", path = "/api/v1/salvage/{id}/replay", params(("id" = String, Path)), request_body = ReplaySalvage, responses(
     (status = 200, body = SalvageReplay, description = "The replay has finished"),
     (status = 202, body = SalvageReplay, description = "The replay is running"),
@@ -422,7 +425,7 @@ async fn replay_into(
         })?,
         (None, Some(topic)) => topic,
         (None, None) => {
-            // If the salvaged item does not exist either, return that error rather than the one
+            // If no broker has the salvaged records either, return that error rather than the one
             // about the deleted topic.
             found?;
             return Err(ApiError::kafka(
@@ -434,8 +437,8 @@ async fn replay_into(
     };
     let held = match found {
         Ok((held, _)) => held,
-        // No broker has the salvaged item. If it was replayed into this topic before it was
-        // deleted, return that result rather than an error.
+        // No broker has the salvaged records. If they were replayed into this topic before they
+        // were deleted, return the result of that replay rather than an error.
         Err(missing) => {
             let known = image.salvage_replay(id, target.id);
             let done = known.filter(|known| known.replayed.is_some());
@@ -478,8 +481,9 @@ async fn replay_into(
         Ok(progress) => progress,
         Err(error) => {
             let why = error.to_string();
-            // The replay could not start. If this request created it, mark it as stopped. If an
-            // earlier request did, leave it to be resumed later.
+            // The replay of the salvaged records could not start. If this request created the
+            // replay, mark it as stopped. If an earlier request created it, leave it to be resumed
+            // later.
             if begins {
                 let reached = reserved.acknowledged;
                 admin.replays.give_up(&name, target.id, reached, &why).await;
@@ -516,7 +520,8 @@ async fn replay_into(
     }
 }
 
-/// Deletes an item from every reachable broker.
+/// Deletes a salvaged item (records saved from truncation after an unclean election) from every
+/// reachable broker.
 #[utoipa::path(delete, operation_id = "deleteSalvage", tag = "salvage", path = "/api/v1/salvage/{id}", params(("id" = String, Path)), responses(
     (status = 200, body = SalvageDeleted),
     (status = 409)))]

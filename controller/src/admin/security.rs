@@ -15,7 +15,8 @@ use super::session_store::{SessionLimits, SessionStore};
 #[derive(Debug)]
 pub struct Security {
     pub audit: AuditLog,
-    /// The keys of the token issuer. The caller of [`Self::new`] must run their refresh task.
+    /// The public keys with which OAuth bearer tokens are verified. The caller of [`Self::new`]
+    /// must run the task that refreshes them.
     pub key_sets: KeySets,
     pub(super) authenticator: Authenticator,
     pub(super) sessions: SessionStore,

@@ -31,8 +31,8 @@ pub(super) async fn get(
     Json(view(&admin, &caller.identity, csrf_token))
 }
 
-/// Logs in with a password or token, and sets a session cookie that is valid at this controller.
-/// A caller that is anonymous or identified by a certificate needs no cookie and gets none.
+/// Logs in with a password or token, and sets a session cookie that is valid only on this
+/// controller. No cookie is set for a caller that is anonymous or uses a client certificate.
 #[utoipa::path(post, operation_id = "createSession", tag = "session", path = "/api/v1/session",
     request_body = CreateSession, responses((status = 200, body = Session)))]
 pub(super) async fn create(
@@ -54,7 +54,8 @@ pub(super) async fn create(
         }
     };
     let (authenticator, users) = (&admin.security.authenticator, users(&admin));
-    // A cookie is not accepted here, because a session could then renew itself for ever.
+    // Do not accept a session cookie as the credential for logging in, because a session could then
+    // renew itself forever.
     let identity = match credential {
         Some(credential) => authenticator.log_in(&peer, credential, &users).await,
         None => authenticator.authenticate(&peer, &headers, &users).await,

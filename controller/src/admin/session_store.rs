@@ -43,8 +43,8 @@ impl SessionStore {
         Self { limits, sessions }
     }
 
-    /// Starts a session. If the store is full, the user with the most sessions loses one, so that
-    /// no user can lock the others out.
+    /// Starts a session. If the store is full, evicts a session of the user who has the most, so
+    /// that no user can lock out the others.
     pub(super) fn create(&self, identity: Identity, now: Instant) -> Session {
         let mut sessions = self.sessions.lock();
         if sessions.len() >= self.limits.max_count {

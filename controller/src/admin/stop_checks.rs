@@ -15,12 +15,14 @@ use super::extract::{Path, Query};
 use super::health::{redaction, voters};
 use super::problem::{ApiError, ProblemCode};
 
-/// How many partitions an obstacle names in the list, and in the check of one node.
+/// The maximum number of partitions listed for each reason why a node cannot stop. The first limit
+/// applies when checking all nodes, and the second when checking a single node.
 const SAMPLE_OF_LIST: usize = 10;
 const SAMPLE_OF_ONE: usize = 1_000;
 
-/// For each node, whether it may stop now without taking a partition below `min.insync.replicas` or
-/// the controllers below a majority. Each answer assumes that no other node stops.
+/// Checks for each node whether it can be stopped now without taking a partition below
+/// `min.insync.replicas` or leaving the controller quorum without a majority. Each answer assumes
+/// that no other node stops.
 #[utoipa::path(get, operation_id = "listStopChecks", tag = "brokers", path = "/api/v1/stop-checks",
     params(StopCheckQuery), responses((status = 200, body = StopChecks)))]
 pub(super) async fn list(
@@ -34,7 +36,8 @@ pub(super) async fn list(
     })
 }
 
-/// Whether one node may stop now. Each obstacle names up to 1,000 partitions.
+/// Checks whether one node can be stopped safely now. Each reason why it cannot lists up to 1,000
+/// affected partitions.
 #[utoipa::path(get, operation_id = "getStopCheck", tag = "brokers", path = "/api/v1/stop-checks/{id}",
     params(("id" = i32, Path), StopCheckQuery), responses((status = 200, body = StopCheck)))]
 pub(super) async fn get(
@@ -59,7 +62,8 @@ async fn check(
     role: Option<NodeRole>,
     sample: usize,
 ) -> BTreeMap<i32, StopCheck> {
-    // Probe the voters first. That can take a second, and the image should be as recent as possible.
+    // Probe the quorum's voters before reading the metadata image. Probing can take a second, and
+    // the image should be as recent as possible.
     let voters = match role {
         Some(NodeRole::Broker) => Vec::new(),
         _ => voters::check(admin).await,
@@ -107,7 +111,9 @@ fn node(id: i32, host: &str) -> StopCheck {
 }
 
 fn brokers(admin: &Admin, sample: usize) -> BTreeMap<i32, StopCheck> {
-    // A broker stops counting as silent when its fencing is decided, before the image shows it.
+    // Use the metadata image that includes uncommitted changes. A broker leaves the `silent` list
+    // of overdue brokers as soon as the controller queues the record that fences it. Until that
+    // record is committed, the committed image would make the broker look healthy.
     let image = admin.active.projected();
     let image = image.unwrap_or_else(|| (*admin.quorum.image()).clone());
     let silent = admin.active.silent();
@@ -154,7 +160,8 @@ fn partition_obstacles(risk: AtRisk) -> Vec<HealthReason> {
     obstacles
 }
 
-/// What keeps one of `voters` from stopping. `down` names the others that are stopped or behind.
+/// Returns the obstacle, if any, to stopping one controller in a quorum of `voters` controllers.
+/// `down` names the other voters that are stopped or lagging.
 fn quorum_obstacle(voters: usize, down: Vec<String>) -> Option<HealthReason> {
     let (others, majority) = (voters - 1, voters / 2 + 1);
     if others < majority {

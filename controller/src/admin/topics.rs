@@ -44,7 +44,7 @@ pub(super) async fn list(
     }))
 }
 
-/// One topic.
+/// Describes a topic.
 #[utoipa::path(get, operation_id = "getTopic", tag = "topics", path = "/api/v1/topics/{topic}", params(("topic" = String, Path)), responses(
     (status = 200, body = Topic)))]
 pub(super) async fn get(
@@ -182,7 +182,8 @@ pub(super) async fn delete(
     }
 }
 
-/// Adds partitions. Keys move to other partitions, so the topic's name must be repeated in `confirm`.
+/// Adds partitions to a topic. This changes which partition a key maps to, so the topic's name must
+/// be repeated in `confirm`.
 #[utoipa::path(post, operation_id = "addPartitions", tag = "topics", path = "/api/v1/topics/{topic}/partitions", params(("topic" = String, Path)),
     request_body = AddPartitions, responses((status = 200, body = AddPartitionsReport)))]
 pub(super) async fn add_partitions(

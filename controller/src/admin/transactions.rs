@@ -88,7 +88,7 @@ pub(super) async fn list(
     }))
 }
 
-/// One transactional id, with the partitions that its transaction has written to.
+/// Describes a transactional id, with the partitions that its transaction has written to.
 #[utoipa::path(get, operation_id = "getTransaction", tag = "transactions", path = "/api/v1/transactions/{id}", params(("id" = String, Path)),
     responses((status = 200, body = TransactionDetail)))]
 pub(super) async fn get(
@@ -178,7 +178,8 @@ pub(super) async fn abort_hanging(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The idempotent and transactional producers that the leader of a partition knows, by id.
+/// Lists the idempotent and transactional producers known to a partition's leader, sorted by
+/// producer id.
 #[utoipa::path(get, operation_id = "listProducers", tag = "transactions", path = "/api/v1/topics/{topic}/partitions/{partition}/producers",
     params(("topic" = String, Path), ("partition" = i32, Path), PageQuery), responses((status = 200, body = Page<PartitionProducer>)))]
 pub(super) async fn producers(

@@ -30,7 +30,7 @@ pub(super) async fn list(
     page(&query.page(), &list, users, |user| user.name.clone()).map(Json)
 }
 
-/// One user.
+/// Describes a user's SCRAM credentials.
 #[utoipa::path(get, operation_id = "getUser", tag = "users", path = "/api/v1/users/{user}",
     params(("user" = String, Path)), responses((status = 200, body = User)))]
 pub(super) async fn get(
@@ -45,8 +45,9 @@ pub(super) async fn get(
     }
 }
 
-/// Creates a user or changes their password. The password itself is not stored. The mechanisms are
-/// changed one after the other, so repeat a request that fails.
+/// Creates a user or changes their password. The password itself is not stored. The credential for
+/// each SCRAM mechanism is changed separately, so a failed request may be partly applied and should
+/// be retried.
 #[utoipa::path(put, operation_id = "setPassword", tag = "users", path = "/api/v1/users/{user}",
     params(("user" = String, Path)), request_body = SetPassword, responses((status = 200, body = User)))]
 pub(super) async fn set_password(

@@ -24,14 +24,15 @@ pub(super) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for change requests, which wait for replication.
 pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// An entity whose name maps to a partition of an internal topic. That partition's leader is its
-/// coordinator.
+/// A consumer group or a transactional id: an entity whose name maps to a partition of an internal
+/// topic. That partition's leader is the entity's coordinator.
 pub trait Coordinated: DeserializeOwned {
-    /// The internal topic that stores these entities.
+    /// The internal topic that stores this kind of entity: `__consumer_offsets` or
+    /// `__transaction_state`.
     const TOPIC: &str;
-    /// The broker endpoint that lists these entities.
+    /// The broker endpoint that lists the groups or transactions that the broker coordinates.
     const LIST_PATH: &str;
-    /// The broker endpoint that describes one entity.
+    /// The broker endpoint that describes one group or transaction.
     const DESCRIBE_PATH: &str;
     /// The name of the entity type in error messages.
     const KIND: &str;
@@ -40,11 +41,12 @@ pub trait Coordinated: DeserializeOwned {
 
     fn name(&self) -> &str;
 
-    /// Returns a version for resolving duplicates. While coordination moves, two brokers may report
-    /// the entity, and the higher version wins.
+    /// Returns a number that tells which of two reports of this group or transaction is newer.
+    /// While it moves to another coordinator, two brokers may report it, and the report with the
+    /// higher number is used.
     fn version(&self) -> i64;
 
-    /// Sets the broker that reported the entity.
+    /// Records which broker reported this group or transaction, and so is its coordinator.
     fn set_coordinator(&mut self, broker: BrokerId);
 }
 
@@ -102,7 +104,7 @@ impl<T: Coordinated> Merged<T> {
 }
 
 impl BrokerClient {
-    /// Fetches one page of entities from every coordinator.
+    /// Fetches one page of groups or transactions from every coordinator.
     pub async fn coordinated<T: Coordinated>(
         &self,
         image: &MetadataImage,
@@ -133,9 +135,11 @@ impl BrokerClient {
         reported.collect()
     }
 
-    /// Describes one entity through its coordinator. Returns the coordinator's id and its response.
+    /// Describes one group or transaction through its coordinator. Returns the coordinator's id and
+    /// its response.
     ///
     /// # Errors
+    ///
     /// `T::NOT_FOUND`, or an error such as COORDINATOR_NOT_AVAILABLE if the coordinator cannot
     /// respond.
     pub(super) async fn described<T: Coordinated, A: DeserializeOwned>(
@@ -159,9 +163,10 @@ impl BrokerClient {
         Ok((coordinator.id, result))
     }
 
-    /// Sends a change request for one entity to its coordinator.
+    /// Sends a request that changes one group or transaction to its coordinator.
     ///
     /// # Errors
+    ///
     /// The coordinator's error, or REQUEST_TIMED_OUT if the outcome is unknown.
     pub(super) async fn changed<T: Coordinated, A: DeserializeOwned>(
         &self,

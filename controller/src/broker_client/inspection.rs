@@ -18,11 +18,12 @@ use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 use super::BrokerClient;
 use super::coordinated::CHANGE_TIMEOUT;
 
-/// Timeout for requests for which a broker waits or reads its disk.
+/// Timeout for requests during which the broker waits or reads from disk.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl BrokerClient {
-    /// Waits for a broker's activity after `cursor`.
+    /// Fetches the traffic counts and leadership changes that a broker has recorded after the
+    /// position `cursor`. If there are none yet, the broker waits briefly for some.
     pub async fn activity(
         &self,
         broker: &BrokerImage,

@@ -12,15 +12,19 @@ use kuorum_transport::http::client::{RequestBuilder, read_body};
 
 use super::BrokerClient;
 
-/// The time limit for listing logs. Together with [`RESTORE_TIMEOUT`] it fits into one admin request.
+/// Timeout for listing a broker's logs. The sum of this and [`RESTORE_TIMEOUT`] is below the
+/// timeout of an admin request.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time limit for restoring strays, which are read in full. The broker goes on after it.
+/// Timeout for putting unused (stray) logs back into use, which reads them in full. The broker
+/// continues that work after the timeout.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The maximum size of an inventory, enough for several hundred thousand logs.
+/// The maximum size of a broker's response that lists all its logs. It is enough for several
+/// hundred thousand logs.
 const MAX_INVENTORY_BYTES: usize = 256 * 1024 * 1024;
 
 impl BrokerClient {
-    /// Returns the inventories of the registered brokers that answer.
+    /// Asks each registered broker for the list of logs on its disks, and returns the lists of
+    /// those that answer.
     pub async fn inventories(
         &self,
         image: &MetadataImage,
@@ -34,7 +38,8 @@ impl BrokerClient {
         join_all(requests).await.into_iter().flatten().collect()
     }
 
-    /// Has brokers restore strays, and returns the new inventories of those that finish in time.
+    /// Asks brokers to put unused (stray) logs back into use. Returns the new log inventories of
+    /// the brokers that finish in time.
     pub async fn restore_strays(
         &self,
         image: &MetadataImage,

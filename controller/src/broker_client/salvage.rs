@@ -25,34 +25,38 @@ use serde::de::DeserializeOwned;
 
 use super::{BrokerClient, QueryResult};
 
-/// Timeout for reading a page of an item's content, longer than that of other requests.
+/// Timeout for reading a page of salvaged records from a broker. It is longer than the timeout of
+/// other requests.
 const CONTENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A salvaged item (records saved from truncation) and the brokers that hold it. If their copies
 /// differ in length, this describes the longest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocatedItem {
-    /// The item. Its `brokers` field lists every broker with a copy.
+    /// The description of the salvaged records. Its `brokers` field lists every broker with a copy.
     pub item: SalvageItem,
-    /// The id that brokers store the item under. The id shown in the API is the same, unless
-    /// several different items share this one. Then the API adds a suffix to tell them apart.
+    /// The id under which brokers store these salvaged records. The API shows the same id, unless
+    /// brokers hold different records under it. In that case the API adds a suffix to tell them
+    /// apart.
     pub stored_as: String,
-    /// The brokers that hold a longest copy.
+    /// The brokers whose copy of the salvaged records is the longest available.
     pub holders: Vec<BrokerId>,
 }
 
 /// The salvaged items that the brokers reported.
 #[derive(Clone, Debug, Default)]
 pub struct SalvageSurvey {
-    /// The items, keyed by the id that brokers store them under. Several items share a stored id if
-    /// replicas lost different records at the same offsets in one unclean election. The API then
-    /// tells them apart by appending the leader epoch of each one's last record.
+    /// The salvaged items (saved ranges of truncated records), keyed by the id that brokers store
+    /// them under. Several items share an id if replicas lost different records at the same offsets
+    /// in one unclean election. The API then tells them apart by appending the leader epoch of each
+    /// item's last record.
     pub items: BTreeMap<String, Vec<LocatedItem>>,
     /// The brokers that did not respond.
     pub unreachable: BTreeSet<BrokerId>,
 }
 
-/// Returns the offsets and leader epochs that identify an item's records.
+/// Returns the offsets and leader epochs of some salvaged records, which tell whether two brokers
+/// saved the same records.
 pub fn history_of(item: &SalvageItem) -> SalvageHistory {
     let epochs = item.epochs.iter();
     SalvageHistory {
@@ -64,8 +68,8 @@ pub fn history_of(item: &SalvageItem) -> SalvageHistory {
 }
 
 impl LocatedItem {
-    /// Returns an id that distinguishes this item from others with the same stored id, by appending
-    /// the leader epoch of its last record.
+    /// Returns an id that distinguishes these salvaged records from different ones that brokers
+    /// store under the same id. It is the stored id plus the leader epoch of the last record.
     pub fn qualified_id(&self) -> String {
         format!("{}.{}", self.stored_as, history_of(&self.item).last_epoch())
     }
@@ -75,8 +79,8 @@ impl SalvageSurvey {
     fn of(copies: Vec<(BrokerId, SalvageItem)>, unreachable: BTreeSet<BrokerId>) -> Self {
         let length = |item: &SalvageItem| (item.end_offset, item.records);
         let mut copies = copies;
-        // Sort the longest copies first. A shorter copy can then be merged into the already listed
-        // item that it is a prefix of.
+        // Sort the longest copies of the salvaged records first. A shorter copy that is a prefix of
+        // a longer one can then be merged into the longer one's entry, which already exists.
         copies.sort_by_key(|(broker, item)| (Reverse(length(item)), *broker));
         let mut items: BTreeMap<String, Vec<LocatedItem>> = BTreeMap::new();
         for (broker, item) in copies {
@@ -120,7 +124,8 @@ impl SalvageSurvey {
 }
 
 impl BrokerClient {
-    /// Fetches up to `limit` items after the id `after` from every broker.
+    /// Asks every broker for up to `limit` salvaged items (saved ranges of truncated records) whose
+    /// ids sort after `after`.
     pub async fn salvage(&self, image: &MetadataImage, after: &str, limit: usize) -> SalvageSurvey {
         let query = SalvageQuery {
             after: after.to_owned(),
@@ -131,7 +136,8 @@ impl BrokerClient {
             .await
     }
 
-    /// Fetches the item with this stored id from every broker. The id must not need URL escaping.
+    /// Asks every broker for the salvaged records that it stores under this id. The id must not
+    /// need URL escaping.
     pub async fn salvaged(&self, image: &MetadataImage, id: &str) -> SalvageSurvey {
         let path = with_id(PATH_SALVAGE_ITEM, id);
         let request = |http: &str| self.client.get(http, &path);
@@ -160,8 +166,8 @@ impl BrokerClient {
         SalvageSurvey::of(copies, unreachable)
     }
 
-    /// Deletes an item from every broker that holds it. Returns the brokers that deleted it and
-    /// those that did not respond.
+    /// Deletes the salvaged records that `held` describes from every broker that holds them.
+    /// Returns the brokers that deleted them and those that did not respond.
     pub async fn delete_salvaged(
         &self,
         image: &MetadataImage,

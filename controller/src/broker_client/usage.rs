@@ -12,7 +12,7 @@ use super::{BrokerClient, QueryResult};
 
 /// How long the collected reports are reused.
 const MAX_AGE: Duration = Duration::from_secs(10);
-/// How long they are reused if the report of an unfenced broker is missing.
+/// How long the collected reports are reused if an unfenced broker did not respond.
 const MAX_AGE_IF_INCOMPLETE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

@@ -37,10 +37,11 @@ struct MemberState {
     /// The voters: one set normally, or the old and the new set during a membership change.
     voters: Vec<Vec<ControllerId>>,
     others: Vec<(ControllerId, Voter)>,
-    /// The directory that the membership records under this member's id.
+    /// The directory id that the Raft membership records for this controller's id.
     recorded: Option<DirectoryId>,
-    /// If this member's removal is in its log but not known to be committed: the entry of the joint
-    /// configuration before it.
+    /// If this controller is being removed from the quorum, the log id of the joint configuration
+    /// (old and new voters together) that precedes its removal. Set only while the removal is in
+    /// this controller's log but not known to be committed.
     leaves_after: Option<LogId>,
     view: View,
 }
@@ -117,8 +118,9 @@ impl Campaign {
         read.await.ok()
     }
 
-    /// A replacement that is still catching up may find its id among the voters, with the directory
-    /// of its predecessor. It must not cast that voter's vote.
+    /// Whether this member may start an election. A replacement controller that is still catching
+    /// up may find its id among the voters, but with the directory id of the controller that it
+    /// replaces. It must not act as that voter.
     fn may_campaign(&self, member: &MemberState) -> bool {
         member.state != ServerState::Leader
             && member.recorded == Some(self.directory)
@@ -132,12 +134,15 @@ impl Campaign {
         member.is_some_and(|mine| mine.view.would_vote(last_log_id, &self.config))
     }
 
-    /// Returns the last entry by which to judge a candidate whose log ends with `theirs`.
+    /// Returns the log id to compare with this member's last entry when deciding on a pre-vote.
+    /// Normally that is the candidate's last entry, `theirs`.
     ///
-    /// A leader that restarts after appending its own removal cannot campaign, and its longer log
-    /// would make it refuse a candidate that still needs its vote. So it accepts any log that holds
-    /// the joint configuration. That is safe, because such a candidate also needs a majority of the
-    /// new voters, which have everything that was committed since.
+    /// The exception is a leader that restarts after appending its own removal from the quorum. As
+    /// a removed member it cannot start an election itself, and its longer log would make it reject
+    /// a candidate that still needs its vote. It therefore treats any candidate whose log contains
+    /// the joint configuration of old and new voters as up to date. That is safe, because the
+    /// candidate also needs a majority of the new voters, and any such majority has every entry
+    /// committed since.
     pub(super) async fn log_to_compare(&self, theirs: Option<LogId>) -> Option<LogId> {
         match self.read_state().await {
             Some(mine) if mine.leaves_after.is_some() && theirs >= mine.leaves_after => {

@@ -1,7 +1,8 @@
 //! The rules for changing the quorum's members (KIP-853), free of I/O.
 //!
-//! Invariant: one change runs at a time. No address is recorded unless the right directory has just
-//! answered there, and no voter is removed unless a majority of the others has just answered.
+//! Invariant: one change runs at a time. An address is recorded only if a controller with the
+//! expected directory id has just responded there. A voter is removed only if a majority of the
+//! remaining voters has just responded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +45,8 @@ impl From<ChangeError> for RpcError {
     }
 }
 
-/// The newest membership in a controller's log.
+/// The quorum's voters and learners, according to the latest membership entry in a controller's
+/// Raft log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Members {
     /// One set normally, or the old and the new set in a joint configuration.
@@ -86,8 +88,9 @@ impl Members {
         !self.is_committed || self.voters.len() > 1 || self.learner().is_some()
     }
 
-    /// Returns the step that advances an unfinished change, if one is due. `has_caught_up` and
-    /// `is_overdue` describe the learner.
+    /// Returns the next step of an unfinished change of the quorum's members, if one is due.
+    /// `has_caught_up` and `is_overdue` tell whether the controller that is being added has caught
+    /// up with the log, and whether it has run out of time to do so.
     pub fn next_step(&self, has_caught_up: bool, is_overdue: bool) -> Option<Step> {
         match (&self.voters[..], self.learner()) {
             _ if !self.is_committed => None,
@@ -111,7 +114,7 @@ pub(super) enum Step {
     LeaveJoint(BTreeSet<ControllerId>),
 }
 
-/// What the leader knows when it decides on a change.
+/// The information that the Raft leader uses to validate and plan a change of the quorum's voters.
 #[derive(Debug)]
 pub(super) struct Facts<'a> {
     pub leader: &'a Identity,
@@ -119,11 +122,13 @@ pub(super) struct Facts<'a> {
     pub members: &'a Members,
     /// The members that have just answered.
     pub responding: BTreeMap<ControllerId, ControllerInfo>,
-    /// The address from [`address_to_check`], and who answered there or why nobody did.
+    /// The address from [`address_to_check`], with the identity of the controller that responded
+    /// there, or the error if none did.
     pub found: Option<(String, Result<ControllerInfo, String>)>,
 }
 
-/// Returns the address that the change would record.
+/// Returns the controller address that this change of voters would store in the Raft membership.
+/// The caller must first check which controller answers there.
 pub(super) fn address_to_check(
     change: &VoterChange,
     members: &Members,
@@ -153,7 +158,8 @@ pub(super) fn address_to_check(
 }
 
 impl Facts<'_> {
-    /// Returns the steps that begin `change`. There are none if it needs no more than has been done.
+    /// Returns the Raft membership changes that begin `change`. The list is empty if they have
+    /// already been made.
     pub fn plan(&self, change: &VoterChange) -> Result<Vec<Step>, ChangeError> {
         let (id, members) = (change.id(), self.members);
         let learner = members.learner().filter(|_| members.is_committed);
@@ -163,7 +169,8 @@ impl Facts<'_> {
                     self.member(id, *directory_id)?;
                     return Ok(vec![Step::RemoveLearner(id)]);
                 }
-                // A repeated request waits for the same learner.
+                // If the controller is already a learner, this is a retry of the same request,
+                // which only has to wait for it to catch up.
                 VoterChange::Add { directory_id, .. }
                     if self.newcomer(id, *directory_id).as_ref() == Ok(&members.nodes[&id]) =>
                 {
@@ -247,7 +254,8 @@ impl Facts<'_> {
         Err(Refusal::new(ErrorCode::VoterNotFound, message))
     }
 
-    /// Checks that controller `id` of this cluster answered at the change's address.
+    /// Checks that controller `id` of this cluster answered at the address that the voter change
+    /// would store.
     fn found(
         &self,
         id: ControllerId,
@@ -290,7 +298,7 @@ impl Facts<'_> {
         Ok((voter, info))
     }
 
-    /// Checks that the controller that answered can follow this quorum's log.
+    /// Checks that a controller that is to be added to the quorum can replicate this quorum's log.
     fn newcomer(
         &self,
         id: ControllerId,
@@ -304,8 +312,8 @@ impl Facts<'_> {
             .is_some_and(|it| it.directory_id == voter.directory_id);
         let has_our_log =
             is_member || (info.quorum_id.is_some() && info.quorum_id == self.image.quorum_id());
-        // Entries of another quorum can have the same terms and offsets as ours, so Raft would
-        // take them for ours.
+        // Reject a controller that has another quorum's log. Its entries can have the same terms
+        // and offsets as ours, so Raft would mistake them for ours.
         if !info.pristine && !has_our_log {
             return Err(ChangeError::Unsuitable(format!(
                 "controller {id} holds a metadata log that is not known to be this quorum's: stop \
@@ -333,7 +341,8 @@ impl Facts<'_> {
         Ok(voter)
     }
 
-    /// Older releases refuse requests from voters that they have not heard of yet.
+    /// Checks that the cluster's feature level allows adding a controller. Older releases reject
+    /// requests from voters that they do not know yet.
     fn require_level(&self) -> Result<(), Refusal> {
         if self.image.feature(KUORUM_VERSION) >= OPERATIONS_LEVEL {
             return Ok(());
@@ -360,7 +369,8 @@ impl Facts<'_> {
                 ),
             }));
         }
-        // An older release would not finish the change if it took office in the middle of it.
+        // Check that the members support voter changes. A controller of an older release would not
+        // finish the change if it became leader midway.
         let level =
             |other: &ControllerId| self.responding[other].features.get(KUORUM_VERSION).copied();
         match up

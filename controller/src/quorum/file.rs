@@ -51,7 +51,8 @@ pub(crate) const INITIAL_USERS: Kind = Kind {
     magic: "KUORUM-INITIAL-USERS",
     version: 1,
 };
-/// An empty marker from `format --standalone`: this controller founds a quorum of one.
+/// An empty marker file from `format --standalone`. It makes this controller create a single-voter
+/// quorum.
 pub(crate) const STANDALONE: Kind = Kind {
     name: "standalone",
     magic: "KUORUM-STANDALONE",

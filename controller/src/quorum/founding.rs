@@ -1,7 +1,8 @@
-//! Founds a new quorum, from the configured voters or from one standalone controller.
+//! Creates a new quorum, from the configured voters or from one standalone controller.
 //!
-//! Invariant: a controller founds nothing while another that it can reach already belongs to a
-//! quorum of its cluster. So a controller that lost its disk waits to be added.
+//! Invariant: a controller does not create a quorum if it can reach another controller that already
+//! belongs to a quorum of the same cluster. A controller that lost its disk therefore waits to be
+//! added.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use openraft::error::{InitializeError, RaftError};
 
 use super::{ControllerId, Quorum, Voter};
 
-/// What a controller that belongs to no quorum knows about founding one.
+/// The settings that decide whether and how a controller without a quorum creates one.
 #[derive(Clone, Debug, Default)]
 pub struct Founding {
     /// `controller.quorum.voters`.
@@ -23,8 +24,9 @@ pub struct Founding {
 }
 
 impl Quorum {
-    /// Founds the quorum if that is this controller's job. Configured voters take precedence over a
-    /// standalone directory, because each of them would otherwise found a quorum of its own.
+    /// Creates the quorum if this controller is responsible for that. `controller.quorum.voters`
+    /// takes precedence over `format --standalone`, because otherwise each configured voter would
+    /// create a separate quorum.
     pub async fn found(&self, founding: Founding) {
         if self.is_initialised() {
             return;
@@ -36,7 +38,9 @@ impl Quorum {
         let mut own_address = None;
         for (address, info) in join_all(requests).await.into_iter().flatten() {
             if info.directory_id == me.directory_id {
-                // Other nodes use this address, whereas the listener's may be a wildcard.
+                // This configured address turned out to reach this controller itself, so use it as
+                // this controller's address. It is better than the listener's bind address, which
+                // may be a wildcard that other nodes cannot use.
                 own_address.get_or_insert_with(|| address.clone());
             } else if info.cluster_id == me.cluster_id && !info.pristine {
                 tracing::info!(
@@ -74,8 +78,8 @@ impl Quorum {
                     Ok(members) => self.initialise(members).await,
                     Err(why) => {
                         rounds += 1;
-                        // Warn only after 20 failed rounds, because the other voters may just be
-                        // starting a little later.
+                        // Warn only after 20 failed attempts to reach all voters, because the
+                        // others may just be starting a little later.
                         if !complained && rounds >= 20 {
                             complained = true;
                             tracing::warn!("the quorum cannot be bootstrapped yet: {why}");

@@ -39,8 +39,9 @@ const READ_BUDGET: usize = 256 * 1024;
 const TAIL_BYTES: usize = 4 * 1024 * 1024;
 /// The log's subdirectory. It has Kafka's name so that Kafka's tools recognize it.
 const LOG_DIRECTORY: &str = "__cluster_metadata-0";
-/// How often to write down the durable end, the index below which the log is known to be fsynced.
-/// Recovery cannot tell corruption beyond the last written value from a torn write.
+/// How often to update the `durable-end` file, which holds the index below which the log is known
+/// to be fsynced. Beyond the index in that file, log recovery cannot tell corruption from a write
+/// torn by a crash.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// Appended to errors when a controller has lost data that it acknowledged.
 const CANNOT_REJOIN: &str = "This controller cannot rejoin the quorum with this directory";
@@ -236,8 +237,9 @@ impl<D: Dir> LogStore<D> {
             );
         }
         if log.end_offset() < start {
-            // The log ends before the purge point, because a snapshot was installed but the log was
-            // not reset yet.
+            // The log ends before the index up to which it is recorded as purged. This happens if
+            // the process stopped after installing a snapshot but before resetting the log, so
+            // reset it now.
             log.reset_to(start).map_err(io::Error::other)?;
         } else if log.start_offset() < start {
             log.advance_start(start).map_err(io::Error::other)?;
@@ -501,7 +503,8 @@ fn write_and_notify<D: Dir>(
         Ok(()) => Ok(()),
         Err(error) => Err(copy_of(error)),
     };
-    // Ignore a send error: it means that RaftCore has stopped and no longer needs the result.
+    // Ignore a send error: it means that openraft's core task has stopped and no longer needs the
+    // result.
     let _ = written.send(told);
     result
 }
@@ -610,7 +613,7 @@ fn purge<D: Dir>(dir: &D, state: &Mutex<State<D>>, upto: LogId) -> io::Result<()
     {
         return Ok(());
     }
-    // Persist the purge point before advancing the log start.
+    // Write the id of the last purged entry to its file before advancing the log start offset.
     PURGED.write_json(dir, &upto)?;
     let mut state = state.lock();
     let start = Offset(upto.index as i64 + 1);

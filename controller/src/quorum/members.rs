@@ -1,7 +1,7 @@
 //! Carries out changes of the quorum's members on the leader. The rules are in `change`.
 //!
-//! Invariant: the log alone says what is left to do. So whoever leads finishes a change, even if
-//! the request or the leader that began it is gone.
+//! Invariant: the remaining steps of a change can be derived from the log alone. Any leader can
+//! therefore finish a change, even if the request or the leader that began it is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,18 +19,20 @@ use super::{ControllerId, ControllerInfo, Probe, Quorum, Term};
 /// Timeout for asking a controller who it is. A change must fit in the time that a broker waits
 /// for a forwarded request.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(600);
-/// How long a change waits for the last step of the previous one.
+/// How long a membership change waits for the previous change to finish its last step.
 const TURN_TIMEOUT: Duration = Duration::from_millis(200);
 /// Timeout for committing one step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often an unfinished change is looked at.
+/// How often the leader checks the progress of an unfinished membership change.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Quorum {
-    /// Makes a change, or only checks it, and returns the voters that it leads to. An added
-    /// controller is a learner when this returns.
+    /// Changes the quorum's voters, or in a dry run only validates the change. Returns the voters
+    /// as they will be once the change is complete. An added controller is still a learner when
+    /// this returns.
     ///
     /// # Errors
+    ///
     /// If the change is refused, or is not confirmed in time.
     pub async fn change_voters(
         &self,
@@ -60,7 +62,8 @@ impl Quorum {
             found,
         };
         let steps = facts.plan(change)?;
-        // Another leader may have changed the members meanwhile.
+        // Give up if this controller is no longer leader in the same term, because another leader
+        // may have changed the quorum's members in the meantime.
         if self.leading() != Some(term) {
             return Err(not_leader().into());
         }
@@ -94,11 +97,13 @@ impl Quorum {
     /// up, and removes it if that takes too long. Runs until dropped.
     pub(super) async fn finish_changes(self) {
         let clock = &self.inner.clock;
-        // The term and the membership's offset, with the time at which both were first seen.
+        // The current term and the log offset of the latest membership entry, with the time at
+        // which this pair was first seen. That time is used to tell how long a learner has been
+        // catching up.
         let mut seen: Option<((Term, i64), Monotonic)> = None;
         loop {
-            // A learner of a busy quorum is never level with the leader, so it only has to reach
-            // what was committed one interval ago.
+            // In a busy quorum, a learner never quite reaches the leader's log end. It counts as
+            // caught up once it has everything that was committed one poll interval ago.
             let committed = self.inner.published.applied_end();
             clock.sleep(POLL_INTERVAL).await;
             let Some(term) = self.leading() else { continue };
@@ -181,7 +186,8 @@ impl Quorum {
             Step::SetAddress(id, node) => ChangeMembers::SetNodes([(id, node)].into()),
             Step::LeaveJoint(voters) => ChangeMembers::ReplaceAllVoters(voters),
         };
-        // A removed voter must not stay as a learner, because learners are promoted.
+        // Do not keep a removed voter as a learner, because it would then be promoted to voter
+        // again.
         let committed = Box::pin(self.inner.raft.change_membership(change, false));
         let why = match tokio::time::timeout(STEP_TIMEOUT, committed).await {
             Ok(Ok(_)) => return Ok(()),

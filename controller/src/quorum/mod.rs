@@ -71,7 +71,7 @@ const MACHINE: &str = "state machine of the quorum";
 /// Name of the task that starts elections.
 const CAMPAIGN: &str = "quorum election timer";
 
-/// For how many election timeouts a follower names a leader that it has not heard from.
+/// How long, in election timeouts, a follower keeps reporting a leader after last hearing from it.
 const LEADER_MEMORY: u32 = 4;
 
 /// Threads for Raft itself.
@@ -101,8 +101,8 @@ pub struct QuorumConfig {
     pub install_snapshot_timeout: Duration,
     /// A snapshot is made when this many entries have been applied since the last one.
     pub snapshot_entries: u64,
-    /// How many entries that are in a snapshot stay in the log, for members and brokers that are a
-    /// little behind.
+    /// How many entries to keep in the log even though a snapshot covers them, for controllers and
+    /// brokers that lag slightly.
     pub kept_entries: u64,
     /// How many events are kept, the newest ones.
     pub kept_events: usize,
@@ -241,14 +241,15 @@ struct Inner {
     quorum_acked: Mutex<Option<Monotonic>>,
     /// When a leader last sent this member entries, a heartbeat or part of a snapshot.
     leader_heard: Mutex<Option<Monotonic>>,
-    /// The single permit to change the members.
+    /// A semaphore with one permit, so that only one membership change runs at a time.
     change_turn: Semaphore,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // A blocking runtime shutdown is not allowed inside another runtime.
+            // Shut Raft's runtime down without waiting, because tokio does not allow a blocking
+            // shutdown from inside another runtime.
             runtime.shutdown_background();
         }
     }

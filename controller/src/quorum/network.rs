@@ -32,14 +32,15 @@ use super::types::{ControllerId, LogId, TypeConfig, Voter};
 
 /// The sender's directory id, which older releases require.
 pub const HEADER_FROM_DIRECTORY: &str = "kuorum-from-directory";
-/// The directory id the sender expects the addressee to have.
+/// The header with the metadata directory id that the sender expects the receiving controller to
+/// have.
 pub const HEADER_TO_DIRECTORY: &str = "kuorum-to-directory";
 
 /// POST, openraft's AppendEntries.
 pub const PATH_APPEND: &str = "/raft/v1/append";
 /// POST, openraft's RequestVote.
 pub const PATH_VOTE: &str = "/raft/v1/vote";
-/// POST, whether the addressee would vote for the sender: [`PreVoteRequest`].
+/// POST [`PreVoteRequest`]: asks whether the receiving controller would vote for the sender.
 pub const PATH_PRE_VOTE: &str = "/raft/v1/pre-vote";
 /// POST, one piece of a snapshot.
 pub const PATH_SNAPSHOT: &str = "/raft/v1/snapshot";
@@ -55,19 +56,21 @@ pub struct ControllerInfo {
     pub directory_id: DirectoryId,
     /// Whether the controller has never voted and its log is empty.
     pub pristine: bool,
-    /// When it started, in Unix milliseconds. Older releases do not report it.
+    /// When the controller started, in Unix milliseconds. Older releases do not report this.
     #[serde(default)]
     pub started_at_ms: Option<i64>,
-    /// The highest level of each feature that it supports. Older releases report none.
+    /// The highest level of each feature that the controller supports. Older releases report none.
     #[serde(default)]
     pub features: BTreeMap<String, i16>,
-    /// The offset after the last entry that it has applied. Older releases do not report it.
+    /// The offset after the last metadata log entry that the controller has applied. Older releases
+    /// do not report this.
     #[serde(default)]
     pub applied_end: Option<i64>,
-    /// The quorum whose entries it has applied.
+    /// The id of the quorum whose log entries the controller has applied.
     #[serde(default)]
     pub quorum_id: Option<QuorumId>,
-    /// The directories of the members that it knows. Older releases report none.
+    /// The metadata directory ids of the quorum members that the controller knows of. Older
+    /// releases report none.
     #[serde(default)]
     pub members: Vec<DirectoryId>,
 }
@@ -193,8 +196,8 @@ impl Network {
         let Ok((status, body)) = peer.exchange(PATH_PRE_VOTE, request, deadline).await else {
             return false;
         };
-        // Older controllers do not support pre-vote. Count them as granting, since they also start
-        // elections without one.
+        // A 404 means that the peer is an older controller without pre-vote support. Count it as
+        // granting the pre-vote, since such controllers also start their own elections without one.
         status == StatusCode::NOT_FOUND
             || serde_json::from_slice(&body).is_ok_and(|response: PreVoteResponse| response.granted)
     }
@@ -313,9 +316,10 @@ impl RaftNetwork<TypeConfig> for Peer {
         if entries <= 1 {
             return sent.await;
         }
-        // A busy peer may never manage this many entries within one heartbeat interval, so on a
-        // timeout ask openraft to retry with half as many. Use openraft's soft timeout for that,
-        // because at the hard timeout it cancels this call.
+        // A busy follower may never be able to append this many entries within the request timeout
+        // of one heartbeat interval. So on a timeout, ask openraft to retry with half as many. Time
+        // out at openraft's soft deadline, because at its hard deadline openraft cancels this call
+        // before it could return that hint.
         let fewer = || PayloadTooLarge::new_entries_hint(entries / 2).into();
         match tokio::time::timeout(option.soft_ttl(), sent).await {
             Ok(Err(RPCError::Timeout(_))) | Err(_) => Err(fewer()),

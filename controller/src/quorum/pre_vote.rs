@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::QuorumConfig;
 use super::types::{ControllerId, LogId};
 
-/// The state of one member that decides its pre-votes.
+/// The state from which a quorum member decides when to start a pre-vote and whether to grant one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct View {
     /// Time since this member last heard from its leader, or voted for a candidate.
@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn a_member_votes_for_nobody_while_it_trusts_another_or_knows_more() {
-        // By default, a leader is trusted for 500 ms and a candidate for 250 ms.
+        // With the default config, a member refuses pre-votes for 500 ms after hearing from a
+        // leader, and for 250 ms after voting for a candidate.
         let config = QuorumConfig::default();
         let mine = id(2, 7);
         for (silent, elected, candidate, granted) in [

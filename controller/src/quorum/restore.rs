@@ -36,7 +36,7 @@ pub(crate) async fn read<D: Dir>(
     Ok((published.image(), published.last_decided_at()))
 }
 
-/// Gives an empty directory the state of a quorum's only voter, whose log ends with `image`.
+/// Initializes an empty directory as the only voter of a new quorum, with `image` as its metadata.
 pub(crate) async fn write<D: Dir>(
     dir: &D,
     identity: &Identity,
@@ -64,6 +64,7 @@ pub(crate) async fn write<D: Dir>(
     let installed = machine.install_snapshot(&meta, data).await;
     installed.map_err(io::Error::other)?;
     PURGED.write_json(dir, &last)?;
-    // The vote comes last, because it marks the directory as used. Until then this can be repeated.
+    // Write the vote file last, because it marks the directory as used. If this function fails
+    // earlier, it can be run again.
     VOTE.write_json(dir, &Vote::new(term, id))
 }

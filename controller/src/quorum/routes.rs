@@ -1,7 +1,9 @@
-//! Chooses the address for a request to another member: the recorded one first, then the configured
-//! ones. So a quorum whose addresses have all changed can still elect a leader and record them.
+//! Chooses the address for a request to another quorum member: first the address recorded in the
+//! Raft membership, then those in the config file. A quorum whose addresses have all changed can
+//! thus still elect a leader and record the new ones.
 //!
-//! A wrong guess is harmless, because every request names its recipient's directory.
+//! Trying a wrong address is harmless, because every request carries the directory id of its
+//! intended recipient.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +16,8 @@ use super::types::ControllerId;
 /// How long a member may leave requests unanswered before other addresses are tried.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// An address from the configuration file. That of a bootstrap server has no id.
+/// An address from the config file, with the controller's id. The id is `None` for a bootstrap
+/// server.
 pub type Configured = (Option<ControllerId>, String);
 
 #[derive(Debug)]
@@ -70,7 +73,8 @@ impl Routes {
         if others.is_empty() || now < *route.unanswered_since.get_or_insert(now) + PATIENCE {
             return usual;
         }
-        // Every second request goes to the recorded address, where a member usually returns.
+        // Send every second request to the recorded address, because a member that restarts usually
+        // comes back there.
         route.turn += 1;
         match route.turn.is_multiple_of(2) {
             true => recorded.to_owned(),

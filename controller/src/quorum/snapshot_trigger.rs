@@ -15,11 +15,12 @@ use super::types::Raft;
 const RECORDS: usize = 50_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until dropped.
+/// Requests a snapshot whenever one is due. Runs until dropped.
 pub(super) async fn run(raft: Raft, published: Arc<Published>, clock: Clock) {
     loop {
         let is_due = published.records_since_snapshot() >= RECORDS;
-        // Wait even if one is due, so that it does not compete with the failover that caused it.
+        // Wait even if a snapshot is due. A burst of records usually comes from a failover, and
+        // writing the snapshot right away would slow that down.
         clock.sleep(CHECK_INTERVAL).await;
         if is_due && published.records_since_snapshot() >= RECORDS {
             // This fails only if Raft has stopped, which the quorum's monitor reports.

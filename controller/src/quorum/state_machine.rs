@@ -1,9 +1,10 @@
 //! The Raft state machine: applies committed entries to the metadata image and manages snapshots.
 //!
 //! Invariant: applying is deterministic and never fails. A restart loads the last snapshot and
-//! replays the log. A snapshot is built from a clone and atomically replaces the previous one. It
-//! includes the event history, so all controllers have the same events. Neither the image nor a
-//! snapshot ever shows some parts of a decision without the others.
+//! replays the log. A snapshot is built from a clone of the image and atomically replaces the
+//! previous one. It includes the event history, so all controllers have the same events. If a large
+//! batch of records is split across several log entries, the image and every snapshot include
+//! either all of those entries or none.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -38,8 +39,8 @@ const RECENT_BYTES: usize = 16 * 1024 * 1024;
 /// How many bytes of events, as JSON, are kept.
 const EVENT_BYTES: usize = 16 * 1024 * 1024;
 
-/// A decision with more records is applied on a thread of its own, so that Raft's threads stay free
-/// to send heartbeats.
+/// A batch with more records than this is applied on a thread of its own, so that Raft's threads
+/// stay free to send heartbeats.
 const MAX_INLINE_RECORDS: usize = 2_000;
 
 /// The applied state, shared with the rest of the process.
@@ -51,8 +52,8 @@ pub struct Published {
     recent: Mutex<Recent>,
     /// The events derived from the applied entries.
     history: Mutex<History>,
-    /// Decision time of the last applied batch, in Unix milliseconds. 0 if none was applied since
-    /// startup.
+    /// When the active controller created the last batch of records that was applied here, in Unix
+    /// milliseconds. 0 if none was applied since startup.
     last_decided_at: AtomicI64,
     records_since_snapshot: AtomicUsize,
     /// Details of the last snapshot, for metrics.
@@ -65,8 +66,8 @@ pub struct SnapshotInfo {
     pub bytes: u64,
     /// The offset after the snapshot's last entry.
     pub end: i64,
-    /// The decision time of the snapshot's last batch. `None` if the snapshot was made by another
-    /// controller or before this process started.
+    /// When the active controller created the last batch of records in the snapshot. `None` if the
+    /// snapshot was made by another controller or before this process started.
     pub as_of: Option<Timestamp>,
 }
 
@@ -108,8 +109,8 @@ impl Published {
         }
     }
 
-    /// Returns the decision time of the last applied batch, or `None` if none was applied since
-    /// startup.
+    /// Returns when the active controller created the last batch of records that was applied here,
+    /// or `None` if none was applied since startup.
     pub fn last_decided_at(&self) -> Option<Timestamp> {
         let at = self.last_decided_at.load(Ordering::Relaxed);
         (at > 0).then_some(Timestamp(at))
@@ -140,7 +141,7 @@ impl Published {
         *self.applied_end.borrow()
     }
 
-    /// Changes whenever entries are applied.
+    /// Returns a receiver that is notified whenever metadata log entries are applied.
     pub fn watch(&self) -> watch::Receiver<i64> {
         self.applied_end.subscribe()
     }
@@ -158,8 +159,9 @@ impl Published {
         let recent = self.recent.lock();
         let end = self.applied_end();
         if from > end {
-            // The reader is ahead of this controller, because it previously followed one that had
-            // applied more. There is nothing to send yet.
+            // The broker that is reading the log is ahead of this controller, because it previously
+            // followed another controller that had applied more entries. There is nothing to send
+            // yet.
             return Next::Entries(Vec::new(), end);
         }
         if from < recent.from {
@@ -233,8 +235,10 @@ pub struct StateMachine<D: Dir> {
     last_applied: Option<LogId>,
     membership: StoredMembership,
     parts: Assembler,
-    /// While parts are held: `last_applied` and `membership` before the first. A snapshot ends
-    /// there, so that whoever loads it reads the parts from the log again.
+    /// While only some entries of a batch that is split across several log entries have been
+    /// applied, the values of `last_applied` and `membership` from before the first of them. A
+    /// snapshot taken meanwhile ends at that point, so that a node which loads the snapshot reads
+    /// all of the batch's entries from the log.
     before_parts: Option<(Option<LogId>, StoredMembership)>,
     published: Arc<Published>,
     /// The stored snapshot, shared with the builder of the next one.
@@ -385,8 +389,9 @@ impl<D: Dir> StateMachine<D> {
         Arc::clone(&self.published)
     }
 
-    /// Applies a whole batch whose entries lie between `first_offset` and `offset`, and notes what
-    /// is to be published. Returns `false` if it came from a deposed controller.
+    /// Applies a complete batch of records, whose first log entry is at `first_offset` and whose
+    /// last is at `offset`, and collects the records and events to publish. Returns `false` if the
+    /// batch came from a deposed controller.
     async fn apply_batch(
         &mut self,
         first_offset: i64,
@@ -408,7 +413,8 @@ impl<D: Dir> StateMachine<D> {
             true => match tokio::task::spawn_blocking(work).await {
                 Ok(done) => done,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime is shutting down, and drops this task too.
+                // The runtime is shutting down. Wait forever, because it is about to drop this task
+                // too.
                 Err(_) => std::future::pending().await,
             },
             false => work(),
@@ -434,7 +440,8 @@ impl<D: Dir> StateMachine<D> {
     }
 }
 
-/// What a run of applied entries adds to the feed and to the event history.
+/// What a sequence of applied entries adds to the brokers' metadata stream and to the event
+/// history.
 #[derive(Default)]
 struct News {
     entries: Vec<(AppliedEntry, usize)>,
@@ -594,7 +601,7 @@ pub struct Builder<D: Dir> {
     membership: StoredMembership,
     snapshots: Arc<SnapshotStore>,
     published: Arc<Published>,
-    /// When the last batch in the image was decided.
+    /// When the active controller created the last batch of records in the image.
     as_of: Option<Timestamp>,
     supervisor: Supervisor,
 }

@@ -40,8 +40,8 @@ pub(crate) type Metrics = openraft::RaftMetrics<ControllerId, Voter>;
 pub struct Voter {
     /// The quorum listener: host:port.
     pub address: String,
-    /// The id of the directory that holds the member's vote and log. A member that returns with
-    /// another directory has lost its votes.
+    /// The id of the directory that holds the member's vote and log. A controller that comes back
+    /// with a different directory has lost both, and so must not be treated as the same voter.
     pub directory_id: DirectoryId,
 }
 

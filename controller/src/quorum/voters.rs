@@ -26,7 +26,8 @@ pub enum Probe {
 }
 
 impl Quorum {
-    /// Returns the voters for brokers to adopt, or `None` while their entry may still be discarded.
+    /// Returns the voter list to send to brokers, or `None` if the log entry that records it has
+    /// not been applied yet and so may still be discarded.
     pub fn voter_set(&self) -> Option<VoterSet> {
         let stored = self.inner.raft.metrics().borrow().membership_config.clone();
         let offset = stored.log_id().as_ref()?.index as i64;
@@ -82,7 +83,8 @@ impl Quorum {
         };
         let others = network.routes().alternatives(id, &voter.address);
         let others: Vec<_> = others.into_iter().map(ask).collect();
-        // `probe` does not dial this controller, so its recorded address is checked here.
+        // `probe` never connects to this controller itself, so if `id` is this controller, check
+        // here whether its recorded address still works.
         let is_own = id == self.identity().controller_id;
         if others.is_empty() || (is_own && ask(&voter.address).await.is_some()) {
             return None;

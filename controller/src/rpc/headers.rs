@@ -31,7 +31,8 @@ pub(super) async fn check_member(State(rpc): State<Rpc>, request: Request, next:
     match check_directory(&rpc.quorum, request.headers()) {
         Ok(()) => next.run(request).await,
         Err(error) => {
-            // The leader retries many times a second, and the health check reports the cause.
+            // Log only at debug level, because the leader retries many times a second and the
+            // health check already reports the cause.
             tracing::debug!("refused a request of the quorum: {error}");
             refuse(StatusCode::FORBIDDEN, error)
         }
@@ -61,8 +62,8 @@ fn check_request(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
     let to = text(headers, HEADER_TO)?;
     let name = controller_name(me.controller_id);
     if to != name {
-        // The address may have passed to this controller since the sender learnt it, so tell the
-        // sender where the voters are now.
+        // The request is meant for another controller, which may have had this address earlier.
+        // Include the voters' current addresses in the error.
         return Err(RpcError {
             message: format!(
                 "this is {name}, not {to}: an address in controller.quorum.voters is wrong or outdated"
@@ -85,9 +86,9 @@ fn check_quorum_id(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
         RpcError::new(ErrorCode::InvalidRequest, message)
     })?;
     let Some(ours) = rpc.quorum.image().quorum_id() else {
-        // This controller does not know its quorum id yet, because it is still catching up or the
-        // cluster is new. So it cannot compare ids, and refers a broker that has one to the active
-        // controller.
+        // This controller does not know its own quorum id yet, because it is still catching up or
+        // the cluster is new. It cannot check a quorum id that a broker sent, so it refers such a
+        // broker to the active controller.
         return match theirs.is_zero() {
             true => Ok(()),
             false => Err(rpc.active.not_controller()),
@@ -100,9 +101,9 @@ fn check_quorum_id(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
     }
     foreign.insert(broker, rpc.clock.now().monotonic);
     if theirs.is_zero() {
-        // A zero id means that the broker's logs record no quorum, and did not match the metadata
-        // that it saw. Let the request pass, because the broker needs current metadata to check
-        // again.
+        // A zero id means that the broker's log directories record no quorum id, and that their
+        // logs did not match the metadata that the broker last saw. That metadata may have been
+        // outdated, so let the request pass: the broker needs current metadata to check again.
         return Ok(());
     }
     let message = foreign_quorum(Some(theirs), Some(ours));

@@ -71,8 +71,8 @@ async fn admit(
     request: Request,
     next: Next,
 ) -> Response {
-    // Reject requests with `Origin`, which only browsers send, so that a web page cannot reach an
-    // open listener.
+    // Reject requests with an `Origin` header, which only browsers send, so that a web page cannot
+    // call a listener that requires no authentication.
     let admitted = match request.headers().contains_key(header::ORIGIN) {
         true => Err("requests from web pages are not accepted".to_owned()),
         false => check.check_peer(&peer),

@@ -1,7 +1,9 @@
-//! The broker session stream. Its end signals that the broker may have died.
+//! The session stream: a long-lived HTTP response that a broker keeps open to the active
+//! controller. If it closes, the broker may have died.
 //!
-//! Invariant: the session lives as long as the response body. It also ends when this controller
-//! stops being active, so that the broker reconnects to the new one.
+//! Invariant: the controller considers the stream open for as long as the response body exists. It
+//! ends the response when it stops being active, so that the broker reconnects to the new active
+//! controller.
 
 use std::convert::Infallible;
 use std::time::Duration;

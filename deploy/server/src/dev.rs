@@ -1,4 +1,4 @@
-//! The settings of a cluster of one on loopback, for `kuorum dev` and for [`crate::TestNode`].
+//! The settings of a single-node cluster on loopback, for `kuorum dev` and for [`crate::TestNode`].
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -9,10 +9,11 @@ use tempfile::TempDir;
 use crate::ports::Reservation;
 use crate::settings::{Host, ONE_REPLICA, Settings, Sources, dialable};
 
-/// The distance between two ports of the node, as in the local cluster of `make up`.
+/// The difference between consecutive ports of the node, as in the local cluster that `make up`
+/// starts.
 const PORT_STEP: u16 = 10;
 
-/// What a development node holds while it runs, and where it can be reached.
+/// The addresses of a development node, and the resources that it holds while it runs.
 #[derive(Debug)]
 pub struct DevNode {
     /// The address for Kafka clients, as `host:port`.
@@ -25,8 +26,8 @@ pub struct DevNode {
 
 impl DevNode {
     /// Picks the ports and the directory. Port 0 picks free ports, and without `data` the directory
-    /// is deleted on drop. Environment variables are not read, because a developer's shell holds
-    /// those of other clusters.
+    /// is deleted on drop. Environment variables are not read, because those in a developer's shell
+    /// may be meant for other clusters.
     pub fn plan(port: u16, data: Option<&Path>, overrides: &[String]) -> Result<(Self, Settings)> {
         let highest = u16::MAX - 4 * PORT_STEP;
         ensure!(
@@ -69,10 +70,12 @@ impl DevNode {
             format!("admin.listener={admin}"),
             format!("log.dirs={directory}"),
             "group.initial.rebalance.delay.ms=0".to_owned(),
-            // The first group and the first transaction would wait for 50 logs each.
+            // Use one partition for each internal topic. With the default, the first group and the
+            // first transaction would each wait for 50 logs to be created.
             "offsets.topic.num.partitions=1".to_owned(),
             "transaction.state.log.num.partitions=1".to_owned(),
-            // No other node could take over, so fast timers would only cost CPU time.
+            // A single node has no other node to fail over to, so frequent heartbeats and short
+            // timeouts would only cost CPU time.
             "broker.heartbeat.interval.ms=2000".to_owned(),
             "quorum.heartbeat.interval.ms=1000".to_owned(),
             "quorum.election.timeout.min.ms=2500".to_owned(),

@@ -1,7 +1,8 @@
 //! Checks and formats a node's directories.
 //!
-//! Invariant: a start formats only if every directory is empty. An empty one among formatted ones
-//! may be a volume that is not mounted, and formatting it would hide the loss of its data.
+//! Invariant: the node formats its directories at startup only if all of them are empty. An empty
+//! directory among formatted ones may be a volume that is not mounted, and formatting it would hide
+//! the loss of its data.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,8 @@ struct Survey(Vec<(PathBuf, State)>);
 pub(crate) fn prepare(settings: &Settings) -> Result<()> {
     let survey = Survey::take(settings, settings.cluster_id.as_deref())?;
     match (survey.first_formatted(), survey.first_empty()) {
-        // A broker runs without a disk that is unreadable, as long as it has another.
+        // No directory is empty. Some may be unreadable, but a broker can run as long as one is
+        // readable.
         (Some(_), None) => return Ok(()),
         (Some((formatted, _)), Some(empty)) => bail!(
             "{} is empty, but {} is formatted. If a volume is missing, mount it. If the directory is new or its data \
@@ -47,7 +49,7 @@ pub(crate) fn prepare(settings: &Settings) -> Result<()> {
              format` once",
             empty.display()
         ),
-        // No directory is readable, which `format` reports.
+        // No directory is readable. Fall through to `format`, which reports that error.
         (None, None) => {}
     }
     let options = FormatOptions {
@@ -62,7 +64,8 @@ pub(crate) fn prepare(settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// Formats the directories that are empty, after checking all. Returns the lines to print.
+/// Checks all of the node's directories, and then formats those that are empty. Returns the lines
+/// to print.
 pub fn format(settings: &Settings, options: &FormatOptions) -> Result<Vec<String>> {
     ensure!(
         !settings.is_standalone || options.standalone || options.no_initial_controllers,
@@ -151,7 +154,8 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(cause) => return Ok(State::Unreadable(cause)),
     };
-    // The default metadata directory lies inside the volume, which Kafka may have used.
+    // When checking for data left by Apache Kafka, look in the parent of the default metadata
+    // directory. The parent is the mounted volume, which is where Kafka would have stored its data.
     let volume = path
         .parent()
         .filter(|_| path.ends_with(METADATA_DIRECTORY))
@@ -176,7 +180,8 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
         };
         return Ok(State::Formatted(meta.with_context(context)?));
     }
-    // File systems and tools leave hidden files, and an interrupted format leaves a temporary one.
+    // A directory still counts as empty if it holds only hidden files, `lost+found`, the temporary
+    // file of an interrupted format, or another of the node's directories.
     let is_data = |name: &String| {
         let is_other_directory = all.iter().any(|other| other.starts_with(path.join(name)));
         !(name.starts_with('.')
@@ -214,7 +219,7 @@ fn check_identity(
     Ok(())
 }
 
-/// Checks that a directory can be written, or else created.
+/// Checks that a directory is writable or, if it does not exist, can be created.
 fn check_writable(path: &Path) -> Result<()> {
     let existing = path
         .ancestors()

@@ -13,7 +13,8 @@ use crate::settings::{Settings, dialable};
 const TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_BODY_BYTES: usize = 64 * 1024;
 
-/// Requests `path` from each role of the node on this machine, and fails unless all succeed.
+/// Sends an HTTP request for `path` to the node's broker and controller on this machine, whichever
+/// it runs, and fails unless all requests succeed.
 pub async fn check(settings: &Settings, path: &str) -> Result<()> {
     let controller = settings
         .controller
@@ -35,7 +36,8 @@ pub async fn check(settings: &Settings, path: &str) -> Result<()> {
 }
 
 async fn get(listener: &ListenerConfig, address: &str, path: &str) -> Result<()> {
-    // The certificate names the node as others see it, and this request carries no secret.
+    // Skip certificate verification. The certificate is issued for the node's external name, not
+    // for the local address used here, and this request carries no secret.
     let options = listener.security.tls.clone().map(|options| TlsOptions {
         verify_host_name: false,
         verify_certificate: false,

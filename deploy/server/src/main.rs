@@ -50,7 +50,8 @@ enum Command {
         #[command(flatten)]
         options: FormatOptions,
     },
-    /// Found a new quorum for a cluster that has lost its own. Format the directory first.
+    /// Create a new controller quorum for a cluster that has lost its quorum. Format the directory
+    /// first.
     Recover {
         #[command(flatten)]
         config: Config,
@@ -168,7 +169,8 @@ fn run(settings: Settings, dev: Option<&DevNode>) -> Result<()> {
     let signals = runtime.block_on(async { StopSignals::listen() });
     let mut signals = signals.context("cannot listen for signals")?;
     let node = Node::start(settings, loggers)?;
-    // This thread guards against a hung disk. A development node saves its frequent wake-ups.
+    // Start the thread that keeps the runtime responsive when a disk hangs. A development node does
+    // without it, to avoid the thread's frequent wake-ups.
     if let Some(runtime) = node.broker_runtime().filter(|_| dev.is_none()) {
         disk_threads::keep_driver_polled(runtime.clone())
             .context("cannot start a thread that watches the runtime")?;
@@ -191,7 +193,8 @@ fn run(settings: Settings, dev: Option<&DevNode>) -> Result<()> {
         tracing::warn!("second signal received; exiting immediately");
     });
     match failure {
-        // A development node would come back with other ports and an empty directory.
+        // Do not restart a development node, because it would come back with different ports and an
+        // empty directory.
         Some(NodeFailure::Controller(ended)) if ended.can_restart && dev.is_none() => {
             tracing::warn!("restarting the process; the metadata directory is intact");
             let cause = program::restart();
@@ -211,7 +214,8 @@ fn start_logging(settings: &Settings, is_dev: bool) -> Result<Loggers> {
         .as_ref()
         .map(|config| config.log_format)
         .or(of_controller);
-    // openraft logs every failed request to a peer. The controller reports its fatal errors.
+    // Turn off openraft's logging, because it logs every failed request to a peer. The controller
+    // itself reports openraft's fatal errors.
     let filter = if is_dev {
         "warn,openraft=off"
     } else {
@@ -227,13 +231,14 @@ fn announce(node: &Node, dev: Option<&DevNode>) {
         bootstrap, admin, ..
     }) = dev
     {
-        // The node stays useful if nobody reads its output.
+        // Ignore a write error: the node should keep running even if stdout is closed.
         let _ = print([
             format!("KUORUM_BOOTSTRAP={bootstrap}"),
             format!("KUORUM_ADMIN={admin}"),
         ]);
     } else if node.broker_runtime().is_some() {
-        // Testcontainers' modules wait for one of these two phrases from Kafka's log.
+        // Log two phrases from Kafka's startup log, because Testcontainers' Kafka modules wait for
+        // one of them to detect that the broker is ready.
         tracing::info!(
             "ready for clients (Transitioning from RECOVERY to RUNNING; Kafka Server started)"
         );
@@ -247,8 +252,8 @@ fn print(lines: impl IntoIterator<Item = String>) -> Result<()> {
         .context("cannot write to stdout")
 }
 
-/// Builds the runtime that receives signals. It has a worker, so that it still does so while the
-/// main thread waits for a role to stop.
+/// Builds the runtime that receives signals. It has its own worker thread, so that signals are
+/// still received while the main thread waits for the broker or controller to stop.
 fn main_runtime() -> Result<Runtime> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)

@@ -1,5 +1,5 @@
-//! Runs the roles of a node, each on its own runtime, so that a busy broker cannot delay the
-//! controller.
+//! Runs a node's roles (broker and controller), each on its own runtime, so that a busy broker
+//! cannot delay the controller.
 //!
 //! Invariant: the controller starts first and stops last, because the broker needs the quorum to
 //! hand over its leaderships.
@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use crate::settings::Settings;
 use crate::{directories, ports};
 
-/// How long a stopped role's threads may take to end. One that is stuck on a hung disk must not
-/// keep the process alive.
+/// How long to wait for the threads of a stopped broker or controller to end. A thread that is
+/// stuck on a hung disk must not keep the process alive.
 const THREADS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the broker waits for the only controller to elect itself before it starts anyway.
@@ -73,13 +73,14 @@ impl Drop for RoleRuntime {
 }
 
 impl Node {
-    /// Formats the directories if that is due, and starts the roles. The broker then joins the
-    /// cluster in the background.
+    /// Formats the directories if necessary, and starts the node's broker and controller. The
+    /// broker then joins the cluster in the background.
     pub fn start(settings: Settings, loggers: Loggers) -> Result<Self> {
         for warning in &settings.warnings {
             tracing::warn!("{warning}");
         }
-        // The roles check these too, but only after their directories have been formatted.
+        // Check the ports and certificates before any directory is formatted. The broker and the
+        // controller check them too, but only after formatting.
         ports::check(&settings)?;
         settings
             .broker
@@ -104,7 +105,8 @@ impl Node {
             let (quorum, admin) = (role.rpc_address(), role.admin_address());
             tracing::info!(node_id, %quorum, %admin, version, "controller started");
             if settings.is_alone {
-                // A broker that finds no active controller backs off, which would double the time to start.
+                // Wait for the controller to become active before starting the broker. Otherwise
+                // the broker would back off and retry, which would double the startup time.
                 let mut epoch = role.active().watch();
                 let active = async {
                     timeout(ELECTION_WAIT, epoch.wait_for(Option::is_some))
@@ -169,8 +171,8 @@ impl Node {
 
     /// Stops the node gracefully, unless `abort` completes first. Returns `failure` as an error.
     ///
-    /// A role whose essential task has failed is not stopped gracefully, because its state in
-    /// memory may no longer match its disk.
+    /// If an essential task of the broker or the controller has failed, that component is not
+    /// stopped gracefully, because its state in memory may no longer match its disk.
     pub fn stop(
         mut self,
         failure: Option<&NodeFailure>,

@@ -9,7 +9,8 @@ use tokio::net::TcpSocket;
 
 use crate::settings::Settings;
 
-/// A port that the system gives to nobody who asks for a free one.
+/// A reserved port, which the operating system does not assign to any socket that asks for a free
+/// port.
 ///
 /// The socket is bound with `SO_REUSEADDR` and does not listen, so a node can listen on the port
 /// while it is reserved.
@@ -75,7 +76,9 @@ fn probe(address: &ListenAddress) -> io::Result<SocketAddr> {
     let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
         result = Reservation::new(candidate).map(|reservation| reservation.address);
-        // The next address of the host would hide a server that clients reach at this one.
+        // The host may resolve to several addresses. Stop at the first that can be bound, but also
+        // at one that is in use. Binding the next address instead would hide the conflict, and
+        // clients could reach the other server.
         if !result
             .as_ref()
             .is_err_and(|error| error.kind() != io::ErrorKind::AddrInUse)

@@ -15,8 +15,8 @@ use crate::settings::Settings;
 /// How long a node may take to become ready. It is generous because tests share their machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cluster of one node inside this process, on free loopback ports, with the settings of
-/// `kuorum dev`. Dropping it stops the node and deletes its data.
+/// A single-node cluster inside this process, on free loopback ports, with the settings of `kuorum
+/// dev`. Dropping it stops the node and deletes its data.
 ///
 /// The node has its own threads, so it works in synchronous tests and under any runtime. It logs
 /// through `tracing`.
@@ -78,7 +78,8 @@ impl Drop for TestNode {
     fn drop(&mut self) {
         self.running = None;
         if let Some(thread) = self.thread.take() {
-            // A panic of the node has been printed, and a second one here would abort the tests.
+            // Ignore a panic of the node's thread. It has already been printed, and panicking again
+            // during a drop could abort the test process.
             let _ = thread.join();
         }
     }

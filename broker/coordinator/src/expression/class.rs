@@ -1,4 +1,5 @@
-//! Sets of characters, and the names that RE2/J has for some.
+//! Character classes for regular expressions, including the named classes of RE2/J such as
+//! `[:alpha:]` and `\p{Lu}`.
 
 use super::Alphabet;
 
@@ -92,7 +93,8 @@ impl Class {
         for (low, high) in self.0.clone() {
             for (first, last) in [(b'A', b'Z'), (b'a', b'z')] {
                 let (low, high) = (low.max(first.into()), high.min(last.into()));
-                // The cases of an ASCII letter differ in this bit.
+                // Flipping this bit turns an upper-case ASCII letter into lower case, and the
+                // reverse.
                 self.0
                     .extend((low <= high).then_some((low ^ 0x20, high ^ 0x20)));
             }
@@ -126,7 +128,8 @@ impl Class {
         }
     }
 
-    /// The part that is in `alphabet`, in the syntax of the regex crate.
+    /// Formats the characters of this class that are in `alphabet`, in the syntax of the regex
+    /// crate.
     pub(super) fn to_regex(&self, alphabet: Alphabet) -> String {
         let valid: &[(u32, u32)] = match alphabet {
             Alphabet::Ascii => &[(0, 0x7f)],

@@ -44,7 +44,8 @@ pub struct Join {
     /// Whether a new member is first given an id with MEMBER_ID_REQUIRED, and must then join again
     /// with that id (JoinGroup v4+).
     pub id_required: bool,
-    /// Whether the client supports `skip_assignment` as a returning static leader (v9+).
+    /// Whether the client understands `skip_assignment` in the response (JoinGroup v9+). That flag
+    /// tells a static leader that has restarted not to compute a new assignment.
     pub may_skip_assignment: bool,
     /// The suffix that makes a new member id unique.
     pub unique: String,
@@ -143,7 +144,7 @@ enum Phase {
 struct InitialDelay {
     /// The length of each extension.
     delay: Duration,
-    /// Whether a member has joined since the last extension.
+    /// Whether a member has joined since the initial rebalance delay was last extended.
     joined: bool,
     /// The delay is never extended past this time.
     latest: Monotonic,
@@ -184,8 +185,9 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Creates a stable group and its record from an assignment computed under KIP-848. The group
-    /// has no leader until its next generation.
+    /// Creates a stable classic group from members that the coordinator has already assigned
+    /// partitions to under KIP-848. Returns the group and its log record. The group has no leader
+    /// until its next generation.
     pub(crate) fn without_leader(
         group: &str,
         generation: i32,
@@ -211,7 +213,7 @@ impl<T> Classic<T> {
         (this, entry)
     }
 
-    /// Whether one of the members computes the assignment.
+    /// Whether the group has a leader, the member that computes the assignment.
     pub(crate) fn has_leader(&self) -> bool {
         self.leader.is_some()
     }
@@ -442,8 +444,9 @@ impl<T> Classic<T> {
         self.rebalance(now, settings, step);
     }
 
-    /// Updates a member from its JoinGroup. An earlier pending request is from a lost connection,
-    /// and is failed.
+    /// Updates a member from its JoinGroup. If the member still has an earlier request pending,
+    /// that request came over a connection that has since been lost, so it is answered with an
+    /// error.
     fn update(&mut self, join: Join, token: T, now: Now, step: &mut Step<T>) {
         let member_id = join.member_id.clone();
         let waiting = Waiting::Join { token, until: None };
@@ -809,8 +812,8 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Returns the id of the newest connection on which the member has committed offsets, for the
-    /// caller to compare and update.
+    /// Returns a mutable reference to the id of the newest connection on which the member has
+    /// committed offsets. The caller uses it to recognize a late commit from an older connection.
     pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
         let member = self.members.get_mut(member_id)?;
         Some(&mut member.commit_connection)
@@ -843,7 +846,8 @@ impl<T> Classic<T> {
     ))]
     fn member_may_commit(&self, heartbeat: Result<(), ErrorCode>) -> Result<(), ErrorCode> {
         match heartbeat {
-            // Members keep their partitions until the next generation begins.
+            // A member may still commit while a rebalance is being prepared, because it keeps its
+            // partitions until the next generation begins.
             Err(ErrorCode::RebalanceInProgress) => Ok(()),
             Ok(()) if matches!(self.phase, Phase::Completing { .. }) => {
                 Err(ErrorCode::RebalanceInProgress)
@@ -962,7 +966,8 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Restarts every member's session, after a period without heartbeats.
+    /// Restarts every member's session timeout. Called after a period in which members could not
+    /// send heartbeats.
     pub(crate) fn begin_sessions(&mut self, now: Now) {
         for member in self.members.values_mut() {
             member.seen(now.monotonic);

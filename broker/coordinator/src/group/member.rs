@@ -12,7 +12,8 @@ use crate::records::{MemberValue, Protocol};
 #[derive(Clone, Debug)]
 pub(crate) enum Waiting<T> {
     Nothing,
-    /// A pending JoinGroup. A new member may have gone away silently, so it expires at `until`.
+    /// The member is waiting for its JoinGroup response. A new member is removed at `until`,
+    /// because its client may have disconnected without notice.
     Join {
         token: T,
         until: Option<Monotonic>,
@@ -67,7 +68,8 @@ impl<T> Member<T> {
         }
     }
 
-    /// Removes and returns the pending request's token.
+    /// Removes and returns the token that identifies the member's unanswered JoinGroup or SyncGroup
+    /// request.
     pub fn take_waiting(&mut self) -> Option<T> {
         match std::mem::replace(&mut self.waiting, Waiting::Nothing) {
             Waiting::Nothing => None,

@@ -46,8 +46,8 @@ pub enum Members<T> {
 }
 
 impl<T> Members<T> {
-    /// Creates an empty membership. It is stored as classic until the first member decides the
-    /// protocol.
+    /// Creates a group without members. It counts as a classic group until its first member
+    /// determines which protocol it uses.
     pub(crate) fn new(group: &str, now: Now) -> Self {
         Self::Classic(Classic::new(group, now))
     }
@@ -136,7 +136,8 @@ impl<T> Members<T> {
         }
     }
 
-    /// Restarts every member's session, after a period without heartbeats.
+    /// Restarts every member's session timeout. Called after a period in which members could not
+    /// send heartbeats.
     pub(crate) fn begin_sessions(&mut self, now: Now) {
         match self {
             Self::Classic(members) => members.begin_sessions(now),
@@ -144,8 +145,8 @@ impl<T> Members<T> {
         }
     }
 
-    /// Returns the id of the newest connection on which the member has committed offsets, for the
-    /// caller to compare and update.
+    /// Returns a mutable reference to the id of the newest connection on which the member has
+    /// committed offsets. The caller uses it to recognize a late commit from an older connection.
     pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
         match self {
             Self::Classic(members) => members.commit_connection(member_id),
@@ -179,7 +180,8 @@ impl<T> Members<T> {
             Self::Classic(members) => members.may_commit_in_transaction(who),
             Self::Consumer(_) if who.generation == -1 && who.is_anonymous() => Ok(()),
             Self::Consumer(members) => match members.may_commit(who, commits, topics) {
-                // TxnOffsetCommit has no error code for member epochs.
+                // TxnOffsetCommit cannot return STALE_MEMBER_EPOCH, so return the classic
+                // protocol's equivalent error.
                 Err(ErrorCode::StaleMemberEpoch) => Err(ErrorCode::IllegalGeneration),
                 other => other,
             },
@@ -194,7 +196,8 @@ impl<T> Members<T> {
         }
     }
 
-    /// Returns the tombstone of a classic group. KIP-848 records have their own tombstones.
+    /// Returns the tombstone that deletes a classic group's record from the log. Returns `None` for
+    /// a KIP-848 group, whose records are deleted separately.
     pub(crate) fn tombstone(&self, group: &str) -> Option<Entry> {
         let is_classic = matches!(self, Self::Classic(_));
         is_classic.then(|| Entry::Group {

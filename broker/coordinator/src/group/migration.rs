@@ -19,7 +19,7 @@ use crate::settings::{ConsumerSettings, MigrationPolicy, Settings};
 use crate::step::{Response, Step, Then, entries};
 use crate::subscription::CONSUMER;
 
-/// The KIP-848 group that replaces a classic one, and the records that create it.
+/// Converts a classic group to KIP-848. Returns the new group and the records that create it.
 fn upgraded<T>(
     classic: &Classic<T>,
     topics: &dyn Topics,
@@ -190,7 +190,7 @@ impl<T> Group<T> {
         }
     }
 
-    /// Expires members and ends waits that are over.
+    /// Expires members, and ends rebalance phases that have timed out.
     pub(crate) fn tick(
         &mut self,
         topics: &dyn Topics,

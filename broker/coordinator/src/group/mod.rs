@@ -31,8 +31,8 @@ pub struct Committer {
     pub generation: i32,
     /// The request's connection id. Newer connections have higher ids.
     pub connection: u64,
-    /// The request predates member epochs (OffsetCommit before v9), so only a classic member may
-    /// send it.
+    /// Whether the request's version has no member epoch (OffsetCommit before v9). Only a member
+    /// that uses the classic protocol may send such a request.
     pub classic_only: bool,
 }
 
@@ -107,7 +107,7 @@ impl<T> Group<T> {
         found.into_iter().map(|id| id.map(drop)).collect()
     }
 
-    /// Commits offsets if `who` is allowed to.
+    /// Commits offsets, if the sender `who` is allowed to commit for this group.
     pub(crate) fn commit(
         &mut self,
         who: &Committer,
@@ -168,7 +168,7 @@ impl<T> Group<T> {
         }
     }
 
-    /// Returns tombstones for these offsets.
+    /// Returns tombstones for the offsets of the (topic, partition) pairs in `which`.
     pub(crate) fn forget(&self, which: impl IntoIterator<Item = (String, i32)>) -> Vec<Entry> {
         let forgotten = which.into_iter().map(|(topic, partition)| Entry::Offset {
             group: self.id.clone(),
@@ -189,8 +189,9 @@ impl<T> Group<T> {
     }
 
     /// Returns tombstones for expired offsets. Retention counts from when the last member left, or
-    /// from the commit for standalone consumers. In a group with members, only unsubscribed topics
-    /// expire. Offsets with an open transaction never do.
+    /// from the commit for standalone consumers. In a group with members, only the offsets of
+    /// topics that no member subscribes to expire. Offsets that an open transaction may change
+    /// never expire.
     pub(crate) fn expired(&self, now: Timestamp, retention: Duration) -> Vec<Entry> {
         let retention = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let is_over = |since: Timestamp| now.0.saturating_sub(since.0) >= retention;

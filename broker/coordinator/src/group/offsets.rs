@@ -1,8 +1,9 @@
 //! A group's committed offsets.
 //!
-//! Invariant: the last commit in log order wins, regardless of response order. A transactional
-//! commit is ordered by its record and not by its marker, so that a compacted log gives the same
-//! result.
+//! Invariant: the commit that comes last in the log wins, whatever the order of the responses. For
+//! a commit inside a transaction, the position of its offset record counts, not that of the
+//! transaction's commit marker. Compaction keeps the last record of each key, so replaying a
+//! compacted log then gives the same result.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,8 @@ pub struct Commit {
     pub retention_ms: Option<i64>,
 }
 
-/// The committed and pending offsets of one partition.
+/// A group's committed offset for one partition, and the offsets for it that are pending in open
+/// transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionOffsets {
     committed: Option<CommittedOffset>,
@@ -32,13 +34,14 @@ pub struct PartitionOffsets {
 }
 
 impl PartitionOffsets {
-    /// Iterates over the committed offset and the pending ones.
+    /// Iterates over the committed offset and the offsets that are pending in open transactions.
     pub fn all(&self) -> impl Iterator<Item = &CommittedOffset> {
         let staged = self.staged.iter().map(|(_, value)| value);
         self.committed.iter().chain(staged)
     }
 
-    /// Whether an open transaction may change what is committed.
+    /// Whether an open transaction has a pending offset for this partition, so that the committed
+    /// offset may still change.
     pub fn is_unstable(&self) -> bool {
         !self.staged.is_empty()
     }

@@ -73,7 +73,8 @@ pub struct Rebalance {
     pub members: usize,
     /// The causes, in chronological order.
     pub causes: Vec<(String, Change)>,
-    /// The number of further causes that were not kept.
+    /// The number of causes of this rebalance that were left out because the list of causes was
+    /// full.
     pub more: usize,
     /// Whether to record the rebalance as a cluster event.
     pub decision: EventDecision,
@@ -92,7 +93,7 @@ impl Rebalance {
             }
             let comma = if listed == 0 { "" } else { ", " };
             let next = format!("{comma}{id} {}", change.description());
-            // Leave room for the count of omitted causes.
+            // Reserve 30 bytes for the suffix that says how many causes were left out.
             if text.len() + next.len() + 30 > MAX_DESCRIPTION_BYTES {
                 break;
             }
@@ -113,7 +114,8 @@ impl Rebalance {
         text
     }
 
-    /// Returns the event message, unless it is rate-limited.
+    /// Returns the message of the cluster event that reports this rebalance, or `None` if rate
+    /// limiting suppresses the event.
     #[must_use]
     pub fn event(&self) -> Option<String> {
         self.decision.event(|| self.why())
@@ -174,7 +176,8 @@ impl Rebalances {
     fn is_routine(&self, causes: &[(String, Change)]) -> bool {
         let is_routine = |(id, change): &(String, Change)| match change {
             Change::Left => true,
-            // Some clients join a second time as soon as they know the topics' partitions.
+            // A rejoin by a member that has only just joined is routine. Some clients join a second
+            // time as soon as they know the partitions of their topics.
             Change::Rejoined => self.newcomers.contains(id),
             _ => false,
         };

@@ -1,7 +1,7 @@
-//! The records of KIP-848 groups.
+//! The log records of KIP-848 groups.
 //!
-//! Invariant: each record sets one entry of the group's table, or clears it if it is a tombstone,
-//! and has no other effect.
+//! Invariant: each record sets one piece of the group's in-memory state, such as one member's
+//! assignment, and has no other effect. A tombstone removes that piece.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,15 @@ use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 
 use super::{Protocol, string};
 
-/// The key version identifies the record type.
+/// The version number at the start of a record's key. In `__consumer_offsets` it identifies the
+/// record type.
 const GROUP_KEY: i16 = 3;
 const MEMBER_KEY: i16 = 5;
 const TARGET_EPOCH_KEY: i16 = 6;
 const TARGET_KEY: i16 = 7;
 const CURRENT_KEY: i16 = 8;
 const EXPRESSION_KEY: i16 = 16;
-/// The only version of the values; it has compact lengths and tagged fields.
+/// The schema version of all KIP-848 record values. It uses compact lengths and tagged fields.
 const VALUE: i16 = 0;
 /// The tagged field, next to a topic's partitions, that stores the epoch in which each was
 /// assigned. Older releases skip unknown tags, so writing it needs no feature level check.
@@ -32,7 +33,7 @@ pub type Partitions = BTreeMap<TopicId, BTreeSet<PartitionIndex>>;
 /// For each partition of a member, the member epoch in which it was assigned.
 pub type AssignmentEpochs = BTreeMap<(TopicId, PartitionIndex), i32>;
 
-/// Every partition of a set.
+/// Iterates over a partition set as (topic id, partition) pairs.
 pub(crate) fn flatten(all: &Partitions) -> impl Iterator<Item = (TopicId, PartitionIndex)> {
     all.iter()
         .flat_map(|(topic, partitions)| partitions.iter().map(|index| (*topic, *index)))
@@ -106,7 +107,7 @@ pub struct Current {
 }
 
 impl MemberValue {
-    /// Whether both subscribe to the same topics.
+    /// Whether this member and `other` subscribe to the same topic names and the same regex.
     #[must_use]
     pub fn has_same_subscription(&self, other: &Self) -> bool {
         (&self.topics, &self.expression) == (&other.topics, &other.expression)
@@ -331,7 +332,8 @@ fn get_member(mut input: Decoder) -> Result<MemberValue, WireError> {
 }
 
 fn put_current(value: Option<&Current>, out: &mut Encoder) -> Result<(), WireError> {
-    /// Kafka's member states, derived here from the other fields.
+    /// The codes that Kafka stores for a member's reconciliation state. Kuorum does not track this
+    /// state, but derives it from the member's other fields when it writes the record.
     const STABLE: i8 = 0;
     const UNREVOKED: i8 = 1;
     let Some(current) = value else {

@@ -225,7 +225,8 @@ impl<T> Shard<T> {
     }
 
     fn member_as_classic(&self, member: Member<'_>, settings: &Settings) -> MemberDescription {
-        // Encoding cannot fail for topic names that came from a request.
+        // The error from encoding `metadata` below is ignored, because topic names that came from a
+        // request can always be encoded.
         MemberDescription {
             member_id: member.id.to_owned(),
             instance_id: member.value.instance_id.clone(),

@@ -1,4 +1,5 @@
-//! The group shard's state machine: log replay, write completion and timers.
+//! The group coordinator's state machine for one `__consumer_offsets` partition: replaying the log,
+//! handling the results of writes, and running timers.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -145,7 +146,8 @@ impl<T> Machine for Shard<T> {
 
     fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
         let now = self.session_clock(now);
-        // Timers set during this tick wait for the next one, so that no group starves the others.
+        // Collect the groups whose timers have expired before handling any of them. A timer that is
+        // set during this tick then waits for the next tick, so one group cannot starve the others.
         let mut due = Vec::new();
         while let Some(Reverse((at, _))) = self.timers.peek()
             && *at <= now.monotonic

@@ -1,7 +1,8 @@
 //! The group coordinator's operations on committed offsets.
 //!
-//! Invariant: a delayed commit never rewinds a group, and deletions and expiry take effect only
-//! through the log. Stable offsets are returned only by a coordinator that was still the leader
+//! Invariant: a commit request that arrives late never moves a group's offset backwards. Offsets
+//! are deleted or expired only once their tombstones are in the log. If a client requires stable
+//! offsets, the coordinator returns offsets only after confirming that it still led its partition
 //! when the request arrived.
 
 use std::collections::BTreeSet;
@@ -53,9 +54,9 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Whether this commit arrived on an older connection than one on which the member has already
-    /// committed, so that it may be a delayed request. After a failover the member's newest
-    /// connection is unknown, so this is true for its first commit and false for a retry.
+    /// Whether this commit may be a delayed request, because the member has already committed on a
+    /// newer connection. After a coordinator failover the member's newest connection is unknown.
+    /// This then returns true for the member's first commit, and false when the member retries it.
     fn is_superseded(&mut self, group: &str, who: &Committer) -> bool {
         let group = self.groups.get_mut(group);
         let Some(newest) = group.and_then(|group| group.members.commit_connection(&who.member_id))

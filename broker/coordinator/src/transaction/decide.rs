@@ -1,6 +1,7 @@
-//! Producer requests and the transaction state transitions that they cause.
+//! Decides how each producer request changes the state of a transaction.
 //!
-//! Invariant: decisions depend only on committed state, so a new coordinator makes the same ones.
+//! Invariant: the result depends only on state that is committed in the log, so a new coordinator
+//! handles a request in the same way after a failover.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};
@@ -105,9 +106,9 @@ pub(super) enum Decision {
     Response(Result<Response, ErrorCode>),
     /// Write this state, then respond.
     Record(Transaction, Response),
-    /// Write this state, then process the request again.
+    /// Write this transaction state to the log, and process the request again once it is committed.
     RecordFirst(Transaction),
-    /// Wait for the previous operation to finish.
+    /// The request must wait until the previous operation on its transactional id has finished.
     Wait,
 }
 
@@ -272,8 +273,9 @@ impl Transaction {
         }
     }
 
-    /// Handles EndTxn without an epoch bump. A duplicate is indistinguishable from the next
-    /// transaction's EndTxn.
+    /// Handles EndTxn for transaction versions before 2, which do not bump the producer epoch. A
+    /// duplicate of the request then looks exactly like the EndTxn of the producer's next
+    /// transaction.
     fn end(&self, end: &End, now: Timestamp) -> Decision {
         if let Err(error) = self.is_from(end.producer) {
             return Decision::refuse(error);
@@ -285,14 +287,16 @@ impl Transaction {
         }
     }
 
-    /// Handles EndTxn with an epoch bump, which makes duplicates recognizable by their epoch.
+    /// Handles EndTxn for transaction version 2, which bumps the producer epoch (KIP-890). A
+    /// duplicate of the request can then be recognized, because it carries the old epoch.
     fn end_and_raise(&self, end: &End, now: Timestamp) -> Decision {
         let (asks, current) = (end.producer, self.producer);
         let is_over = !self.state.is_prepared() && self.state.outcome().is_some();
         let is_again = match asks.id == current.id {
             true => asks.epoch.0.checked_add(1) == Some(current.epoch.0),
-            // A request with another producer id is a retry only if the original EndTxn used up
-            // that id's last epoch, so that the current id replaced it.
+            // If the request's producer id is not the current one, it is a retry only if the
+            // original EndTxn used up that id's last epoch, which caused the switch to the current
+            // id.
             false => {
                 is_over
                     && (asks.id, asks.epoch) == (self.previous_id, LAST_EPOCH)
@@ -312,7 +316,8 @@ impl Transaction {
             Some(_) if is_again => Decision::refuse(ErrorCode::InvalidTxnState),
             _ if asks != current => Decision::refuse(ErrorCode::ProducerFenced),
             // The previous transaction's markers are still being written. This request already has
-            // the new epoch, so it ends a next transaction that has no partitions, and must wait.
+            // the new epoch, so it is not a retry: it ends the next transaction, which has no
+            // partitions. It must wait until the markers are written.
             _ if self.state.is_prepared() => Decision::Wait,
             // Right after a transaction ends, the Java producer can send the next commit before
             // that transaction's records, so no transaction is open yet. Return a retriable error,
@@ -322,8 +327,8 @@ impl Transaction {
             {
                 Decision::refuse(ErrorCode::ConcurrentTransactions)
             }
-            // Without partitions there is nothing to commit, but a client unsure of its state may
-            // abort.
+            // No transaction is open, so there is nothing to commit. An abort is still accepted,
+            // because a client that is unsure of its state may send one.
             _ if self.state != State::Ongoing && end.is_commit => {
                 Decision::refuse(ErrorCode::InvalidTxnState)
             }
@@ -338,7 +343,8 @@ impl Transaction {
         if self.producer.epoch <= LAST_EPOCH {
             return Decision::Response(Ok(Response::Producer(self.producer)));
         }
-        // A new producer id is needed, because a timeout used up the last epoch of this one.
+        // The producer needs a new id, because a transaction timeout bumped the current id's epoch
+        // past the last usable one.
         let Some(id) = end.fresh else {
             return Decision::Response(Ok(Response::NeedsId));
         };
@@ -379,8 +385,8 @@ impl Transaction {
         Decision::Record(next, response)
     }
 
-    /// Whether EndTxn bumps the epoch, so that a delayed one cannot end the next transaction
-    /// (KAFKA-17754).
+    /// Whether this EndTxn bumps the producer epoch. The bump keeps a delayed EndTxn from ending
+    /// the producer's next transaction (KAFKA-17754).
     #[cfg_attr(feature = "mutations", without(LateEndsCount => false))]
     fn raises_epoch(end: &End) -> bool {
         end.version >= RAISES_EPOCHS

@@ -1,4 +1,5 @@
-//! Events that a transaction shard emits.
+//! Events that the transaction coordinator reports to the broker, such as markers to write and
+//! producers that were fenced.
 
 use super::{Partitions, Producer};
 use crate::event_limiter::EventDecision;
@@ -6,8 +7,9 @@ use crate::event_limiter::EventDecision;
 /// An event for the shard's caller to act on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A transaction's outcome is committed. The caller must write the markers and report each to
-    /// [`Shard::marked`](super::Shard::marked).
+    /// The decision to commit or abort a transaction is now replicated in `__transaction_state`.
+    /// The caller must write a marker to each of the transaction's partitions, and report each
+    /// written marker to [`Shard::marked`](super::Shard::marked).
     Decided(Markers),
     Fenced(Fenced),
 }

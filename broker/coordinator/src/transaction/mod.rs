@@ -1,8 +1,8 @@
 //! The transaction coordinator: one replicated state machine for each partition of
 //! `__transaction_state` (KIP-98, KIP-360, KIP-890).
 //!
-//! Invariant: an outcome is committed here before any marker is written, and never changes
-//! afterwards.
+//! Invariant: the decision to commit or abort a transaction is replicated in that topic before any
+//! transaction marker is written, and never changes afterwards.
 
 mod decide;
 mod events;
@@ -24,7 +24,8 @@ pub use filter::Filter;
 pub use settings::Settings;
 pub use shard::{Effects, Shard};
 
-/// The last epoch that a producer is given. The epoch after it is used only to fence the producer.
+/// The highest epoch that is handed out to a producer. The one epoch above it is reserved for
+/// fencing the producer.
 pub const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 const NO_EPOCH: ProducerEpoch = ProducerEpoch(-1);

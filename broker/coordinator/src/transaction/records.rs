@@ -10,7 +10,7 @@ use super::{NO_EPOCH, Partitions, Producer, State, Transaction};
 
 /// The only version of keys.
 const KEY: i16 = 0;
-/// The version of values that is written.
+/// The schema version in which this release writes record values.
 const VALUE: i16 = 1;
 /// From this version on values have compact lengths and tagged fields.
 const FLEXIBLE_VALUE: i16 = 1;
@@ -18,8 +18,9 @@ const FLEXIBLE_VALUE: i16 = 1;
 const PREVIOUS_ID: u32 = 0;
 const NEXT_ID: u32 = 1;
 const CLIENT_VERSION: u32 = 2;
-/// A Kuorum-only tag, since Kafka does not persist the last epoch. The high number avoids Kafka's
-/// future tags.
+/// The tag of the field that stores the producer's previous epoch. Kafka does not persist that
+/// epoch, so the tag is specific to Kuorum. The high number avoids clashes with tags that Kafka may
+/// add.
 const LAST_EPOCH: u32 = 19_317;
 
 /// Encodes a transactional id's state as a key and value. `None` gives a tombstone.

@@ -1,7 +1,9 @@
-//! The transactional ids of one partition of `__transaction_state`.
+//! The coordinator state of the transactional ids that belong to one partition of
+//! `__transaction_state`.
 //!
-//! Invariant: decisions use only committed state. While an id has a write or markers in flight,
-//! further requests for it wait briefly.
+//! Invariant: requests are handled using only state that is committed in the log. While a state
+//! change or transaction markers are still being written for a transactional id, further requests
+//! for that id wait briefly.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -43,8 +45,8 @@ struct Waiting<T> {
 #[derive(Clone, Debug)]
 enum Then<T> {
     Response(Vec<T>, Response),
-    /// The write began aborting an open transaction that blocked this request. Process the request
-    /// again.
+    /// Process the request again. It was blocked by an open transaction, which this write has
+    /// started to abort.
     Retry(Waiting<T>),
     /// Report the producer as fenced, and respond to any abort requests.
     Fence(FenceReason, Vec<T>),
@@ -94,7 +96,8 @@ pub struct Shard<T> {
     next_write: u64,
     /// Ids with waiting requests.
     with_waiters: BTreeSet<String>,
-    /// Ids whose markers are all written, but whose completion record failed.
+    /// Transactional ids whose markers are all written, but for which writing the `CompleteCommit`
+    /// or `CompleteAbort` record failed.
     unfinished: BTreeSet<String>,
     next_abort: Monotonic,
     next_expiry: Monotonic,
@@ -228,8 +231,9 @@ impl<T> Shard<T> {
                     .extend(tokens.map(|token| (token, Ok(response))));
             }
             (Then::Retry(waiting), [(id, aborted), ..]) => {
-                // Report the old producer as fenced only if a new one took over, which sends no
-                // producer id. Otherwise the producer merely bumped its own epoch.
+                // Report the old producer as fenced only if a new producer took over, in which case
+                // the InitProducerId carries no producer id. If it carries one, the old producer
+                // merely bumped its own epoch.
                 if waiting.request.producer().is_none()
                     && let Some(aborted) = aborted
                 {
@@ -348,7 +352,8 @@ impl<T> Shard<T> {
         self.finish(id, now, fx);
     }
 
-    /// Completes the transaction once all markers are written.
+    /// Writes the `CompleteCommit` or `CompleteAbort` state once all of the transaction's markers
+    /// are written.
     fn finish(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
         let Some(entry) = self.ids.get_mut(id) else {
             return;
@@ -397,7 +402,8 @@ impl<T> Shard<T> {
             known.state == State::Ongoing && age > i64::from(known.timeout_ms)
         };
         for (id, known) in self.settled(is_late) {
-            // No other producer has claimed the id, so this one may continue (KIP-588).
+            // The transaction timed out, but no other producer has claimed the transactional id.
+            // The same producer may therefore continue in the next epoch (KIP-588).
             let next = known.fence(true, now);
             let reason = FenceReason::TimedOut(next.timeout_ms);
             self.write(vec![(id, Some(next))], Then::Fence(reason, Vec::new()), fx);
@@ -422,7 +428,8 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Returns the matching transactions that have no write in flight.
+    /// Returns the transactions for which `is_wanted` is true, except those with a state change
+    /// that is still being written to the log.
     fn settled(&self, is_wanted: impl Fn(&Transaction) -> bool) -> Vec<(String, Transaction)> {
         let ids = self.ids.iter();
         let settled = ids.filter(|(_, entry)| !entry.is_being_written);

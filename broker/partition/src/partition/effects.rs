@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::error::ProduceError;
 
-/// The channel that is parked with a waiting produce and receives its outcome.
+/// The sender through which a produce request that waits for replication is told its result.
 pub type ProduceToken = oneshot::Sender<Result<(), ProduceError>>;
 
 /// The accumulated effects of one or more partition operations.
@@ -26,14 +26,15 @@ pub struct Effects<T = ProduceToken> {
     pub high_watermark_advanced: bool,
     /// A flush is needed; call `begin_flush`.
     pub log_dirty: bool,
-    /// A background flush is due. No request waits for it.
+    /// The log should be flushed in the background. No request is waiting for this flush.
     pub write_behind: bool,
     /// Records were appended, so followers can fetch them.
     pub appended: bool,
     /// Waiting DeleteRecords requests should be rechecked: a follower's log start or the set of
     /// live replicas may have changed.
     pub deletions_advanced: bool,
-    /// The result of `next_step` may have changed, so the partition's fetcher should be woken.
+    /// The follower may have a new request to send to the leader (see `next_step`), so the
+    /// partition's fetcher should be woken.
     pub fetcher_ready: bool,
     /// The role, leader or leader epoch changed, so all waiting fetches must be rechecked.
     pub role_changed: bool,

@@ -1,6 +1,8 @@
-//! Partition errors, distinguished by what the caller can do about them.
+//! Partition errors. There is a separate variant for each case that the caller must handle
+//! differently.
 //!
-//! Each maps to one protocol error code, and that mapping lives only here.
+//! Each error maps to one Kafka error code, and this module is the only place that defines that
+//! mapping.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};

@@ -79,11 +79,13 @@ impl<D: Dir, T> Partition<D, T> {
         let flushed_end = self.log.flushed_end();
         let start = self.log.start_offset();
         Checkpoint {
-            // Never checkpoint beyond what would survive a power failure.
+            // Cap the checkpointed high watermark at the end of the flushed records, because later
+            // records would not survive a power failure.
             high_watermark: self.high_watermark.min(flushed_end),
-            // Recovery assumes data loss if a log ends before its checkpointed start offset, so cap
-            // that offset at the flushed end. Page-cache durability needs no cap, because after a
-            // power failure such a replica is assumed to have lost data anyway.
+            // At startup, a log that ends before its checkpointed start offset is assumed to have
+            // lost data. Avoid that by capping the start offset at the end of the flushed records.
+            // No cap is needed if the topic acknowledges writes from the page cache, because such a
+            // replica is assumed to have lost data after any power failure.
             log_start: match self.terms.durability {
                 Durability::Flushed => start.min(flushed_end),
                 Durability::PageCache => start,
@@ -146,7 +148,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Records the result of a scan. Returns `false` if log changes have invalidated it.
+    /// Records the earliest time at which a tombstone in the segment expires, as found by `scan`.
+    /// Returns `false` if the segment may have changed since the scan was planned, so that the
+    /// result is no longer valid.
     pub fn finish_horizon_scan(&mut self, scan: &HorizonScan<D>, horizon: Horizon) -> bool {
         self.log.finish_horizon_scan(scan, horizon)
     }
@@ -236,7 +240,8 @@ impl<D: Dir, T> Partition<D, T> {
             cause: Arc::new(io::Error::other("the log is being deleted")),
         };
         self.fail(&deleted, fx);
-        // The disk is healthy, so do not take the directory offline.
+        // `fail` reported a storage failure, but the disk is healthy. Clear the report so that the
+        // log directory stays online.
         fx.storage_failed = None;
     }
 
@@ -256,9 +261,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Requests a flush of unflushed records if one is needed. With flushed durability it always
-    /// is. Otherwise `flush.messages` or the log's write-behind triggers one now, and `flush.ms`
-    /// later.
+    /// Requests a flush if the log has unflushed records that must go to disk. That is always so if
+    /// the topic acknowledges only flushed records. Otherwise a flush is requested now if
+    /// `flush.messages` is reached or a background flush is due, and later when `flush.ms` has
+    /// passed.
     pub(super) fn request_flush(&mut self, now: Now, fx: &mut Effects<T>) {
         let LogEnds {
             log_end,

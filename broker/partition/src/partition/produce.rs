@@ -1,11 +1,12 @@
-//! The leader side of a produce: admit, append, then wait for replication.
+//! How a leader handles a produce request: check that it may append, append the batch, then
+//! register the request to wait for replication.
 //!
-//! Invariant: all three steps run under one acquisition of the lock, and a produce waits only
-//! within the epoch that appended it.
+//! Invariant: all three steps run without releasing the partition's lock, and a request waits only
+//! during the leader epoch in which its batch was appended.
 //!
-//! Invariant: only a confirmed leader reports an out-of-order sequence. A deposed leader lacks
-//! batches that its successor acknowledged, and a producer that trusted its error would write them
-//! again under a new sequence number.
+//! Invariant: a leader reports an out-of-order sequence number only after the controllers confirm
+//! that it still leads. A deposed leader lacks batches that its successor acknowledged, and a
+//! producer that trusted its error would write them again under a new sequence number.
 
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use kuorum_replication::acks::{Acks, Completion};
@@ -20,7 +21,7 @@ pub struct Appended {
     pub base_offset: Offset,
     /// The offset after the last record. `acks=all` waits for the high watermark to reach it.
     pub until: Offset,
-    /// `Timestamp::NONE` with CreateTime.
+    /// The append time if the topic uses LogAppendTime, or `Timestamp::NONE` if it uses CreateTime.
     pub log_append_time: Timestamp,
     pub log_start: Offset,
     pub leader_epoch: LeaderEpoch,
@@ -98,14 +99,15 @@ impl<D: Dir, T> Partition<D, T> {
         })
     }
 
-    /// Whether a local flush is all that the high watermark needs to reach `until`. That is so only
-    /// on a leader that has no in-sync follower and requires none.
+    /// Whether flushing this replica's own log is enough to advance the high watermark to `until`.
+    /// That is the case only for a leader that has no in-sync follower and does not need one to
+    /// commit records.
     pub fn awaits_only_flush(&self, until: Offset) -> bool {
         self.leader().is_some_and(|it| it.awaits_only_flush(until))
     }
 
-    /// Parks a produce until the high watermark reaches `until` (from [`Appended`]). `token` is
-    /// returned in `Effects::completed`, possibly immediately.
+    /// Makes a produce request wait until the high watermark reaches `until` (from [`Appended`]).
+    /// When the wait ends, which may be immediately, `token` is returned in `Effects::completed`.
     pub fn park(&mut self, until: Offset, deadline: Monotonic, token: T, fx: &mut Effects<T>) {
         match &self.role {
             Role::Leader(leader) => match leader.completion(until) {

@@ -78,7 +78,8 @@ pub struct ReadOutcome {
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
     pub log_start: Offset,
-    /// Set if the logs diverge: where the caller's last epoch ends in this log. `records` is then
+    /// Set if the fetcher's log has diverged from this one. Holds a leader epoch and the offset at
+    /// which it ends in this log, which tell the fetcher where to truncate. `records` is then
     /// empty.
     pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The aborted transactions among the records, for a `read_committed` consumer.
@@ -169,7 +170,8 @@ impl<D: Dir, T> Partition<D, T> {
         };
         let read = plan.read();
         let finished = self.finish_read(&planned, read, fx)?;
-        // The lock was held throughout, so the plan is still valid.
+        // The partition's lock was held between planning and finishing the read, so the log cannot
+        // have changed and `finished` is never `None`.
         Ok(finished.unwrap_or(planned.outcome))
     }
 
@@ -208,7 +210,8 @@ impl<D: Dir, T> Partition<D, T> {
         };
         let log_end = self.log.end_offset();
         if let Some(diverging) = self.diverging(&spec, log_end)? {
-            // Do not count this fetch as progress, because the caller's log has diverged
+            // The fetcher's log has diverged from this one, so its fetch offset does not show how
+            // much it has replicated. Return without counting this fetch as a follower's progress
             // (KAFKA-13141).
             return Ok(planned(
                 self.read_outcome(spec.reader, spec.from, Some(diverging)),
@@ -401,7 +404,8 @@ impl<D: Dir, T> Partition<D, T> {
                 log_end: self.high_watermark,
             });
         }
-        // This also persists a log start that was raised while this replica was a follower.
+        // A follower raises its log start offset in memory only. If this replica did so before it
+        // became the leader, this call persists that offset too.
         match self.log.advance_start(start) {
             Ok(start) => {
                 fx.role_changed = true; // Parked fetches below the new start must learn that they are out of range.
@@ -423,7 +427,8 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(self.check_leader(None)?.all_begin_at(start))
     }
 
-    /// Checks that this replica leads, and in the caller's leader epoch if one is given (KIP-320).
+    /// Checks that this replica is the leader and, if the caller sent a leader epoch, that it is
+    /// the current one (KIP-320).
     #[cfg_attr(feature = "mutations", without(EpochsNotCompared => let current = None))]
     pub(super) fn check_leader(&self, current: Option<LeaderEpoch>) -> Result<&Leader, ReadError> {
         if let Role::Failed(failure) = &self.role {
@@ -441,9 +446,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.leader().ok_or(ReadError::NotLeader(hint))
     }
 
-    /// Whether this follower may serve the consumer: it is in sync, matches this epoch's leader,
-    /// and has the fetch offset. A follower may lag, so it never reports an offset as out of range
-    /// or diverged.
+    /// Whether this follower may serve the consumer. It must be in sync, its log must be known to
+    /// match the current leader's, and it must have the fetch offset. A follower may lag, so it
+    /// never reports an offset as out of range or diverged.
     fn serves_as_follower(&self, spec: &ReadSpec) -> bool {
         let Role::Follower(follower) = &self.role else {
             return false;

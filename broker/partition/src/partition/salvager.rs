@@ -1,7 +1,8 @@
-//! Salvage: saves a replica's records before an unclean election truncates them.
+//! Salvage: copies records to a separate directory before a replica truncates them after an unclean
+//! leader election, so that an operator can recover them.
 //!
-//! Invariant: salvage is bounded in bytes and in time. A failure to save records is reported and
-//! does not prevent the truncation.
+//! Invariant: the copy is limited in size and in duration. If it fails, the failure is reported and
+//! the truncation still happens.
 
 use std::fmt;
 use std::sync::Arc;
@@ -38,8 +39,9 @@ pub(super) enum SalvageReason {
     /// Committed records are truncated without an unclean election. A disk has lost or changed
     /// data, here or on the leader.
     Unexplained,
-    /// This log ends at or before the log start of an uncleanly elected leader, so it is unknown
-    /// which records the two shared.
+    /// This replica's log ends at or before the log start offset of a leader that was elected
+    /// uncleanly. The two logs do not overlap, so it is unknown which of this replica's records the
+    /// leader ever had.
     Outrun,
     /// A reassignment removed the replica before its log was compared with the leader's. Other
     /// replicas may have some of the records.
@@ -51,7 +53,8 @@ pub(super) enum SalvageReason {
 pub(super) struct Loss {
     /// The first offset to be lost.
     pub(super) first: Offset,
-    /// The epoch of the unclean election, or the current leader epoch if the loss is unexplained.
+    /// The leader epoch of the unclean election that causes these records to be lost. If no unclean
+    /// election explains the loss, the current leader epoch.
     pub(super) unclean_epoch: LeaderEpoch,
     pub(super) why: SalvageReason,
 }

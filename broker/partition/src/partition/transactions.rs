@@ -1,6 +1,7 @@
 //! A partition's transaction support: the last stable offset and transaction markers.
 //!
-//! Invariant: a marker is admitted and awaited like an `acks=all` produce.
+//! Invariant: a marker is treated like a produce with `acks=all`. It needs enough in-sync replicas
+//! to be appended, and is acknowledged only once it is replicated.
 
 use kuorum_protocol::record::TransactionEnd;
 use kuorum_protocol::{Now, Offset};

@@ -21,7 +21,8 @@ const MAX_PENDING: usize = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
 
-/// Producers that have started a verification and have not appended since.
+/// The producers for which this leader has begun to verify a transaction with the transaction
+/// coordinator, and that have not appended a batch since.
 #[derive(Debug, Default)]
 pub(super) struct Verifications {
     pending: BTreeMap<ProducerId, Pending>,
@@ -75,8 +76,9 @@ impl Verifications {
         }
     }
 
-    /// Invalidates all verifications when the leader epoch changes. Tokens are never reused, so an
-    /// old one cannot match later.
+    /// Invalidates all transaction verifications when the leader epoch changes. A
+    /// `VerificationGuard` value is never reused, so one that was issued earlier cannot match a
+    /// later verification.
     pub(super) fn forget_all(&mut self) {
         self.pending.clear();
     }
@@ -122,9 +124,10 @@ impl<D: Dir, T> Partition<D, T> {
         Some(self.verifications.begin(batch, first, now))
     }
 
-    /// Returns a token for a batch outside an open transaction that the log will reject. Kafka
-    /// still asks the coordinator first, so that a fenced producer gets a fencing error instead of
-    /// a sequence error. The token permits no append.
+    /// Handles a transactional batch that the log will reject and whose producer has no open
+    /// transaction here. Returns a guard that makes the caller verify the transaction with its
+    /// coordinator first, as Kafka does, so that a fenced producer gets a fencing error instead of
+    /// a sequence error. The guard does not allow an append.
     pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<VerificationGuard> {
         let is_refused = self.log.producers().check(batch).is_err();
         (self.is_leader() && self.is_outside_transaction(batch) && is_refused)
@@ -169,8 +172,8 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Whether a batch is transactional, and its producer has no open transaction here.
     fn is_outside_transaction(&self, batch: &BatchView<'_>) -> bool {
-        // Transactional offset commits have no sequence. The group coordinator verifies them
-        // itself.
+        // Batches without a sequence number are transactional offset commits. They are excluded,
+        // because the group coordinator verifies them itself.
         if !batch.is_transactional()
             || batch.is_control()
             || batch.base_sequence() == Sequence::NONE

@@ -1,7 +1,7 @@
-//! Writes the checkpoint files that the next start relies on.
+//! Writes the checkpoint files, from which the broker reads each log's offsets when it next starts.
 //!
-//! Invariant: rounds never overlap. Recovery points and log start offsets are written together with
-//! the high watermarks, so that all three stay consistent.
+//! Invariant: only one checkpoint is in progress at a time. Recovery points and log start offsets
+//! are written together with the high watermarks, so that all three stay consistent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,14 +14,15 @@ use tracing::warn;
 use super::{ReplicaSet, Shell};
 use crate::LOGGER;
 
-/// How long a round waits for the previous one. If that is stuck on a hung disk, this round is
-/// skipped.
+/// How long a checkpoint waits for the previous checkpoint to finish. If the previous one is stuck
+/// on a hung disk for longer, the new one is skipped.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A line of a checkpoint.
+/// One line of a checkpoint file: the topic name, the partition and the offset.
 type Line = (String, PartitionIndex, Offset);
 
-/// One directory's checkpoint entries, and the logs that prepared a recovery point for them.
+/// The lines to write to one log directory's checkpoint files, and the logs that must be told once
+/// their new recovery point is on disk.
 struct Checkpoints<H> {
     high_watermarks: Vec<Line>,
     recovery_points: Vec<Line>,

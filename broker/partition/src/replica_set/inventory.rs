@@ -1,4 +1,5 @@
-//! Describes the logs to the controllers of a cluster that is being recovered, and restores strays.
+//! Supports cluster recovery: reports this broker's logs to the controllers, and puts stray logs
+//! back into use. A stray is a log that is kept on disk but belongs to no replica.
 
 use std::io;
 
@@ -12,9 +13,11 @@ use super::{ReplicaSet, Shell};
 use crate::LOGGER;
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Lists the open logs and the strays. It changes nothing.
+    /// Lists the open logs and the stray logs (kept on disk, but no longer in use), without
+    /// changing anything.
     ///
     /// # Errors
+    ///
     /// If a log directory cannot be listed.
     pub fn inventory(&self, shell: &S, incarnation_id: IncarnationId) -> io::Result<Inventory> {
         let (damaged, restored) = (self.damaged.lock().clone(), self.restored.lock().clone());
@@ -53,8 +56,10 @@ impl<S: Shell> ReplicaSet<S> {
             name: stray.name,
             bytes: stray.bytes,
         });
-        // A log that could not be opened is neither listed nor a stray, but it may have records.
-        // After a restore, a log may be closed only because it gave up its name.
+        // Detect logs that were found at startup but could not be opened. They appear in neither
+        // `logs` nor `strays` but may have records, so they are reported through `some_offline`.
+        // Skip this check once a stray log has been restored, because the restore may have closed a
+        // healthy log that had the same name.
         let is_unlisted = |found: &FoundLog<S::Dir>| {
             let is_closed = |id| self.get((id, found.partition)).is_none();
             restored.is_empty() && found.topic_id.is_some_and(is_closed)
@@ -70,11 +75,14 @@ impl<S: Shell> ReplicaSet<S> {
         })
     }
 
-    /// Opens a stray as the log of its partition, unless that has a log here already. A log of
-    /// another topic with the same name becomes a stray instead.
+    /// Puts a stray log (kept on disk, but no longer in use) back into use, unless this broker
+    /// already has a log for that topic id and partition. If a log with the same topic name and
+    /// partition but another topic id exists, that log becomes a stray.
     ///
     /// # Errors
-    /// If the replicas have been given metadata, there is no such stray, or it cannot be opened.
+    ///
+    /// If cluster metadata has already been applied to the replicas, or the stray does not exist or
+    /// cannot be opened.
     pub fn restore_stray(&self, shell: &S, stray: &StrayReport) -> io::Result<()> {
         if self.log_dirs.is_settled() {
             return Err(io::Error::other("the recovery is over"));
@@ -86,7 +94,8 @@ impl<S: Shell> ReplicaSet<S> {
         let (topic, partition) = (stray.topic.as_str(), stray.partition);
         let namesakes = self.select(|key, it| key.1 == partition && &*it.topic == topic);
         let namesakes: Vec<_> = namesakes.into_iter().map(|(key, _)| key).collect();
-        // An empty image records no deletion, so these logs are kept.
+        // Close the logs that have the same name. An empty metadata image does not show their topic
+        // as deleted, so `drop_replicas` renames them as strays instead of deleting them.
         self.drop_replicas(shell, &MetadataImage::default(), &namesakes);
         let found = self.log_dirs.restore(stray.directory, &stray.name)?;
         let opened = found

@@ -159,8 +159,9 @@ impl<S: Shell> ReplicaSet<S> {
         Some(evidence)
     }
 
-    /// Deletes copies of records that were saved for a truncation that then never happened, for
-    /// example because of a crash. Those records are still in the log.
+    /// Deletes salvaged copies of records that are still in the log. Records are copied aside just
+    /// before a truncation, so such a copy remains if, for example, the broker crashed between the
+    /// two steps.
     fn remove_untruncated_salvage(
         &self,
         found: &FoundLog<S::Dir>,
@@ -206,8 +207,9 @@ impl<S: Shell> ReplicaSet<S> {
                 Some(DirectoryId::LOST) => LogState::New,
                 None if all_work => LogState::New,
                 Some(directory) if self.log_dirs.may_be_offline(directory) => LogState::Unreadable,
-                // The log is lost. Either it is missing from its assigned directory, or no
-                // directory was recorded for it and it may have been in one that has failed.
+                // Report the replica's log as lost. Either it is missing from the log directory
+                // that the metadata names for it, or the metadata names no directory and the log
+                // may have been in one that has failed.
                 Some(_) | None => {
                     error!(target: LOGGER, topic = %topic.name, partition = index,
                            "a replica's log is missing; it will be fetched from the leader");

@@ -1,7 +1,8 @@
-//! Reconciles the local replicas with the metadata image.
+//! Creates, updates and removes this broker's replicas to match the cluster metadata.
 //!
-//! Invariant: metadata that is older than a log never removes it. A replica receives its topic's
-//! settings before it gets a role.
+//! Invariant: a replica is never removed on the basis of metadata that is older than what the
+//! replica has already seen. A replica receives its topic's settings before it becomes a leader or
+//! follower.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -32,8 +33,8 @@ pub struct RemainingWork<H> {
     pub deleted: Vec<PendingDeletion>,
     /// New replicas.
     pub created: Vec<Arc<H>>,
-    /// Replicas that were skipped because their disk is hung. The shell must update them
-    /// separately.
+    /// Replicas that were not updated because their disk is hung, so that the call could have
+    /// blocked. The caller must update them separately.
     pub skipped: Vec<Key>,
 }
 
@@ -54,8 +55,9 @@ impl<S: Shell> ReplicaSet<S> {
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
     ) -> RemainingWork<S::Hosted> {
-        // `image` contains this process's registration, so the controllers know which logs were
-        // found damaged at startup. Checkpoints may now overwrite that evidence.
+        // `image` contains this process's registration, so the controllers have been told which
+        // logs were found damaged at startup. Checkpoints may now be written again. Until now they
+        // were not, because the old checkpoint files are what shows that a log has lost records.
         self.log_dirs.settle();
         let unassigned = self.unassigned(shell, image, delta);
         RemainingWork {
@@ -106,7 +108,9 @@ impl<S: Shell> ReplicaSet<S> {
         if unassigned.is_empty() {
             return Vec::new();
         }
-        // Share one start time, so that the salvage time limit covers all these replicas together.
+        // Records that may exist nowhere else are copied aside before a replica is deleted, within
+        // a time limit. Use one start time for all these replicas, so that the limit applies to
+        // their total.
         let now = shell.now();
         let mut nameless = Vec::with_capacity(unassigned.len());
         for key in unassigned {
@@ -280,7 +284,8 @@ impl<S: Shell> ReplicaSet<S> {
     ) -> Vec<Key> {
         let is_changed =
             |key: &Key| delta.is_none_or(|delta| delta.partitions_changed.contains(key));
-        // Broker changes affect which replicas may join an ISR.
+        // A change to any broker can affect which replicas may join an ISR, so every replica must
+        // then be updated.
         let brokers_changed = delta.is_none_or(|delta| !delta.brokers_changed.is_empty());
         let configured = Configured::of(delta, self.me);
         let mut settings: BTreeMap<Arc<str>, TopicSettings> = BTreeMap::new();
@@ -291,8 +296,8 @@ impl<S: Shell> ReplicaSet<S> {
         for (key, (location, hosted)) in concerned {
             let partition = image.partition(key.0, key.1);
             if partition.is_none_or(|partition| !partition.replicas.contains(&self.me)) {
-                // The image does not assign this replica here, but it was not dropped. Leave it
-                // untouched.
+                // The metadata does not assign this replica to this broker, but the replica was
+                // kept, for example because the metadata is stale. Do not update it.
                 continue;
             }
             if self.hangs(location.directory) {

@@ -6,7 +6,8 @@ use crate::message::message;
 message! {
     /// An AddPartitionsToTxn request.
     AddPartitionsToTxnRequest (AddPartitionsToTxn) {
-        /// The transactions. Only brokers send this form.
+        /// The transactions to add partitions to, or to verify. Only brokers use this field (v4+);
+        /// producers send a single transaction in the fields of the older versions.
         transactions: Vec<AddPartitionsToTxnTransaction> [4..],
         /// The transactional id.
         v3_and_below_transactional_id: String [..=3],

@@ -7,7 +7,7 @@ use crate::message::message;
 message! {
     /// An AddRaftVoter request.
     AddRaftVoterRequest (AddRaftVoter) {
-        /// The cluster that the client expects, if it says.
+        /// The cluster id that the client expects; null to skip the check.
         cluster_id: Option<String> [0..],
         /// How long to wait for the controller to become a voter.
         timeout_ms: i32 [0..],
@@ -17,7 +17,7 @@ message! {
         voter_directory_id: Uuid [0..],
         /// Where the controller listens.
         listeners: Vec<Listener> [0..],
-        /// Whether the response waits until the new voters are committed.
+        /// Whether the response waits until the new voter set is committed.
         ack_when_committed: bool [1..] = true,
     }
 

@@ -40,7 +40,8 @@ message! {
         finalized_features_epoch: i64 [3..] tag 1 = -1,
         /// The cluster's finalized features.
         finalized_features: Vec<FinalizedFeatureKey> [3..] tag 2,
-        /// Whether a ZooKeeper cluster could migrate here (KIP-866).
+        /// Whether the controller is ready to migrate the metadata of a ZooKeeper-based cluster
+        /// (KIP-866).
         zk_migration_ready: bool [3..] tag 3,
     }
 

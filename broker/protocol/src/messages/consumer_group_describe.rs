@@ -32,7 +32,7 @@ message! {
         group_id: String [0..],
         /// The group state.
         group_state: String [0..],
-        /// The group epoch, which increases whenever a new assignment is needed.
+        /// The group epoch, which increases whenever the group needs a new partition assignment.
         group_epoch: i32 [0..],
         /// The group epoch at which the target assignment was computed.
         assignment_epoch: i32 [0..],
@@ -60,7 +60,8 @@ message! {
         client_host: String [0..],
         /// The subscribed topics.
         subscribed_topic_names: Vec<String> [0..],
-        /// A regular expression that subscribes to further topics.
+        /// A regular expression for topic names. The member subscribes to the topics that match it,
+        /// in addition to those that it lists by name.
         subscribed_topic_regex: Option<String> [0..],
         /// The current assignment.
         assignment: Assignment [0..],

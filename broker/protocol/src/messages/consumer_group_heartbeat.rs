@@ -24,7 +24,8 @@ message! {
         rebalance_timeout_ms: i32 [0..] = -1,
         /// The subscribed topics.
         subscribed_topic_names: Option<Vec<String>> [0..],
-        /// A regular expression that subscribes to further topics.
+        /// A regular expression for topic names. The member subscribes to the topics that match it,
+        /// in addition to those that it lists by name.
         subscribed_topic_regex: Option<String> [1..],
         /// The server-side assignor to use.
         server_assignor: Option<String> [0..],

@@ -25,9 +25,10 @@ message! {
         endpoint_type: i8 [1..] = 1,
         /// The cluster's id.
         cluster_id: String [0..],
-        /// A broker that accepts requests on behalf of the controller.
+        /// The id that clients should treat as the controller's. It names a broker, which accepts
+        /// admin requests on behalf of the controller.
         controller_id: i32 [0..] = -1,
-        /// The brokers, with their endpoints for this listener.
+        /// The brokers, each with its host and port for the listener on which the request arrived.
         brokers: Vec<DescribeClusterBroker> [0..],
         /// The client's authorized operations on the cluster, as a bit set.
         cluster_authorized_operations: i32 [0..] = i32::MIN,

@@ -59,7 +59,8 @@ message! {
         config_source: i8 [1..] = -1,
         /// Whether the config is sensitive, which hides its value.
         is_sensitive: bool [1..],
-        /// The sources that can supply the value, in order of precedence (KIP-226).
+        /// The config's synonyms: all settings that can supply its value, such as a topic override
+        /// or a broker default, in order of precedence (KIP-226).
         synonyms: Vec<DescribeConfigsSynonym> [1..],
         /// The config type: 1 boolean, 2 string, 3 int, 4 short, 5 long, 6 double, 7 list, 8 class,
         /// 9 password.

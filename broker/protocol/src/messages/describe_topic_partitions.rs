@@ -21,7 +21,8 @@ message! {
         name: String [0..],
     }
 
-    /// A position in the sorted list of partitions.
+    /// A position in the list of all requested partitions, sorted by topic name and partition
+    /// index. It marks where a page of results starts.
     Cursor {
         /// The topic's name.
         topic_name: String [0..],
@@ -77,7 +78,8 @@ message! {
         offline_replicas: Vec<i32> [0..],
     }
 
-    /// A position in the sorted list of partitions.
+    /// A position in the list of all requested partitions, sorted by topic name and partition
+    /// index. It marks where a page of results starts.
     CursorResponse {
         /// The topic's name.
         topic_name: String [0..],

@@ -15,7 +15,7 @@ message! {
         cluster_id: Option<String> [12..] tag 0,
         /// The follower's id; −1 for a consumer.
         replica_id: i32 [..=14] = -1,
-        /// The follower, with its epoch (KIP-903).
+        /// The broker id and broker epoch of the follower that sends the fetch (KIP-903).
         replica_state: ReplicaState [15..] tag 1,
         /// How long to wait for `min_bytes`, in milliseconds.
         max_wait_ms: i32 [4..],
@@ -126,14 +126,15 @@ message! {
         diverging_epoch: EpochEndOffset [12..] tag 0,
         /// The current leader, if it is not this broker.
         current_leader: LeaderIdAndEpoch [12..] tag 1,
-        /// The snapshot to fetch instead (KIP-630). Only Kafka's metadata log has snapshots.
+        /// The id of a snapshot that the fetcher must download instead of records, because the log
+        /// no longer has the fetch offset (KIP-630). Only Kafka's metadata log has snapshots.
         snapshot_id: SnapshotId [12..] tag 2,
         /// The aborted transactions, whose records the consumer skips; null for `read_uncommitted`.
         aborted_transactions: Option<Vec<AbortedTransaction>> [4..],
         /// A closer replica to fetch from; −1 for none (KIP-392).
         preferred_read_replica: i32 [11..] = -1,
-        /// Whole record batches, as a slice of the frame. The first may begin before the fetch
-        /// offset.
+        /// The record batches. They share the buffer of the received response and are not copied.
+        /// The first batch may begin before the fetch offset.
         records: Option<Bytes> [4..],
     }
 

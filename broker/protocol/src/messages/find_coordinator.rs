@@ -9,7 +9,8 @@ message! {
         key: String [..=3],
         /// The key type: 0 group, 1 transaction, 2 share partition.
         key_type: i8 [1..],
-        /// The keys of a batched request (KIP-699).
+        /// The group ids or transactional ids whose coordinators to find. From version 4 one
+        /// request can name several (KIP-699).
         coordinator_keys: Vec<String> [4..],
     }
 

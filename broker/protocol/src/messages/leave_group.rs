@@ -9,7 +9,7 @@ message! {
         group_id: String [0..],
         /// The member id.
         member_id: String [..=2],
-        /// The members of a batched request (KIP-345).
+        /// The members to remove. From version 3 one request can name several (KIP-345).
         members: Vec<MemberIdentity> [3..],
     }
 

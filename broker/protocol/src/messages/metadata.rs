@@ -35,7 +35,8 @@ pub const OPERATIONS_NOT_ASKED: i32 = AUTHORIZED_OPERATIONS_OMITTED;
 message! {
     /// A Metadata request.
     MetadataRequest (Metadata) {
-        /// The topics. Version 0: empty means all. Later: null means all, empty means none.
+        /// The topics to describe. In version 0, an empty list means all topics. In later versions,
+        /// null means all topics and an empty list means none.
         topics: Option<Vec<MetadataRequestTopic>> [0..] null [1..],
         /// Whether missing topics may be created automatically.
         allow_auto_topic_creation: bool [4..] = true,
@@ -57,11 +58,13 @@ message! {
     MetadataResponse (Metadata) {
         /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [3..],
-        /// The live brokers, with their endpoints for this listener.
+        /// The live brokers, each with its host and port for the listener on which the request
+        /// arrived.
         brokers: Vec<MetadataResponseBroker> [0..],
         /// The cluster's id.
         cluster_id: Option<String> [2..],
-        /// A broker that accepts requests on behalf of the controller.
+        /// The id that clients should treat as the controller's. It names a broker, which accepts
+        /// admin requests on behalf of the controller.
         controller_id: i32 [1..] = -1,
         /// The topics.
         topics: Vec<MetadataResponseTopic> [0..],
@@ -124,7 +127,7 @@ mod tests {
 
     #[test]
     fn all_topics_may_be_asked_for_with_a_count_of_four_bytes() {
-        // (version, body, whether it decodes)
+        // Each row is the request version, the request body, and whether decoding should succeed.
         let rows: [(i16, &'static [u8], bool); 5] = [
             (13, &[0, 1, 0, 0], true),
             (13, &[0, 0, 0, 0, 1, 0, 0], true),

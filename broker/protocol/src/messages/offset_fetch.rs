@@ -11,7 +11,8 @@ message! {
         group_id: String [..=7],
         /// The partitions; null for all.
         topics: Option<Vec<OffsetFetchRequestTopic>> [..=7] null [2..],
-        /// The groups of a batched request (KIP-709).
+        /// The groups whose offsets to fetch. From version 8 one request can name several
+        /// (KIP-709).
         groups: Vec<OffsetFetchRequestGroup> [8..],
         /// Whether pending transactional offset commits must complete before offsets are returned
         /// (KIP-447).

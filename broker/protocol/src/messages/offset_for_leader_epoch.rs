@@ -53,9 +53,11 @@ message! {
         error_code: i16 [2..],
         /// The partition index.
         partition: i32 [2..],
-        /// The highest epoch that does not exceed the requested one; −1 if there is none.
+        /// The highest leader epoch in the leader's log that is not above the requested epoch; −1
+        /// if there is none.
         leader_epoch: i32 [2..] = -1,
-        /// The end offset of that epoch; −1 if there is none.
+        /// The offset at which the epoch in `leader_epoch` ends in the leader's log; −1 if there is
+        /// no such epoch.
         end_offset: i64 [2..] = -1,
     }
 }

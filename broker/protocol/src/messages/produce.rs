@@ -34,7 +34,7 @@ message! {
     PartitionProduceData {
         /// The partition index.
         index: i32 [3..],
-        /// One record batch, as a slice of the frame.
+        /// One record batch. It shares the buffer of the received request and is not copied.
         records: Option<Bytes> [3..],
     }
 

@@ -7,7 +7,7 @@ use crate::message::message;
 message! {
     /// A RemoveRaftVoter request.
     RemoveRaftVoterRequest (RemoveRaftVoter) {
-        /// The cluster that the client expects, if it says.
+        /// The cluster id that the client expects; null to skip the check.
         cluster_id: Option<String> [0..],
         /// The voter's id.
         voter_id: i32 [0..],

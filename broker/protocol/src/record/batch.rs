@@ -1,7 +1,8 @@
-//! Reads and patches record batch headers in place.
+//! Reads and modifies record batch headers in place.
 //!
-//! Invariant: nothing is copied or allocated. The CRC does not cover the base offset, length,
-//! leader epoch or magic, so a log can assign the offset and epoch without touching the rest.
+//! Invariant: nothing is copied or allocated. A batch's CRC does not cover its base offset, length,
+//! leader epoch or magic byte, so the log can assign the offset and epoch without recomputing the
+//! CRC.
 
 use std::ops::Range;
 
@@ -216,7 +217,8 @@ impl<'a> BatchView<'a> {
         self.attributes() & attributes::CONTROL != 0
     }
 
-    /// Whether the base timestamp is a delete horizon.
+    /// Whether the base timestamp field holds the delete horizon: the time after which compaction
+    /// may remove the batch's tombstones (KIP-534).
     pub fn has_delete_horizon(&self) -> bool {
         self.attributes() & attributes::DELETE_HORIZON != 0
     }
@@ -251,8 +253,8 @@ impl<'a> BatchView<'a> {
         Sequence(i32::from_be_bytes(field(self.bytes, BASE_SEQUENCE)))
     }
 
-    /// The sequence of the last record, or [`Sequence::NONE`]. It may be lower than the first:
-    /// sequences wrap.
+    /// The sequence number of the last record, or [`Sequence::NONE`]. It may be lower than that of
+    /// the first record, because sequence numbers wrap around to 0.
     pub fn last_sequence(&self) -> Sequence {
         match self.base_sequence() {
             Sequence::NONE => Sequence::NONE,
@@ -265,7 +267,7 @@ impl<'a> BatchView<'a> {
         i32::from_be_bytes(field(self.bytes, RECORD_COUNT))
     }
 
-    /// The records, compressed as [`compression`](Self::compression) says.
+    /// The records, compressed with the codec that [`compression`](Self::compression) returns.
     pub fn payload(&self) -> &'a [u8] {
         &self.bytes[HEADER_SIZE..]
     }

@@ -148,19 +148,22 @@ pub struct DecompressLimit {
     pub max_bytes: usize,
     /// The maximum ratio of decompressed to compressed size.
     pub max_ratio: usize,
-    /// Decompressed output up to this size, in bytes, is allowed even if it exceeds `max_ratio`.
+    /// The `max_ratio` limit does not apply to a batch that decompresses to at most this many
+    /// bytes. `max_bytes` still applies.
     pub any_ratio_bytes: usize,
 }
 
 impl DecompressLimit {
-    /// The broker's limit for a produced batch. The broker decompresses it as a stream, so this
-    /// bounds CPU time rather than memory.
+    /// The broker's limit on the decompressed size of a produced batch. The broker decompresses the
+    /// batch as a stream and does not keep the output, so the limit bounds CPU time rather than
+    /// memory.
     pub const PRODUCED: Self = Self {
         max_bytes: Self::CONSUMED.max_bytes,
         max_ratio: 64,
         any_ratio_bytes: 256 * 1024 * 1024,
     };
-    /// A consumer's limit for a batch that a broker has accepted.
+    /// The limit on the decompressed size of a batch that a broker has already accepted. Consumers
+    /// use it, and so does the broker when it reads its own logs.
     pub const CONSUMED: Self = Self::bytes(1024 * 1024 * 1024);
 
     /// Returns this limit capped at `bytes`.
@@ -270,8 +273,8 @@ impl CompressionError {
     }
 }
 
-/// The input that a codec library has not consumed yet. Used to detect trailing bytes, which some
-/// libraries silently ignore and others reject.
+/// The input that a codec library has not consumed yet. It is used to detect bytes after the end of
+/// the compressed data, which some libraries silently ignore and others reject.
 #[derive(Clone, Debug)]
 struct Rest<'a>(Rc<Cell<&'a [u8]>>);
 

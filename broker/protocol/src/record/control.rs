@@ -97,11 +97,13 @@ pub struct TransactionEnd {
 }
 
 impl TransactionEnd {
-    /// Whether this marker ends the transaction that producer `id` runs in `epoch`.
+    /// Whether this marker ends the transaction that producer `id` has open with producer epoch
+    /// `epoch`.
     ///
     /// A producer may start its next transaction before the marker has reached every partition.
-    /// From transaction version 2, that next transaction is recognizable, because its epoch is at
-    /// least the marker's, and the result for it is false.
+    /// From transaction version 2, the marker carries the bumped epoch that the next transaction
+    /// uses. A transaction with that epoch or a higher one is therefore a later one, and this
+    /// method returns false for it.
     #[must_use]
     pub fn ends(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let is_next = self.transaction_version >= 2 && epoch >= self.producer_epoch;

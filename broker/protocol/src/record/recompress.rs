@@ -29,7 +29,8 @@ pub fn recompress(
         full: to.codec == Codec::None && HEADER_SIZE + size > limits.max_message_bytes,
     };
     if !out.full {
-        // Validation has already decompressed the batch to exactly this size.
+        // The batch was already decompressed once during validation, so its uncompressed size is
+        // known and can serve as the limit.
         let limit = DecompressLimit::bytes(size);
         let compressed = Decompressor::new(batch.compression(), batch.payload(), limit)
             .map_err(io::Error::other)

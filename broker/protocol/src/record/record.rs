@@ -321,8 +321,10 @@ pub fn find_record(
     Ok(None)
 }
 
-/// Caps the number of record headers in a compressed batch at the decompression limit divided by
-/// this value. A header can be as small as two bytes, but takes far more time and memory to decode.
+/// The number of bytes that each record header is assumed to cost. A compressed batch may have at
+/// most as many headers as its decompression limit divided by this value. A header can be as small
+/// as two bytes, so a limit on bytes alone would allow batches that take far too much time and
+/// memory to decode.
 const HEADER_COST: usize = 256;
 
 /// Streams the records of a compressed batch without ever holding a whole record in memory.
@@ -397,7 +399,7 @@ impl StreamedRecords<'_> {
     }
 }
 
-/// Why a record could not be read to its end.
+/// Why a record could not be read completely from the decompressed stream of a batch.
 enum ReadFailure {
     Malformed(&'static str),
     /// The codec's error.
@@ -416,7 +418,7 @@ impl From<io::Error> for ReadFailure {
     }
 }
 
-/// The unread remainder of a streamed record.
+/// The bytes of a record that have not yet been read from the decompressed stream of its batch.
 struct Body<'r, R> {
     input: &'r mut R,
     left: usize,

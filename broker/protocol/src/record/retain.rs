@@ -108,8 +108,8 @@ pub fn retain(
     Ok(Retained::Rewritten(bytes))
 }
 
-/// Returns the batch without its records. The header preserves the producer's last epoch and
-/// sequence.
+/// Returns the batch without its records. Compaction keeps such an empty batch because its header
+/// still holds the producer's last epoch and sequence number.
 pub fn without_records(batch: &BatchView<'_>) -> Vec<u8> {
     let mut bytes = batch.as_bytes()[..HEADER_SIZE].to_vec();
     let times = (Timestamp::NONE, batch.max_timestamp());

@@ -312,7 +312,8 @@ fn header(batch: &BatchView<'_>, limits: &ProduceLimits) -> Result<(), InvalidBa
         return Err(InvalidBatch::UnknownCodec(id));
     }
     let (count, last_offset_delta) = (batch.record_count(), batch.last_offset_delta());
-    // Reject a count that cannot fit within the limit before decompressing anything.
+    // Before decompressing anything, reject a record count that is too high to fit within the
+    // decompression limit.
     let budget = limits.decompress.for_input(batch.payload().len());
     let fits = usize::try_from(count).is_ok_and(|count| count <= budget / MIN_RECORD_SIZE);
     if last_offset_delta < 0 || count <= 0 || count - 1 != last_offset_delta || !fits {

@@ -1,4 +1,4 @@
-//! The client's side of an exchange.
+//! The client side of a SASL exchange.
 
 use std::mem;
 
@@ -63,13 +63,14 @@ impl Client {
         Ok((Self(state), message))
     }
 
-    /// Whether the next [`Self::step`] takes milliseconds, and so belongs off the async runtime.
+    /// Whether the next [`Self::step`] needs milliseconds of CPU time, so that it should not run on
+    /// a thread of the async runtime.
     pub fn next_step_is_slow(&self) -> bool {
         matches!(self.0, State::SentScramFirst(_))
     }
 
-    /// Takes the bytes of a response without an error code. Returns the next message, or `None`
-    /// once the client is authenticated.
+    /// Processes the SASL bytes of a successful server response. Returns the next message to send,
+    /// or `None` once the client is authenticated.
     pub fn step(&mut self, response: &[u8]) -> Result<Option<SecretBytes>, ClientError> {
         match mem::replace(&mut self.0, State::Finished) {
             State::SentPassword | State::SentToken if response.is_empty() => Ok(None),
@@ -98,8 +99,9 @@ impl Client {
         }
     }
 
-    /// Returns the time to re-authenticate a session that began at `start_ms`: after 85 to 95 % of
-    /// its lifetime, as `jitter` goes from 0 to 1. A lifetime of 0 never ends.
+    /// Returns the time at which to re-authenticate a session that began at `start_ms`. That is
+    /// after 85 % of the session's lifetime if `jitter` is 0, and after 95 % if it is 1. A lifetime
+    /// of 0 means that the session never expires.
     pub fn reauthenticate_at(start_ms: i64, lifetime_ms: i64, jitter: f64) -> Option<i64> {
         let delay = lifetime_ms as f64 * (0.85 + 0.1 * jitter);
         (lifetime_ms > 0).then(|| start_ms.saturating_add(delay as i64))

@@ -37,7 +37,8 @@ pub struct Login {
     pub principal: Principal,
     /// The expiry time of the bearer token, if the login used one.
     pub expires_ms: Option<i64>,
-    /// The stored key that the password was checked against.
+    /// The SCRAM mechanism and `StoredKey` of the credential that the password was checked against,
+    /// if any.
     stored_key: Option<(ScramMechanism, SecretBytes)>,
 }
 
@@ -57,7 +58,8 @@ impl Login {
         }
     }
 
-    /// Whether the credential that was used has been deleted. That closes a Kafka connection.
+    /// Whether the SCRAM credential that this login used has since been deleted. If so, the caller
+    /// closes the Kafka connection.
     pub fn credential_deleted(&self, credentials: &dyn Credentials) -> bool {
         self.stored_key.as_ref().is_some_and(|(mechanism, _)| {
             credentials
@@ -66,8 +68,8 @@ impl Login {
         })
     }
 
-    /// Whether the credential that was used has been replaced or deleted. That ends an HTTP
-    /// session.
+    /// Whether the SCRAM credential that this login used has since been replaced or deleted. If so,
+    /// the caller ends the HTTP session.
     pub fn credential_changed(&self, credentials: &dyn Credentials) -> bool {
         self.stored_key.as_ref().is_some_and(|(mechanism, key)| {
             credentials

@@ -8,7 +8,8 @@ use super::{AuthError, Credentials, Login, check_authzid, utf8};
 use crate::credential::{DEFAULT_ITERATIONS, salt_from};
 use crate::{Principal, ScramCredential, ScramMechanism, Secret, SecretBytes, random};
 
-/// The cache holds at most twice this many passwords.
+/// The capacity of each of the password cache's two sets. The cache therefore holds at most twice
+/// this many passwords.
 const GENERATION_LEN: usize = 5_000;
 
 /// The state that all logins at one node share.
@@ -39,7 +40,8 @@ pub enum PasswordCheck {
     Derive(Derivation),
 }
 
-/// A check that takes milliseconds of CPU: run it off the async runtime.
+/// A pending password check that needs a key derivation. It takes milliseconds of CPU, so run it
+/// off the async runtime.
 #[derive(Debug)]
 pub struct Derivation {
     verifier: Arc<Verifier>,
@@ -63,7 +65,8 @@ impl Verifier {
         })
     }
 
-    /// Checks a password against the user's entry in `plain_users`, or else their SCRAM credential.
+    /// Checks a password against the user's entry in `plain_users`. If the user has no entry there,
+    /// checks it against the user's SCRAM credential.
     pub fn check_password(
         self: &Arc<Self>,
         user: &str,
@@ -130,8 +133,9 @@ impl Verifier {
         }
     }
 
-    /// Returns a password's cache key. It covers the stored key, so that a changed credential never
-    /// matches an old cache entry.
+    /// Returns the digest under which a verified password is cached. The digest also depends on the
+    /// `StoredKey` of the user's SCRAM credential, so old cache entries stop matching when the
+    /// credential changes.
     fn digest(&self, password: &Secret, credential: &ScramCredential) -> Vec<u8> {
         let key = ScramMechanism::Sha256.hmac(&self.cache_key, credential.stored_key.expose());
         ScramMechanism::Sha256

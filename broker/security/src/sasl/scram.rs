@@ -19,7 +19,7 @@ const MAX_CLIENT_ITERATIONS: u32 = 1_000_000;
 /// The GS2 header `n,,` (no channel binding, no authorization id) in base64.
 const PLAIN_HEADER: &str = "biws";
 
-/// A server that has sent its first message.
+/// The server's side of a SCRAM exchange, after it has sent its first message.
 #[derive(Debug)]
 pub(super) struct Server {
     mechanism: ScramMechanism,
@@ -84,12 +84,14 @@ impl Server {
         let mut fields = signed.split(',');
         let header = field(&mut fields, "c=").ok_or_else(malformed)?;
         let nonce = field(&mut fields, "r=").ok_or_else(malformed)?;
-        // Also accept a `c=` field without the authorization id. Kafka ignores the field, so
-        // clients may omit the id.
+        // In SCRAM, the `c=` field of the client's final message repeats the header of its first
+        // message. Also accept that header without its authorization id. Kafka does not check the
+        // field, so some clients may leave the id out.
         if header != self.header && header != PLAIN_HEADER {
             return Err(AuthError::Malformed("c= does not repeat the header"));
         }
-        // librdkafka before 2.6.1 prepends its own nonce a second time.
+        // The client must repeat the nonce that the server sent. Also accept it with the client's
+        // own nonce prepended once more, which is what librdkafka before 2.6.1 sends.
         if nonce != self.nonce && nonce.strip_prefix(&self.client_nonce) != Some(&self.nonce) {
             return Err(AuthError::Nonce);
         }
@@ -115,7 +117,7 @@ impl Server {
     }
 }
 
-/// A client that has sent its first message.
+/// The client's side of a SCRAM exchange, after it has sent its first message.
 #[derive(Debug)]
 pub(super) struct Client {
     mechanism: ScramMechanism,

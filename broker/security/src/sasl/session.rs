@@ -1,7 +1,8 @@
-//! One connection's authentication: which request is allowed when, and who sends it.
+//! The authentication state of one connection: which requests are allowed at each stage of the
+//! login, and which principal sends them.
 //!
-//! Invariant: on a SASL listener, no ordinary request is admitted unless the last exchange
-//! succeeded and its session has not expired. A failure is final.
+//! Invariant: on a SASL listener, an ordinary request is accepted only if the last SASL exchange
+//! succeeded and the session has not expired. A session that has failed never recovers.
 
 use std::mem;
 use std::sync::Arc;
@@ -70,7 +71,8 @@ pub enum Step {
     /// The login failed. Send the error, unless the client used SaslHandshake v0, which cannot
     /// carry one. Close the connection if [`Session::has_failed`].
     Failed(AuthError),
-    /// Run this off the async runtime and pass its result to [`Session::resume`].
+    /// The password check needs a slow key derivation. Run it outside the async runtime, and pass
+    /// its result to [`Session::resume`].
     Derive(Derivation),
     /// Reload the issuer's keys if the refresh policy allows, then pass the same message again.
     RefreshKeys,
@@ -136,14 +138,15 @@ impl Session {
         self.mechanism
     }
 
-    /// The list for a SaslHandshake response.
+    /// Returns the listener's enabled mechanisms, which a SaslHandshake response lists.
     pub fn enabled_mechanisms(&self) -> &[Mechanism] {
         self.sasl
             .as_ref()
             .map_or(&[], |(options, _)| &options.mechanisms)
     }
 
-    /// False before the first login and during re-authentication.
+    /// Whether the session is authenticated. This is false before the first login and during
+    /// re-authentication.
     pub fn is_authenticated(&self) -> bool {
         matches!(self.state, State::Ready)
     }
@@ -153,7 +156,8 @@ impl Session {
         matches!(self.state, State::Failed)
     }
 
-    /// Whether the next frame goes to [`Self::authenticate`] whole, instead of [`Self::admit`].
+    /// Whether the next frame is a raw SASL token without a Kafka header. If so, pass the whole
+    /// frame to [`Self::authenticate`] instead of calling [`Self::admit`].
     pub fn expects_raw_token(&self) -> bool {
         self.raw_tokens && !matches!(self.state, State::Ready | State::Failed)
     }
@@ -170,7 +174,8 @@ impl Session {
             .is_some_and(|(_, login)| login.credential_deleted(credentials))
     }
 
-    /// Decides on a request before its body is decoded.
+    /// Decides whether a request is allowed in the session's current state. Called before its body
+    /// is decoded.
     pub fn admit(&self, request: RequestKind, now: i64) -> Admission {
         match (&self.state, request) {
             (State::Failed, _) => Admission::Close("authentication has failed"),

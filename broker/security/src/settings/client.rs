@@ -143,7 +143,8 @@ fn token_endpoint(
         )),
     };
     let option = |key: &str| options.get(key).map(|value| value.expose().clone());
-    // Java takes the endpoint's TLS settings from the JAAS options, librdkafka from `https.*`.
+    // Read the TLS settings for connecting to the OAuth token endpoint. The Java client has them in
+    // its JAAS options, and librdkafka in its `https.*` properties.
     let tls = tls_options(&|key| match key.strip_prefix("ssl.ca.") {
         Some(form) => get(&format!("https.ca.{form}")),
         None => option(key),

@@ -76,7 +76,7 @@ fn read(
         let get = |key: &str| prefixed(&format!("{mechanism_name}.{key}")).or_else(|| get(key));
         check_classes(&get)?;
         // `connections.max.reauth.ms` can be set per mechanism, but a listener has only one value.
-        // Use the shortest that is not 0.
+        // Use the smallest non-zero value among its mechanisms.
         let limit = number(&get, "connections.max.reauth.ms", 0)?;
         if limit > 0 && (sasl.max_reauth_ms == 0 || limit < sasl.max_reauth_ms) {
             sasl.max_reauth_ms = limit;
@@ -141,7 +141,8 @@ pub(super) fn check_modules(modules: Vec<LoginModule>) -> Result<Vec<LoginModule
 }
 
 fn plain_users(modules: &[LoginModule]) -> BTreeMap<String, Secret> {
-    // The modules are reversed, so that the first one that names a user wins, as in Kafka.
+    // Reverse the JAAS login modules, because later entries overwrite earlier ones in the map. If
+    // several modules define the same user, the first one then wins, as in Kafka.
     modules
         .iter()
         .rev()

@@ -1,4 +1,5 @@
-//! Turns properties, in Java's or librdkafka's names, into options.
+//! Parses security properties, named as in Kafka's Java client or in librdkafka, into this crate's
+//! option structs.
 
 mod add_scram;
 mod client;
@@ -44,7 +45,8 @@ fn list(get: Lookup<'_>, key: &str) -> Vec<String> {
         .collect()
 }
 
-/// Looks a word up, ignoring case.
+/// Reads the setting `key`, whose value must be one of `words`, ignoring case. Returns the value
+/// paired with that word.
 fn choice<T: Copy>(
     get: Lookup<'_>,
     key: &str,

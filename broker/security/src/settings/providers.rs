@@ -1,9 +1,12 @@
 //! Kafka's `${provider:[path:]key}` variables.
 
-/// Takes a provider's name, the path and the key. Returns `None` if no such provider is configured.
+/// Resolves a config provider variable, given the provider's name, the path and the key. Returns
+/// `None` if no such provider is configured.
 pub type Provider<'a> = &'a dyn Fn(&str, Option<&str>, &str) -> Result<Option<String>, String>;
 
-/// Replaces each variable once. As in Kafka, one that names no provider stays as it is written.
+/// Replaces each `${provider:[path:]key}` variable in `value`. The substituted text is not searched
+/// for further variables. As in Kafka, a variable whose provider is not configured is left
+/// unchanged.
 ///
 /// Use this only on values from local files. Applied to a value from a request, it would let a peer
 /// read the node's files.

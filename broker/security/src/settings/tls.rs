@@ -87,7 +87,8 @@ fn key_store(get: Lookup<'_>) -> Result<Option<KeyStore>, ConfigError> {
     }
 }
 
-/// Returns the one of `keys` that is set, and the file or text that it names.
+/// Returns whichever of `keys` is set, with the file path or inline text that it holds. Setting
+/// more than one is an error.
 fn source<'k>(get: Lookup<'_>, keys: &[&'k str]) -> Result<Option<(&'k str, Source)>, ConfigError> {
     let mut given = keys.iter().filter_map(|key| Some((*key, text(get, key)?)));
     let Some((key, value)) = given.next() else {

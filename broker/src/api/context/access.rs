@@ -1,7 +1,8 @@
-//! The only way from a handler to partitions, groups, transactional ids and the controllers.
+//! The methods through which a handler accesses partitions, groups, transactional ids and the
+//! controllers. Handlers have no other access to them.
 //!
-//! Invariant: a method that reaches one of them checks a permission or takes an [`Allowed`]. The
-//! others expose no client's data.
+//! Invariant: every method that accesses one of these resources checks a permission or takes an
+//! [`Allowed`]. The remaining methods expose no client's data.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -132,8 +133,8 @@ impl Context {
             .await
     }
 
-    /// Visits the groups on this broker that the caller may describe. Describe on the cluster
-    /// covers all of them.
+    /// Visits the groups on this broker that the caller may describe. A caller with the Describe
+    /// permission on the cluster may describe every group.
     pub fn for_each_group(
         &self,
         mut visit: impl FnMut(kuorum_coordinator::ListedGroup),
@@ -188,7 +189,8 @@ impl Context {
         }
     }
 
-    /// Registers a follower's fetch. The result is notified when that follower sends a newer one.
+    /// Registers a follower's fetch. Returns a handle that is notified when the same follower sends
+    /// a newer fetch.
     pub fn follower_fetch_begins(&self, follower: BrokerId) -> Arc<Notify> {
         self.services.replicas.fetch_begins(follower)
     }
@@ -210,7 +212,8 @@ impl Context {
 }
 
 impl ClusterAccess<'_> {
-    /// Marks a command, or another value, as covered by the permission on the cluster.
+    /// Wraps a value, such as a controller command, in `Allowed`. The caller's cluster permission
+    /// has already been checked, and authorizes acting on the value.
     pub fn allow<T>(&self, value: T) -> Allowed<T> {
         self.allowed.with(value)
     }

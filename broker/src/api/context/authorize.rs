@@ -1,8 +1,9 @@
 //! Permission checks for the caller of a request. A successful check returns an `Allowed` value as
 //! proof.
 //!
-//! Invariant: only a check in this file creates an [`Allowed`] from nothing. If no authorizer is
-//! configured, or the caller is a broker or controller, a check costs only one branch.
+//! Invariant: every [`Allowed`] is either created by a check in this file or derived from an
+//! existing one. If no authorizer is configured, or the caller is a broker or controller, a check
+//! costs only one branch.
 
 use std::ops::Deref;
 
@@ -49,8 +50,8 @@ impl<T> Deref for Allowed<T> {
 }
 
 impl Context {
-    /// Checks a permission that the request needs. A denial is audited and counted, and the error
-    /// is the resource type's.
+    /// Checks a permission that the request needs. A denial is audited and counted, and returns the
+    /// error code for the resource type, such as TOPIC_AUTHORIZATION_FAILED.
     pub fn authorize(
         &self,
         operation: Operation,
@@ -74,9 +75,10 @@ impl Context {
         Ok(Allowed(()))
     }
 
-    /// Checks for a cluster permission that makes a request's usual per-resource check unnecessary.
-    /// A `None` is not audited as a denial. The ACLs decide even in audit mode, which otherwise
-    /// allows everything, so that the usual check still runs and is recorded.
+    /// Checks whether the caller has a cluster permission that makes the request's usual check of
+    /// each resource unnecessary. A result of `None` is not logged as a denial. This follows the
+    /// ACLs even in audit mode, in which denials are only logged and not enforced, so that the
+    /// check of each resource still runs and logs its denials.
     pub fn cluster_grant(&self, operation: Operation) -> Option<Allowed> {
         let (principal, cluster) = (self.principal.as_str(), Resource::CLUSTER);
         let is_granted = self.bypasses_acls()
@@ -115,7 +117,9 @@ impl Context {
         }
     }
 
-    /// Checks that the caller is a node. Neither an ACL nor audit mode replaces that.
+    /// Checks that the caller is a broker or controller of this cluster. Any other caller is
+    /// denied, regardless of the ACLs, and even in audit mode, in which other denials are only
+    /// logged.
     pub fn authorize_node(&self) -> Result<Allowed, ErrorCode> {
         if self.is_node {
             return Ok(Allowed(()));
@@ -141,8 +145,8 @@ impl Context {
             .fold(0, |bits, operation| bits | (1 << operation.code()))
     }
 
-    /// Like [`Self::authorized_operations`] for the cluster, but empty without Describe, as in
-    /// Kafka.
+    /// Like [`Self::authorized_operations`] for the cluster. As in Kafka, the set is empty if the
+    /// caller lacks the Describe permission on the cluster.
     pub fn cluster_authorized_operations(&self) -> i32 {
         match self.may(Operation::Describe, Resource::CLUSTER) {
             true => self.authorized_operations(Resource::CLUSTER),

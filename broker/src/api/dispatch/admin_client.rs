@@ -1,8 +1,9 @@
 //! Makes librdkafka's admin client notice that a broker has left.
 //!
-//! A client without topics refreshes its metadata only when a connection opens. While it keeps one
-//! to a live broker, it waits for a dead controller until its request times out. Closing its idle
-//! connections makes it reconnect and ask again (docs/adr/0027-overload-and-stale-clients.md).
+//! A client without topics refreshes its metadata only when it opens a connection. As long as it
+//! stays connected to a live broker, it keeps waiting for the dead broker that was advertised as
+//! the controller, until its request times out. Closing the client's idle connections makes it
+//! reconnect and request metadata again (docs/adr/0027-overload-and-stale-clients.md).
 
 use std::future::pending;
 use std::mem::take;
@@ -12,15 +13,15 @@ use kuorum_protocol::messages::Request;
 use kuorum_protocol::messages::api_versions::ApiVersionsRequest;
 use tokio::sync::watch;
 
-/// How long to wait before closing the connection, so that a client that refreshes its metadata by
-/// itself can keep it.
+/// How long to wait before closing the connection. A client that refreshes its metadata by itself
+/// within this time keeps the connection.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The kind of client, inferred from the requests on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Unknown,
-    /// librdkafka, which has not used this connection to produce or consume.
+    /// A librdkafka client that has not used this connection to produce or consume.
     Admin,
     /// A producer or a consumer, which refreshes its metadata when a broker fails.
     Data,
@@ -61,14 +62,15 @@ impl AdminClient {
         };
     }
 
-    /// Completes if this is an admin client, and a broker has left since its last Metadata
-    /// response. Must be polled only while the connection is idle. Cancel-safe.
+    /// Completes if this is an admin client, and a broker has left the cluster since the client's
+    /// last Metadata response. Must be polled only while the connection is idle. Cancel-safe.
     pub(super) async fn stale(&mut self) {
         if take(&mut self.refreshed) {
             self.departures.mark_unchanged();
         }
-        // Wait on a clone of the receiver, so that the broker's departure still counts as new if
-        // this future is cancelled.
+        // Wait on a clone of the watch receiver, because waiting marks a change as seen. If this
+        // future is cancelled later, the original receiver then still reports that a broker has
+        // left.
         if self.kind != Kind::Admin || self.departures.clone().changed().await.is_err() {
             return pending().await;
         }
@@ -76,7 +78,8 @@ impl AdminClient {
     }
 }
 
-/// Bindings send either librdkafka's name or their own.
+/// Whether the client is built on librdkafka. Its language bindings report either librdkafka's name
+/// or their own, so several names are checked.
 fn is_librdkafka(client: &ApiVersionsRequest) -> bool {
     let name = &client.client_software_name;
     name.contains("rdkafka")

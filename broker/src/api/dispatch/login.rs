@@ -8,7 +8,8 @@ use crate::api::authenticator::Attempt;
 use crate::api::identity::Identity;
 use crate::api::services::BrokerServices;
 
-/// The frame limit of a rejected connection. Its first request is read only to be refused.
+/// The maximum frame size on a connection whose login was rejected. The broker reads the first
+/// request only in order to refuse it.
 const REJECTED_MAX_FRAME_BYTES: usize = 64 * 1024;
 
 /// The login state of a connection.
@@ -16,8 +17,8 @@ const REJECTED_MAX_FRAME_BYTES: usize = 64 * 1024;
 pub(super) enum Login {
     /// The connection's identity is final.
     Done,
-    /// The connection is anonymous, and each request's client id tells whether it comes from a
-    /// node.
+    /// The connection is anonymous. The client id of each request determines whether the sender is
+    /// treated as a broker or controller.
     ByClientId,
     /// The connection uses SASL. The state is boxed, so that other connections stay small.
     Sasl(Box<SaslLogin>),

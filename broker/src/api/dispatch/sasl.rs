@@ -1,5 +1,5 @@
-//! A connection's SASL login. `kuorum_security::sasl::Session` makes the decisions; this module
-//! moves its bytes, and records the results.
+//! A connection's SASL login. `kuorum_security::sasl::Session` makes the decisions. This module
+//! passes SASL messages between the connection and that session, and records the results.
 //!
 //! Invariant: until a login succeeds, only ApiVersions and the SASL requests are decoded.
 
@@ -115,7 +115,9 @@ impl SaslLogin {
     /// Completes when the user's credential has been deleted. Cancel-safe.
     pub(super) async fn revoked(&mut self, services: &BrokerServices) {
         while !self.is_revoked(services) {
-            // Wait on a clone of the receiver, so that `is_revoked` still sees the change as new.
+            // Wait on a clone of the watch receiver, because waiting marks a change as seen.
+            // `is_revoked` reads the original receiver, and must still notice that a credential was
+            // deleted.
             if self.deletions.clone().changed().await.is_err() {
                 return pending().await;
             }
@@ -183,7 +185,8 @@ impl SaslLogin {
         }
     }
 
-    /// Returns the response, and the error to log if there is one.
+    /// Handles this step of the SASL login. Returns the response, and the error to log if there is
+    /// one.
     fn handshake(
         &mut self,
         services: &BrokerServices,
@@ -201,7 +204,8 @@ impl SaslLogin {
         (response, result.err().map(|error| error.to_string()))
     }
 
-    /// Returns the response, and the error to log if there is one.
+    /// Handles this step of the SASL login. Returns the response, and the error to log if there is
+    /// one.
     async fn authenticate(
         &mut self,
         services: &BrokerServices,
@@ -255,8 +259,9 @@ impl SaslLogin {
         (response, error)
     }
 
-    /// Handles a failed login. The response's delay counts from the request's arrival, so that it
-    /// hides how long the check took.
+    /// Handles a failed login. The error response is delayed by a fixed time counted from the
+    /// request's arrival, so that its timing does not reveal how long the credentials took to
+    /// check.
     fn fail(
         &self,
         services: &BrokerServices,

@@ -13,10 +13,11 @@ use kuorum_protocol::messages::{
     update_features,
 };
 
-/// A request for which the API table checks a cluster permission, and builds the response if that
-/// is denied.
+/// A request whose cluster permission is checked before its handler runs. This trait builds the
+/// error response for a caller that lacks the permission.
 pub(super) trait Denied: RequestMessage {
-    /// Returns the response that fails the request and each of its items, as Kafka's does.
+    /// Builds a response that reports `error` for the whole request and for each topic, partition
+    /// or other entry in it, as Kafka does.
     fn denied(self, error: ErrorCode) -> Self::Response;
 }
 

@@ -20,7 +20,8 @@ use crate::cluster::ControllerError;
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum timeout of a forwarded request.
 const MAX_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a response waits for the local image to show the change.
+/// How long the response to a forwarded request waits for this broker's metadata to include the
+/// change.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Clamps a client's `timeout_ms` to the forwarding limits.
@@ -29,7 +30,7 @@ pub fn clamp_timeout(timeout_ms: i32) -> Duration {
     wanted.clamp(MIN_TIMEOUT, MAX_TIMEOUT)
 }
 
-/// Asks the active controller.
+/// Sends a command to the active controller and returns its reply.
 pub async fn command(
     cx: &Context,
     command: Allowed<&Command>,
@@ -42,14 +43,16 @@ pub async fn command(
     reply
 }
 
-/// Waits until the image satisfies `shown`, for at most `VISIBILITY_TIMEOUT`.
+/// Waits until `shown` returns true for this broker's copy of the cluster metadata, for at most
+/// `VISIBILITY_TIMEOUT`.
 pub async fn wait_until_shown(cx: &Context, shown: impl Fn(&MetadataImage) -> bool) {
     if !cx.metadata.wait_until(shown, VISIBILITY_TIMEOUT).await {
         warn!("a forwarded change is not yet visible in this broker's metadata");
     }
 }
 
-/// Converts a forwarding error to an outcome.
+/// Converts a failure to forward a request to the controller into the error code and message for
+/// the client.
 pub fn failed(error: &ControllerError) -> Outcome {
     Outcome {
         error: ErrorCode::from(error).code(),
@@ -57,7 +60,8 @@ pub fn failed(error: &ControllerError) -> Outcome {
     }
 }
 
-/// The outcome for an item that the caller is not authorized for.
+/// Returns the error result for one topic or other resource of a request, when the caller is not
+/// authorized for it.
 pub fn denied(error: ErrorCode) -> Outcome {
     Outcome {
         error: error.code(),
@@ -65,7 +69,8 @@ pub fn denied(error: ErrorCode) -> Outcome {
     }
 }
 
-/// The outcome for a reply of the wrong type, which suggests a controller of another version.
+/// Returns the error result for a controller reply whose type does not match the command. That
+/// suggests that the controller runs a different version.
 pub fn unexpected_reply() -> Outcome {
     Outcome {
         error: ErrorCode::UnknownServerError.code(),

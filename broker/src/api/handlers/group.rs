@@ -1,4 +1,5 @@
-//! Handlers for the consumer group APIs. They delegate to the shard that owns the group.
+//! Handlers for the consumer group APIs. They delegate to the coordinator shard (the state machine
+//! of one `__consumer_offsets` partition) that owns the group.
 
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;

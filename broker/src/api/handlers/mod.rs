@@ -4,8 +4,9 @@
 //! A handler is a typed function of a context, a request and its version. The dispatcher decodes
 //! requests, encodes responses and closes connections.
 //!
-//! The table checks the permission of a `Needs::cluster` row. Other handlers check each resource
-//! through the context, which has no other way to reach one.
+//! For a row with `Needs::cluster`, the permission is checked before the handler is called. Other
+//! handlers access resources only through the context, which checks the permission for each
+//! resource.
 
 pub mod cluster;
 pub mod group;
@@ -33,7 +34,8 @@ pub struct Row {
     pub needs: Needs,
 }
 
-/// Calls a handler, after the permission check that the table makes for this kind of row.
+/// Calls the handler of an API. If the API is declared to require a cluster permission, checks that
+/// permission first.
 macro_rules! call_handler {
     (cluster($operation:expr), $handler:path, $cx:ident, $request:ident, $version:ident) => {
         match $cx.cluster($operation) {

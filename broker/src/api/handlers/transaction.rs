@@ -1,5 +1,5 @@
-//! Handlers for the transaction APIs, one per file. They delegate to the shard that owns the
-//! transactional id.
+//! Handlers for the transaction APIs, one per file. They delegate to the coordinator shard (the
+//! state machine of one `__transaction_state` partition) that owns the transactional id.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;

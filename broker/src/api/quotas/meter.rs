@@ -67,9 +67,9 @@ impl Meter {
                 Request::CreateTopics(_) => mutations(version >= 6),
                 Request::DeleteTopics(_) => mutations(version >= 5),
                 Request::CreatePartitions(_) => mutations(version >= 3),
-                // A Metadata request can auto-create topics. Every version can be refused when the
-                // mutation quota is exceeded: the topic is then reported as unknown, and clients
-                // retry.
+                // A Metadata request can auto-create topics, so `controller_mutation_rate` applies.
+                // The creation may be refused for exceeding the quota whatever the request's
+                // version, because the topic is then reported as unknown and every client retries.
                 Request::Metadata(_) => mutations(true),
                 _ => None,
             },
@@ -92,8 +92,10 @@ impl Meter {
 
     /// Returns the size limit that the quota puts on a fetch.
     pub fn max_fetch_bytes(&self) -> Option<usize> {
-        // The fetch that crosses the quota still passes, and usage is forgotten after eleven
-        // seconds. With fetches of a whole burst, the average would be up to a third too high.
+        // Limit a fetch to a fifth of the burst size, which is the amount that an idle client may
+        // use at once. The limit is needed because the fetch that exceeds the quota is still
+        // served, and usage is forgotten after eleven seconds. Fetches of a whole burst would let
+        // the average rate exceed the quota by up to a third.
         Some((Rate::max_burst(self.fetched_bytes?.per_second) / 5.0) as usize)
     }
 
@@ -112,20 +114,23 @@ impl Meter {
         !is_throttled && throttle_ms == 0
     }
 
-    /// Returns the client that the controller must charge, if it has a mutation quota.
+    /// Returns the client whose `controller_mutation_rate` quota the controller must charge, or
+    /// `None` if the client has no such quota.
     pub fn mutation_client(&self) -> Option<&QuotaClient> {
         self.mutations.as_ref()
     }
 
-    /// Applies the throttle time that the controller returned. Metadata requests are not paused
-    /// for a topic that they could not auto-create, because the client needs the other topics.
+    /// Pauses the connection for the throttle time that the controller returned. A Metadata request
+    /// that was throttled for auto-creating a topic causes no pause, because the client still needs
+    /// the metadata of its other topics.
     pub fn throttle_mutations(&self, throttle_ms: i32) {
         if !self.is_metadata {
             self.throttle(QuotaKey::ControllerMutationRate, throttle_ms);
         }
     }
 
-    /// Pauses the connection because `key` is exceeded. Does nothing if `throttle_ms` is zero.
+    /// Pauses reading from the connection for `throttle_ms`, because the client has exceeded the
+    /// quota named by `key`. Does nothing if `throttle_ms` is zero.
     fn throttle(&self, key: QuotaKey, throttle_ms: i32) {
         if let Some(time) = self.quotas.impose(key, throttle_ms) {
             self.pause.extend(time);
@@ -160,8 +165,9 @@ impl Meter {
     }
 }
 
-/// Runs `future` and counts the time of its polls as handling time. That includes decompression,
-/// which blocks in place, and excludes all waiting.
+/// Runs `future`, and counts the time spent polling it against the client's `request_percentage`
+/// quota. That includes decompression, which blocks the polling thread, and excludes the time for
+/// which the future is waiting.
 pub async fn timed<F: Future>(meter: Option<&Meter>, future: F) -> F::Output {
     let meter = meter.filter(|meter| meter.request_time.is_some());
     let mut future = pin!(future);

@@ -32,8 +32,10 @@ const IDLE_MS: i64 = 12_000;
 /// The recent usage of all clients that have a quota.
 #[derive(Debug)]
 pub struct Quotas {
-    /// One table of rates per quota, so that a full table does not affect the others. The keys are
-    /// hashes, because clients choose the length of their names.
+    /// The clients' recent usage, with a separate table for each kind of quota, so that a full
+    /// table does not affect the others. The keys are hashes of what identifies the client (its
+    /// user, client id or IP address), because clients could otherwise use up memory with long
+    /// names.
     rates: [Mutex<Buckets<u64, Rate>>; QuotaKey::ALL.len()],
     hasher: RandomState,
     started: Instant,
@@ -41,7 +43,7 @@ pub struct Quotas {
     metrics: Throttles,
 }
 
-/// A quota that applies to a client, and the bucket that holds its usage.
+/// A quota that applies to a client, and the key under which the client's usage of it is recorded.
 #[derive(Clone, Copy, Debug)]
 struct Limit {
     key: QuotaKey,
@@ -50,8 +52,9 @@ struct Limit {
 }
 
 impl Quotas {
-    /// Creates empty usage tables. Throttle times are capped at `max_throttle`, because a paused
-    /// connection is not read, so its socket stays open even if the client has left.
+    /// Creates empty tables of quota usage. Throttle times are capped at `max_throttle`. The broker
+    /// does not read from a throttled connection, so it would not notice during a long pause that
+    /// the client has disconnected.
     pub fn new(max_throttle: Duration, metrics: Throttles) -> Self {
         Self {
             rates: QuotaKey::ALL.map(|_| Mutex::new(Buckets::new(MAX_BUCKETS, IDLE_MS))),
@@ -88,7 +91,8 @@ impl Quotas {
         update(rates.get(&limit.bucket, now), now)
     }
 
-    /// Bounds a throttle time and counts it in the metrics. Returns `None` for zero.
+    /// Caps a throttle time at the configured maximum, and records it in the metrics. Returns
+    /// `None` if it is zero.
     fn impose(&self, key: QuotaKey, throttle_ms: i32) -> Option<Duration> {
         let millis = u64::try_from(throttle_ms).ok().filter(|ms| *ms > 0)?;
         let time = Duration::from_millis(millis).min(self.max_throttle);

@@ -39,8 +39,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The retry interval for markers that could not be written.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A transaction's outcome, with the `__transaction_state` partition and leader epoch of the
-/// coordinator that decided it.
+/// A transaction that is to be committed or aborted and still needs its markers. It also identifies
+/// the coordinator, by its `__transaction_state` partition and leader epoch.
 #[derive(Debug)]
 pub struct Decided {
     pub coordinator: (PartitionIndex, LeaderEpoch),
@@ -114,14 +114,16 @@ fn sorted<K: Ord>(
     sorted
 }
 
-/// Returns the partitions that need no retry, as (producer id, topic, partition).
+/// Returns the partitions in a WriteTxnMarkers response whose marker does not have to be sent
+/// again, as (producer id, topic, partition).
 fn taken(answer: &WriteTxnMarkersResponse) -> HashSet<(i64, &str, PartitionIndex)> {
     let mut taken = HashSet::new();
     for marker in &answer.markers {
         for topic in &marker.topics {
             let partitions = topic.partitions.iter().filter(|partition| {
                 let error = ErrorCode::from(partition.error_code);
-                // INVALID_PRODUCER_EPOCH means that the partition has already seen a later epoch.
+                // INVALID_PRODUCER_EPOCH needs no retry either, because the partition has already
+                // seen a later epoch of this producer.
                 partition.error_code == 0 || error == ErrorCode::InvalidProducerEpoch
             });
             taken
@@ -187,7 +189,8 @@ impl MarkerSender {
                     self.sort(&mut outbox, all);
                 }
             }
-            // Batch the outcomes that are already queued.
+            // Also take the other transactions that are already waiting, so that their markers can
+            // be sent in the same requests.
             while let Ok(next) = decided.try_recv() {
                 self.sort(&mut outbox, vec![Part::whole(next)]);
             }

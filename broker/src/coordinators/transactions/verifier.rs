@@ -1,8 +1,8 @@
 //! Asks the transaction coordinator, local or remote, to verify that partitions are in a
 //! transaction or to add them (KIP-890).
 //!
-//! Invariant: a leader appends a transaction's first records only after this succeeds. A
-//! transaction unknown to its coordinator would never end.
+//! Invariant: a leader appends a transaction's first records only after this succeeds. Otherwise a
+//! partition could hold a transaction that the coordinator does not know about and would never end.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Caches a leader's counts of unread records between requests.
+//! Counts, on a partition's leader, the records that a consumer group has not read yet, and caches
+//! the counts between requests.
 //!
-//! Invariant: counting runs on disk threads, for a bounded time per request. An unfinished count
-//! gives an upper bound, and the next request continues it.
+//! Invariant: counting runs on the log directory's threads, for a limited time per request. A count
+//! that does not finish in that time yields an upper bound, and the next request continues it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -26,8 +27,9 @@ const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
 const MIN_BATCHES: usize = 8;
 /// Maximum number of batches that a count of unread records examines each time it is advanced.
 const MAX_BATCHES: usize = 10_000;
-/// The cache has a current and a previous map. When the current one reaches this size or age, it
-/// replaces the previous one, whose entries are dropped.
+/// The maximum size and age of one generation of the cache of unread record counts. The cache has a
+/// current and a previous generation. When the current one reaches either limit, it becomes the
+/// previous one, and the old previous one is dropped.
 const GENERATION: (usize, Duration) = (100_000, Duration::from_secs(10 * 60));
 
 /// A partition, its leader epoch, and a committed offset.
@@ -71,7 +73,8 @@ impl Backlogs {
         cache.current.insert(key, backlog);
     }
 
-    /// Advances these counts as far as time allows.
+    /// Continues the `pending` counts of unread records until they finish or the request's time
+    /// runs out.
     pub async fn count(self: &Arc<Self>, mut pending: Vec<Pending>, clock: &Clock) {
         let first = self.0.lock().steps.checked_rem(pending.len());
         pending.rotate_left(first.unwrap_or(0));
@@ -93,7 +96,8 @@ impl Backlogs {
         let _ = timeout(COUNT_TIMEOUT, join_all(jobs)).await;
     }
 
-    /// Gives each count an equal share of the remaining time. Blocks.
+    /// Continues each unfinished count of unread records, giving each an equal share of the
+    /// remaining time. Blocks on disk reads.
     fn advance(&self, pending: &[Pending], clock: &Clock) {
         let now = || clock.now().monotonic;
         let deadline = now() + COUNT_TIME;

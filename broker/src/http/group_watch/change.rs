@@ -226,7 +226,8 @@ impl GroupWatch {
         Ok(steps)
     }
 
-    /// Replaces each offset-based lag with the record count, where the leader provides one.
+    /// Replaces each partition's lag, so far estimated as a difference of offsets, with the actual
+    /// number of unread records if the partition's leader can count them.
     async fn count_unread(&self, steps: &mut [Step]) {
         let offsets_query = |step: &Step| OffsetsQuery {
             next: step.new_offset.map(Offset),

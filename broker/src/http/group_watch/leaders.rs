@@ -133,7 +133,8 @@ impl Leaders {
     pub async fn ask(&self, queries: &[OffsetsQuery]) -> QueryResults {
         let image = self.metadata.image();
         let mut led: BTreeMap<BrokerId, Vec<&OffsetsQuery>> = BTreeMap::new();
-        // For each query, its leader and its index among that leader's queries.
+        // Maps each distinct query to the broker that leads its partition, and to its position in
+        // the list of queries for that broker.
         let mut slots = HashMap::new();
         let slots: Vec<Option<(BrokerId, usize)>> = queries
             .iter()
@@ -216,8 +217,8 @@ impl Leaders {
         places
     }
 
-    /// Returns the result that is available without scanning the log, and any count still to be
-    /// done.
+    /// Answers an offsets query for one partition as far as that is possible without scanning the
+    /// log. If the unread records still have to be counted, also returns that unfinished count.
     fn place(
         &self,
         image: &MetadataImage,

@@ -332,8 +332,9 @@ mod tests {
 
     #[test]
     fn the_lag_of_a_group_is_that_of_the_partitions_that_are_known() {
-        // Committed offsets, assigned partitions and leader results; then the expected lag, age,
-        // unknown partition count and stuck flag.
+        // Each row is the committed offsets, the assigned partitions, the leaders' results, and the
+        // expected report: the lag, its age, the number of unknown partitions, and whether the
+        // group is stuck.
         type Row<'a> = (
             &'a [i64],
             &'a [i32],
@@ -379,7 +380,8 @@ mod tests {
                 &[Some(place(6, Some(-9)))],
                 (Some(1), Some(0), 0, false),
             ),
-            // An assigned partition has no committed offset: first with records, then empty.
+            // In the next two rows, an assigned partition has no committed offset. The partition
+            // has records in the first row and is empty in the second.
             (
                 &[5],
                 &[1],
@@ -458,7 +460,8 @@ mod tests {
             kind: Kind::Classic,
             session_timeout: Duration::from_secs(45),
             metadata: Bytes::new(),
-            // Topic "t", partition 2, of which nothing is committed.
+            // The member is assigned partition 2 of topic "t", for which the group has no committed
+            // offset.
             assignment: Bytes::from_static(
                 b"\0\0\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x02\xff\xff\xff\xff",
             ),

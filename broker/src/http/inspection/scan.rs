@@ -1,7 +1,8 @@
-//! Reads records forwards or backwards from a position, and optionally only those with one key.
+//! Reads a partition's records forwards or backwards from an offset, optionally keeping only those
+//! with a given key.
 //!
-//! Invariant: the bytes read and returned are bounded, every scan advances, and continuing at the
-//! returned position neither skips nor repeats a record.
+//! Invariant: each request reads and returns a bounded number of bytes, and always makes progress.
+//! A request that continues at the returned offset neither skips nor repeats a record.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -23,7 +24,8 @@ const SCAN_BYTES: usize = 16 * 1024 * 1024;
 const RESPONSE_BYTES: usize = 2 * 1024 * 1024;
 /// The size of one read from the log.
 const READ_BYTES: usize = 64 * 1024;
-/// What each record counts as in addition to its size, because decoding it takes time too.
+/// The number of bytes that each record counts towards a request's limit on scanned bytes, in
+/// addition to its real size. Even a tiny record takes time to decode.
 const RECORD_COST: usize = 32;
 const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit::bytes(64 * 1024 * 1024);
 
@@ -62,7 +64,8 @@ fn locate(
         let start = match (position, request.timestamp) {
             (Some(position), _) => position,
             (None, Some(time)) => {
-                // Going backwards, the records of this very millisecond lie before the position.
+                // A backward scan returns the records before its start position. Add one
+                // millisecond, so that it includes records with exactly the requested timestamp.
                 let query = OffsetQuery::At(Timestamp(
                     time.0.saturating_add(request.newest_first.into()),
                 ));
@@ -79,7 +82,8 @@ fn locate(
     })
 }
 
-/// Batches, with the transactions among them that have not committed.
+/// Batches read from the log, and the offset ranges of the open or aborted transactions that they
+/// may belong to.
 #[derive(Default)]
 struct Chunk {
     batches: Bytes,
@@ -130,9 +134,9 @@ impl Chunk {
 struct Scan<'a, R> {
     request: &'a RecordScan,
     read: R,
-    /// This partition's share of [`SCAN_BYTES`] that is left.
+    /// The unused part of this partition's share of [`SCAN_BYTES`].
     unscanned: usize,
-    /// This partition's share of [`RESPONSE_BYTES`] that is left.
+    /// The unused part of this partition's share of [`RESPONSE_BYTES`].
     room: usize,
     found: ScannedPartition<RecordView>,
 }
@@ -163,7 +167,7 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
         Some(self.found)
     }
 
-    /// Returns the position at which to continue.
+    /// Scans `rest` from oldest to newest, and returns the position at which to continue.
     fn forwards(&mut self, mut rest: Range<Offset>) -> Option<Offset> {
         while !rest.is_empty() && self.unscanned > 0 {
             let (mut matches, limit) = (Vec::new(), self.request.limit);
@@ -183,15 +187,17 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
         Some(rest.start)
     }
 
-    /// A log can only be read forwards, so this reads ever larger windows, each of which ends where
-    /// the previous one began. Returns the position at which to continue.
+    /// Scans `rest` from newest to oldest, and returns the position at which to continue. A log can
+    /// only be read forwards, so this reads ever larger windows, each of which ends where the
+    /// previous one began.
     fn backwards(&mut self, mut rest: Range<Offset>) -> Option<Offset> {
         let mut width = 1;
         while !rest.is_empty() {
             let mut window = Offset(rest.end.0.saturating_sub(width)).max(rest.start)..rest.end;
             let (mut newest, limit) = (VecDeque::new(), self.request.limit);
-            // The first batch may begin before the window. It is examined whole, so that the next
-            // window need not decode it again.
+            // The first batch that is read may begin before the offset range being scanned. Examine
+            // all of its records now, so that the scan of the preceding range does not have to
+            // decode the batch again.
             let (mut lowest, mut start) = (rest.start, window.start);
             while !window.is_empty() {
                 if self.unscanned == 0 {
@@ -225,8 +231,9 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
         self.room > 0 && self.found.records.len() < self.request.limit
     }
 
-    /// Reads from the start of `wanted`, and passes on the matching records from `lowest` to the end
-    /// of `wanted`. Returns the offsets of the batches that were examined.
+    /// Reads batches from the start of `wanted`, and calls `matched` with each matching record from
+    /// offset `lowest` to the end of `wanted`. Returns the offset range of the batches that were
+    /// examined.
     fn read_once(
         &mut self,
         wanted: &Range<Offset>,
@@ -248,11 +255,14 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
                     .is_none()
             {
                 self.found.skipped_batches += 1;
-                // It may have been decompressed up to the limit.
+                // End this request's scan of the partition by using up its byte limit. Before
+                // decoding failed, the batch may already have been decompressed up to the size
+                // limit, which is expensive.
                 self.unscanned = 0;
             }
         }
-        // Without any batch, compaction has left no record in the rest of the range.
+        // If the read returned no batch, compaction has removed all records in the rest of the
+        // range, so the whole range counts as examined.
         Some(if covered.end > wanted.start {
             covered
         } else {

@@ -14,8 +14,8 @@ use crate::coordinators::groups::Groups;
 use crate::http::group_watch::Survey;
 use crate::metrics::metric_table;
 
-/// Maximum number of group partitions with their own series. The rest count only in the per-topic
-/// totals.
+/// The maximum number of (group, partition) pairs that get their own metric series. Further pairs
+/// count only in the per-topic totals.
 const MAX_PARTITIONS: usize = 10_000;
 /// Maximum number of groups with their own series.
 const MAX_GROUPS: usize = 10_000;

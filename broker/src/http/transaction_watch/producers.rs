@@ -145,8 +145,9 @@ async fn end(services: Arc<BrokerServices>, hanging: AbortHangingRequest) -> Res
                 partition_indexes: vec![hanging.partition],
             }],
             coordinator_epoch: coordinator_epoch.max(0),
-            // With version 0, the abort marker may carry the producer's current epoch. Version 2
-            // expects a bumped epoch, but no coordinator takes part in this abort to bump it.
+            // Write the marker with transaction version 0, which lets it carry the producer's
+            // current epoch. Version 2 would require a bumped epoch, and only a transaction
+            // coordinator can bump it. None takes part in this abort.
             transaction_version: 0,
         }],
     };

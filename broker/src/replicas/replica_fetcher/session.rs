@@ -88,8 +88,8 @@ impl<R> FetcherSession<R> {
         self.open.insert(key, ticket);
     }
 
-    /// Closes a partition's pending fetch in `session`. Returns the replica and the ticket of its
-    /// request.
+    /// Marks a partition's pending fetch in `session` as answered. Returns the replica and the
+    /// token that identifies the request it made.
     pub(super) fn close(&mut self, session: i32, key: Key) -> Option<(&R, Ticket)> {
         let ticket = if session == self.session {
             let ticket = self.open.remove(&key)?;

@@ -1,9 +1,9 @@
-//! Connects the `ReplicaSet`, which decides which replicas exist, to the real broker by
-//! implementing its `Shell` trait. Gives each replica a lock, an effect handler and a place in its
-//! disk's flush queues.
+//! Connects the `ReplicaSet`, which decides which replicas exist, to the running broker by
+//! implementing its `Shell` trait. Each replica gets a lock, the code that performs the I/O that it
+//! requests, and a place in its disk's flush queues.
 //!
-//! It makes no decisions, and only passes the replica set's notifications on to the components
-//! concerned.
+//! This module makes no decisions. It only passes the replica set's notifications on to the
+//! components concerned.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,7 +20,8 @@ use crate::replicas::hosted::{EffectSinks, FlushTarget, Hosted};
 use kuorum_partition::replica_set::Shell;
 use kuorum_partition::{Effects, Partition, ProduceToken};
 
-/// Hosts the replicas of a `ReplicaSet`.
+/// Provides the replicas of a `ReplicaSet` with what they need to run in the broker, such as locks,
+/// disk threads and fetchers.
 #[derive(Debug)]
 pub(super) struct Hosts {
     pub(super) me: BrokerId,

@@ -38,7 +38,8 @@ impl ReplicaManager {
     /// Reapplies the whole image, for partitions that missed changes while their disk was hung.
     pub(super) fn reconcile_all(self: &Arc<Self>) {
         let applied = self.applied.lock();
-        // Before the first image, every log would be taken for one that the controllers do not know.
+        // Do nothing until the first image has been applied. The initial image is empty, so every
+        // log would be mistaken for one that the controllers do not know.
         if self.log_dirs().is_settled() {
             self.update(&applied, None);
         }

@@ -35,7 +35,8 @@ pub struct Catalogue {
 #[derive(Debug, Serialize, Deserialize)]
 struct Row {
     version: u16,
-    /// The item that was summarized. A different item with the same name is summarized again.
+    /// The description of the saved records that this summary was computed from. If the records now
+    /// stored under the same name have a different description, the summary is computed again.
     item: Item,
     summary: Summary,
 }
@@ -103,7 +104,8 @@ impl Catalogue {
         self.change(self.removals(id));
     }
 
-    /// Removes the entries whose item name fails `is_there`.
+    /// Removes the cached summaries of saved records that no longer exist. `is_there` is given the
+    /// name under which the records were saved, and returns whether they still exist.
     pub fn keep_only(&self, is_there: impl Fn(&str) -> bool) {
         let mut changes = Changes::new();
         for (key, _) in self.db.range(.., usize::MAX).unwrap_or_default() {
@@ -132,7 +134,9 @@ impl Catalogue {
     }
 }
 
-/// Returns the key prefix of an item's rows: its name and a zero byte. The part number follows it.
+/// Returns the prefix of the database keys under which the summary for `id` is stored: the id as
+/// text and a zero byte. A summary may be split over several keys, so a part number follows the
+/// prefix.
 fn prefix(id: &ItemId) -> Vec<u8> {
     let mut key = id.to_string().into_bytes();
     key.push(0);

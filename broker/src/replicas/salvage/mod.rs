@@ -1,5 +1,5 @@
-//! The salvage store: retains and serves the records that unclean elections truncated from this
-//! broker's replicas.
+//! The salvage store, which keeps and serves copies of the records that this broker's replicas
+//! truncated after unclean leader elections. Each saved range of records is called an item.
 //!
 //! Invariant: the files are the source of truth, and all other state can be rebuilt from them.
 //! Items are deleted only on request or by retention, oldest first, and every deletion is reported.
@@ -33,9 +33,10 @@ use crate::cluster::event_reporter::EventReports;
 use catalogue::Catalogue;
 use kuorum_partition::{Salvager, Stopwatch};
 
-/// Maximum number of items kept, however small they are.
+/// The maximum number of saved copies of truncated records that the broker keeps, however small
+/// they are.
 const MAX_ITEMS: usize = 10_000;
-/// Maximum number of concurrent reads of item contents.
+/// The maximum number of requests that may read saved records from disk at the same time.
 const READERS: usize = 4;
 /// An error message that is quoted in an event is cut to this many characters, because the event's
 /// text is limited to 256 bytes.
@@ -77,24 +78,27 @@ impl Entry {
     }
 }
 
-/// The broker's store of salvaged items.
+/// Stores copies of the records that this broker's replicas truncated after unclean leader
+/// elections. Each saved range of records is called an item.
 #[derive(Debug)]
 pub struct Salvage {
     dirs: Vec<(DirectoryId, AnyDir)>,
     limits: SalvageLimits,
     clock: Clock,
     reports: Arc<EventReports>,
-    /// Keyed by item name, which is the pagination order.
+    /// The saved copies of truncated records, by name. Listings are paginated in this order.
     entries: RwLock<BTreeMap<String, Entry>>,
-    /// Locked while the files are scanned. The catalogue is opened on first use.
+    /// The on-disk cache of summaries of the saved records, opened on first use. The lock is held
+    /// throughout a scan of the salvage directories.
     catalogue: Mutex<Option<Catalogue>>,
     wake: Notify,
-    /// Limits concurrent reads of item contents.
+    /// Limits how many requests read saved records from disk at the same time.
     pub(crate) readers: Semaphore,
 }
 
 impl Salvage {
-    /// Opens the store and removes unfinished items. Called before any log is opened.
+    /// Opens the salvage store and removes copies of records that were left half written. Called
+    /// before any log is opened.
     pub fn open(
         log_dirs: &LogDirs<AnyDir>,
         limits: SalvageLimits,
@@ -189,7 +193,8 @@ impl Salvage {
         let mut caught_up = false;
         loop {
             let this = Arc::clone(&self);
-            // Skip retention until the topic configs are known. During a recovery they may be old.
+            // Skip retention until the broker has caught up and knows the topic configs. Also skip
+            // it while a cluster recovery is pending, because the configs may then be outdated.
             let image = Some(metadata.image()).filter(|it| caught_up && it.recovery().is_none());
             let looked = tokio::task::spawn_blocking(move || this.scan(image.as_deref())).await;
             if let Err(panic) = looked {
@@ -252,7 +257,7 @@ impl Salvage {
         let (mut total, mut count) = (0_u64, 0);
         let mut of_partition: HashMap<(TopicId, PartitionIndex), u64> = HashMap::new();
         for item in newest_first {
-            // A deleted topic falls back to the cluster defaults.
+            // If the topic has been deleted, the cluster's default topic configs apply.
             let policy = image.effective_topic_config(&item.topic);
             let (keep, most) = (policy.salvage_retention_ms, policy.salvage_retention_bytes);
             let age = now.0.saturating_sub(item.created_at.0);
@@ -262,8 +267,9 @@ impl Salvage {
             let why = if keep.is_some_and(|keep| age > keep) {
                 "it has expired (salvage.retention.ms)"
             } else if most.is_some_and(|most| with_it > most.unsigned_abs()) {
-                // Items are visited newest first. Mark the partition's size limit as used up, so
-                // that all its older items are deleted too, even if they would fit.
+                // The saved copies are visited newest first, and this one exceeds the partition's
+                // size limit. Mark the limit as used up, so that all older copies are deleted too,
+                // even if they would fit.
                 *share = u64::MAX;
                 "its partition has newer ones (salvage.retention.bytes)"
             } else if total.saturating_add(item.bytes) > self.limits.total_bytes
@@ -283,9 +289,10 @@ impl Salvage {
         gone
     }
 
-    /// Deletes an item; `false` if there is none.
+    /// Deletes one saved copy of truncated records. Returns `false` if it does not exist.
     ///
     /// # Errors
+    ///
     /// If the disk fails.
     pub fn delete(&self, id: &ItemId) -> io::Result<bool> {
         let catalogue = self.catalogue.lock();
@@ -333,13 +340,14 @@ impl Salvage {
     }
 }
 
-/// Builds an item's entry, taking the summary from the catalogue or computing it from the item.
+/// Builds the in-memory description of one saved copy of truncated records. Its summary is taken
+/// from the cache in `catalogue`, or else computed by reading the records.
 fn count(catalogue: &mut Option<Catalogue>, dir: &AnyDir, item: Item) -> io::Result<Entry> {
     if catalogue.is_none()
         && let Some(path) = dir.as_path()
     {
-        // Create the summary cache in the first directory that holds an item, so that the cache
-        // depends only on a disk that already holds items.
+        // Create the summary cache in the first directory that holds saved records, so that salvage
+        // does not depend on a disk that it would not otherwise use.
         *catalogue = Catalogue::open(&path.join(catalogue::DIRECTORY));
     }
     let catalogue = catalogue.as_ref();

@@ -1,9 +1,10 @@
-//! A log's leader epochs and their checkpoint file.
+//! A log's leader epoch cache and its `leader-epoch-checkpoint` file.
 //!
-//! Recovery trusts the file below the recovery point, and the batches above it. Flushes therefore
-//! do not normally wait for the file.
+//! Recovery takes the epochs below the recovery point from the file, and reads later epochs from
+//! the record batches. A flush therefore does not normally have to wait for the file to be written.
 //!
-//! Invariant: the file is rewritten before the recovery point passes a change that it lacks.
+//! Invariant: the file is rewritten before the recovery point advances past an epoch change that is
+//! missing from the file.
 
 use std::io;
 
@@ -21,7 +22,8 @@ const EVERYTHING: Offset = Offset(i64::MAX);
 #[derive(Debug)]
 pub(crate) struct EpochsFile {
     known: LeaderEpochs,
-    /// The file is accurate for offsets below this.
+    /// The leader epoch checkpoint file matches the epochs in memory for all offsets below this
+    /// one.
     accurate_below: Offset,
     /// The recovery point that the log was opened with. Recovery trusts the epoch file below this
     /// offset. A damaged log may end below it, so the file must be rewritten before records that
@@ -30,7 +32,8 @@ pub(crate) struct EpochsFile {
 }
 
 impl EpochsFile {
-    /// Wraps `known`. `is_written` says whether the file already has exactly these entries.
+    /// Creates the state from the leader epochs in `known`. `is_written` says whether the
+    /// checkpoint file already holds exactly these epochs.
     pub(crate) fn new(known: LeaderEpochs, is_written: bool, recovery_point: Offset) -> Self {
         Self {
             known,

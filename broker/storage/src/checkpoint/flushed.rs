@@ -20,13 +20,15 @@ pub(crate) struct Flushed {
     pub(crate) end: Offset,
     /// An upper bound on the recovery point that the checkpoint file on disk may currently hold.
     checkpoint_limit: Offset,
-    /// The truncation floor. Nothing at or above it counts as flushed, regardless of checkpoints.
+    /// The lowest offset to which the log was truncated since the checkpoints were last written, if
+    /// they may claim that later offsets are flushed. Recovery treats nothing at or above it as
+    /// flushed, whatever the checkpoints say.
     floor: Option<Offset>,
 }
 
 impl Flushed {
-    /// Creates the state of a log that is durable up to `end`, with checkpoints that claim up to
-    /// `checkpoint_limit`.
+    /// Creates the state of a log that is durable up to `end`. `checkpoint_limit` is the highest
+    /// recovery point that the checkpoint file on disk may hold for this log.
     pub(crate) fn new(end: Offset, checkpoint_limit: Offset, floor: Option<Offset>) -> Self {
         let checkpoint_limit = checkpoint_limit.max(end);
         Self {
@@ -36,7 +38,8 @@ impl Flushed {
         }
     }
 
-    /// Sets the flushed end, which may move in either direction.
+    /// Sets the offset below which all records are durable. The new value may be lower than the old
+    /// one.
     pub(crate) fn set(&mut self, end: Offset) {
         self.end = end;
         self.checkpoint_limit = self.checkpoint_limit.max(end);

@@ -169,6 +169,7 @@ impl LeaderEpochs {
     }
 }
 
+/// Guesses the original value of a corrupted leader epoch, assuming that one bit was flipped.
 /// Returns the epoch in `possible` that differs from `epoch` in a single bit, if there is exactly
 /// one.
 pub(crate) fn epoch_before_bit_flip(

@@ -1,8 +1,9 @@
-//! Marks: small files beside the segments that each hold one offset, namely the log start and the
-//! truncation floor.
+//! Small files, called marks, that are stored beside a log's segments and each hold one offset. One
+//! holds the log start offset. The other holds the offset to which the log was truncated since its
+//! recovery point was last checkpointed.
 //!
-//! Invariant: a CRC detects a damaged mark, whichever version wrote it. The caller decides how to
-//! handle one.
+//! Invariant: a CRC detects damage to such a file, whichever version of Kuorum wrote it. The caller
+//! decides how to handle a damaged file.
 
 use std::io;
 
@@ -28,8 +29,8 @@ pub(crate) const FLOOR: Mark = Mark {
     magic: b"KUTF",
 };
 
-/// The log start offset. It is raised before segments below it are deleted, so a first segment that
-/// starts above it means that a segment was lost.
+/// The file that stores the log start offset. It is updated before the segments below the new start
+/// are deleted, so if the first segment begins above the stored offset, a segment has been lost.
 pub(crate) const START: Mark = Mark {
     name: "log-start",
     magic: b"KULS",
@@ -108,8 +109,8 @@ impl Mark {
 pub(crate) struct Start {
     /// The first offset that may be read.
     pub(crate) at: Offset,
-    /// The offset stored in the `log-start` file. Below `at` if the start has since been raised in
-    /// memory only.
+    /// The log start offset as stored in the `log-start` file. It is lower than `at` if the start
+    /// has since been raised only in memory.
     pub(crate) marked: Offset,
 }
 

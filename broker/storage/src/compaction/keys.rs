@@ -103,7 +103,8 @@ impl Keys {
     }
 }
 
-/// A bitmap of the ranges of `width` offsets that contain the latest record of some key.
+/// A bitmap that tells which records survive compaction. Each bit stands for `width` consecutive
+/// offsets, and is set if one of them holds the latest record of some key.
 #[derive(Debug)]
 pub(super) struct Survivors {
     noted: Range<Offset>,

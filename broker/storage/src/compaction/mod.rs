@@ -49,7 +49,7 @@ pub enum CompactionError {
     Io(#[from] io::Error),
 }
 
-/// A segment that compaction reads from.
+/// An existing segment that is an input to compaction.
 #[derive(Debug)]
 pub(crate) struct Source<D: Dir> {
     pub(crate) base: Offset,
@@ -67,7 +67,7 @@ pub struct Compaction<D: Dir> {
     pub(crate) history: u64,
     pub(crate) epochs: LeaderEpochs,
     pub(crate) outcomes: TransactionOutcomes,
-    /// The aborted transaction indexes that cover the sources.
+    /// The aborted transaction indexes for the segments being compacted.
     pub(crate) aborted: Vec<IndexExtent<D::File>>,
     pub(crate) sources: VecDeque<Source<D>>,
     pub(crate) cleaned: Offset,
@@ -75,7 +75,7 @@ pub struct Compaction<D: Dir> {
     pub(crate) dirty: f64,
     /// Whether the dirty ratio or `max.compaction.lag.ms` calls for compaction.
     pub(crate) is_due: bool,
-    /// Whether a source has expired tombstones.
+    /// Whether any of the segments to compact has expired tombstones.
     pub(crate) has_expired: bool,
     /// Whether this round only rewrites already compacted segments to remove their expired
     /// tombstones. A normal round rewrites all segments from the start of the log.
@@ -98,7 +98,7 @@ pub struct Rewriting<D: Dir> {
     until: Offset,
 }
 
-/// A compacted segment on disk, ready to replace its sources.
+/// A newly written compacted segment, ready to replace the segments that it was built from.
 #[derive(Debug)]
 pub struct Compacted<D: Dir> {
     pub(crate) segment: Segment<D>,
@@ -166,7 +166,8 @@ impl<D: Dir> Compaction<D> {
                     });
                     looked.map_err(|error| damage(&batch, error))?;
                 }
-                // Inserting in a separate loop lets the table's cache misses overlap.
+                // Insert the keys in a loop of their own, separate from parsing, so that the CPU
+                // can overlap the hash table's cache misses.
                 if !found.drain(..).all(|(key, offset)| keys.note(key, offset)) {
                     break 'all;
                 }
@@ -191,7 +192,7 @@ impl<D: Dir> Compaction<D> {
         })
     }
 
-    /// Returns the gap that removing `batch` would leave.
+    /// Returns the offset range that removing `batch` would leave empty, with its leader epoch.
     fn gap_of(&self, batch: &BatchView<'_>) -> Gap {
         Gap {
             base: batch.base_offset(),
@@ -231,16 +232,19 @@ impl<D: Dir> Rewriting<D> {
         self.until
     }
 
-    /// Returns the expected value of the log's `history` counter, which counts truncations and
-    /// segment swaps. If the log's value differs, the log has changed and this round is invalid.
+    /// Returns the value that the log's `history` counter, which counts truncations and segment
+    /// replacements, must have for this compaction to be valid. Any other value means that the log
+    /// has changed since compaction read it.
     pub(crate) fn history(&self) -> u64 {
         self.round.history
     }
 
-    /// Writes the next compacted segment, merging as many sources as fit. Returns `None` when the
-    /// round is complete. The previous segment must have been installed.
+    /// Writes the next compacted segment, merging as many input segments as fit into it. Returns
+    /// `None` when all input segments are done. The segment returned by the previous call must
+    /// already have been installed in the log.
     ///
     /// # Errors
+    ///
     /// If the log cannot be read or the write fails. Partial output is removed.
     pub fn next(
         &mut self,
@@ -300,8 +304,9 @@ impl<D: Dir> Rewriting<D> {
         }
         output.finish()?;
         let history = self.round.history;
-        // The log increments its `history` change counter when it installs this segment. Do the
-        // same here, so that the round's next segment is not rejected as stale.
+        // Installing this segment increments the log's `history` change counter. Increment the
+        // expected value too, so that the next segment from this compaction is not rejected as
+        // being based on an outdated log.
         self.round.history += 1;
         Ok(Compacted {
             segment: output.segment,
@@ -317,8 +322,8 @@ impl<D: Dir> Rewriting<D> {
         output: &mut Output<D>,
         pace: &mut impl FnMut(u64) -> io::Result<()>,
     ) -> Result<(), CompactionError> {
-        // In a frequently updated log, most segments and batches are dropped whole, without being
-        // read again.
+        // When keys are updated frequently, most segments and batches contain only superseded
+        // records, and can be dropped without being read a second time.
         let is_overwritten = |gap: &Gap| self.survivors.none_within(gap.base, gap.next.plus(-1));
         if let Some(gap) = self.plain.remove(&source.base).filter(is_overwritten) {
             output.skip(gap);
@@ -373,15 +378,16 @@ impl<D: Dir> Rewriting<D> {
         self.survivors.none_within(first, last) && self.round.can_drop_unread(header)
     }
 
-    /// Decides whether to keep a marker. Once none of its transaction's records remain, it expires
-    /// like a tombstone.
+    /// Decides whether compaction keeps a transaction marker. Once none of the transaction's
+    /// records remain, the marker expires like a tombstone.
     fn retained_part_of_marker(
         &mut self,
         batch: &BatchView<'_>,
     ) -> Result<Retained, CompactionError> {
         let is_needed = self.round.outcomes.is_needed(batch) || batch.base_offset() >= self.until;
-        // Also keep the marker if this round only removes expired tombstones. Such a round skips
-        // segments, which may still hold records of the marker's transaction.
+        // Also keep the transaction marker if this compaction only removes expired tombstones. Such
+        // a compaction skips some segments, and those may still hold records of the marker's
+        // transaction.
         if is_needed || self.round.is_expiry_only || EndMarker::of(batch).is_none() {
             return Ok(Retained::Unchanged);
         }
@@ -391,7 +397,8 @@ impl<D: Dir> Rewriting<D> {
         retain(batch, self.horizon(), |_, _| true).map_err(|error| damage(batch, error))
     }
 
-    /// Returns the delete horizon for tombstones first seen in this round.
+    /// Returns the delete horizon (the time after which a tombstone may be removed) for tombstones
+    /// that are being compacted for the first time.
     fn horizon(&self) -> Timestamp {
         let keep = self.round.config.delete_retention_ms;
         Timestamp(self.round.now.0.saturating_add(keep))

@@ -37,12 +37,14 @@ impl DirtyBytes {
     }
 }
 
-/// The segments that a compaction round would start with.
+/// The result of planning a compaction: which segments can be compacted, and whether compaction is
+/// due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// The number of segments, counted from the oldest.
+    /// The number of segments that can be compacted, counted from the oldest.
     pub(crate) count: usize,
-    /// The dirty bytes in those segments. With none, there is nothing new to compact.
+    /// How many bytes of the segments to compact have not been compacted before. If there are none,
+    /// there is nothing new to compact.
     pub(crate) dirty_bytes: DirtyBytes,
     /// Whether the dirty ratio or `max.compaction.lag.ms` calls for compaction.
     pub(crate) is_due: bool,

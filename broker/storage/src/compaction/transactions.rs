@@ -21,7 +21,8 @@ pub(crate) struct TransactionOutcomes {
     /// The first offset and marker offset of each producer's aborted transactions, in ascending
     /// order.
     aborted: HashMap<ProducerId, Vec<(Offset, Offset)>>,
-    /// The producers whose current transaction has had a batch retained in this round.
+    /// The producers whose current transaction has at least one batch that this compaction keeps.
+    /// The marker that ends such a transaction must be kept too.
     retained: HashSet<ProducerId>,
 }
 
@@ -38,7 +39,7 @@ impl TransactionOutcomes {
         }
     }
 
-    /// Records aborted transactions, which must be in marker order.
+    /// Adds aborted transactions, which must be sorted by the offset of their abort marker.
     pub(super) fn learn(&mut self, aborted: &[EndedTransaction]) {
         for one in aborted {
             let those = self.aborted.entry(one.producer_id).or_default();
@@ -64,15 +65,16 @@ impl TransactionOutcomes {
         known.is_some_and(|(_, last)| *last == Some(batch.last_offset()))
     }
 
-    /// Records that some of `batch` is retained.
+    /// Notes that compaction keeps `batch`, even if only as an empty batch, so that the marker of
+    /// its transaction is kept too.
     pub(super) fn stays(&mut self, batch: &BatchView<'_>) {
         if batch.is_transactional() && !batch.is_control() {
             self.retained.insert(batch.producer_id());
         }
     }
 
-    /// Returns whether a marker is still needed, and resets its producer's tracking for the next
-    /// transaction.
+    /// Returns whether compaction must keep a transaction marker. The marker ends its producer's
+    /// transaction, so this also clears what was tracked about that transaction.
     pub(super) fn is_needed(&mut self, marker: &BatchView<'_>) -> bool {
         let id = marker.producer_id();
         let tells_epoch = self.producers.get(&id) == Some(&(marker.producer_epoch(), None));

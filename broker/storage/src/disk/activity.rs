@@ -6,12 +6,13 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The most operations tracked at once. The earliest ones are enough to detect a hung disk.
+/// The maximum number of concurrent disk operations that are tracked. Further ones go untracked,
+/// because the oldest are enough to detect a hung disk.
 const SLOTS: usize = 64;
 
 /// The in-flight operations of one log directory.
 pub struct DiskActivity {
-    /// The number of each in-flight operation, or 0 for a free slot.
+    /// Each slot holds the sequence number of one disk operation in progress, or 0 if it is free.
     slots: [AtomicU64; SLOTS],
     started: AtomicU64,
     /// The number of completed syncs. Unlike a read or write, which the page cache may serve, a
@@ -80,7 +81,8 @@ impl DiskActivity {
         self.is_hung.store(is_hung, Ordering::Relaxed);
     }
 
-    /// Returns the numbers of the in-flight operations.
+    /// Returns the sequence numbers of the disk operations in progress. A number that keeps
+    /// appearing indicates a stuck operation.
     #[must_use]
     pub fn in_flight(&self) -> Vec<u64> {
         let numbers = self.slots.iter().map(|slot| slot.load(Ordering::Relaxed));

@@ -208,7 +208,8 @@ impl Dir for AnyDir {
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
-        // Not tracked as activity, because removing many files is slow even on a healthy disk.
+        // Bypass the tracking that detects a hung disk, because removing many files is slow even on
+        // a healthy one.
         self.inner.remove_all(name)
     }
 

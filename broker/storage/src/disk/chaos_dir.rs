@@ -26,7 +26,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::dir::{Dir, DirFile, Entry, RealDir, RealFile, RealLock};
 
-/// The environment variable that names a process's chaos directory.
+/// The environment variable that names the directory where a process keeps its journal of file
+/// system changes and reads the disk faults to inject.
 pub const CHAOS_DIR: &str = "KUORUM_CHAOS_DIR";
 
 const JOURNAL: &str = "journal";
@@ -154,7 +155,8 @@ impl Fault {
     }
 }
 
-/// One process's chaos directory, with its journal and injected faults.
+/// The state of one process's disk fault injection: the journal of its file system changes, and the
+/// faults to inject. Both are stored in the directory named by `KUORUM_CHAOS_DIR`.
 #[derive(Debug)]
 struct ChaosState {
     home: PathBuf,
@@ -319,7 +321,9 @@ fn read_journal(home: &Path) -> io::Result<Vec<Line>> {
     Ok(lines)
 }
 
-/// Returns the entries that no sync covers, with their line numbers.
+/// Returns the file and directory changes in the journal `lines` that no later sync has made
+/// durable, and that a simulated power loss may therefore undo. Each comes with its line number in
+/// the journal.
 fn pending_lines(lines: &[Line]) -> Vec<(u64, Line)> {
     let mut durable: HashMap<u64, u64> = HashMap::new();
     for line in lines {
@@ -346,7 +350,8 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A real directory whose changes are journaled.
+/// A real directory whose changes are recorded in a journal, so that a simulated power loss can
+/// undo those that were not synced.
 #[derive(Clone, Debug)]
 pub struct ChaosDir {
     real: RealDir,
@@ -462,7 +467,8 @@ impl Dir for ChaosDir {
         let path = self.as_path().join(name);
         if let Some(chaos) = &self.chaos {
             chaos.fault("write", &path)?;
-            // Emptying an existing file changes its contents, not its directory entry.
+            // If the file exists, truncate it instead of creating it, so that the journal records a
+            // change to its contents rather than a new directory entry.
             match self.open(name) {
                 Ok(file) => {
                     file.set_len(0)?;
@@ -522,7 +528,8 @@ impl Dir for ChaosDir {
             name: name.to_owned(),
             kept: kept.clone(),
         })?;
-        // Directories cannot be hard-linked, so move it instead.
+        // A removed directory must be kept so that a simulated power loss can restore it.
+        // Directories cannot be hard-linked, so move it aside instead.
         fs::rename(path, chaos.home.join(REMOVED).join(kept))
     }
 
@@ -606,12 +613,14 @@ impl Dir for ChaosDir {
     }
 }
 
-/// A real file whose changes are journaled.
+/// A real file whose changes are recorded in a journal, so that a simulated power loss can undo
+/// those that were not synced.
 #[derive(Debug)]
 pub struct ChaosFile {
     real: RealFile,
     node: u64,
-    /// The path at which it was opened, for matching `faults`.
+    /// The path at which the file was opened, which is matched against the paths in the `faults`
+    /// file.
     path: PathBuf,
     chaos: Option<Arc<ChaosState>>,
 }
@@ -743,7 +752,7 @@ impl DirFile for ChaosFile {
 pub struct PowerCut {
     /// The number of file and directory changes that were not durable.
     pub pending: usize,
-    /// The number of those changes that were undone.
+    /// The number of unsynced changes that the simulated power loss undid.
     pub undone: usize,
     /// The number of bytes removed from the ends of files.
     pub bytes_lost: u64,
@@ -761,7 +770,8 @@ pub fn cut_power(home: &Path, seed: u64, everything: bool) -> io::Result<PowerCu
     let lines = read_journal(home)?;
     let pending = pending_lines(&lines);
     let mut random = StdRng::seed_from_u64(seed);
-    // For each file or directory, choose how many of its pending changes reached the disk.
+    // For each file or directory, choose how many of its unsynced changes survive the simulated
+    // power loss.
     let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
     for (_, line) in &pending {
         *counts.entry(line.node()).or_default() += 1;
@@ -843,7 +853,8 @@ fn walk(path: &Path, visit: &mut impl FnMut(&Path, u64, bool) -> io::Result<()>)
     Ok(())
 }
 
-/// Finds the current path of the directory with this inode, or `None` if it no longer exists.
+/// Searches under `root` for the directory whose inode number is `node`, and returns its current
+/// path. Returns `None` if it no longer exists.
 fn directory(root: &Path, node: u64) -> io::Result<Option<PathBuf>> {
     let mut found = None;
     walk(root, &mut |path, inode, is_dir| {

@@ -99,9 +99,9 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     }
 }
 
-/// An open file. The implementation may close its descriptor while it is idle and reopen it by
-/// path. A deleted file therefore stays usable only while it is in use or has unsynced changes,
-/// which keep the descriptor open.
+/// An open file. The implementation may close the file descriptor while the file is idle, and later
+/// reopen the file by path. After the file is deleted, it can therefore be used only as long as the
+/// descriptor stays open, which is while it is in use or has unsynced changes.
 pub trait DirFile: Send + Sync + Debug + 'static {
     /// Reads at a position and returns the byte count, which may be short. Returns 0 at the end of
     /// the file.
@@ -251,7 +251,8 @@ impl Dir for RealDir {
         if self.path.is_dir() {
             return Ok(false);
         }
-        // Missing parents get the usual mode, because other programs may share them.
+        // Create missing parent directories with default permissions, because other programs may
+        // share them.
         if let Some(parent) = self.path.parent().filter(|parent| !parent.exists()) {
             fs::create_dir_all(parent)?;
         }
@@ -486,7 +487,8 @@ impl DirFile for RealFile {
             }
             Ok(())
         })?;
-        // The buffer's capacity, and so the read, may exceed `wanted`.
+        // The read fills the buffer's whole capacity, which may be more than `wanted`, so drop any
+        // excess.
         bytes.truncate(wanted);
         Ok(bytes)
     }

@@ -1,7 +1,8 @@
-//! Zero-copy sending of batches from the page cache to a socket.
+//! Zero-copy sending of record batches from the page cache to a socket.
 //!
-//! Invariant: only bytes that this process wrote are sent without being read. Truncation can change
-//! them even after the send returns, unless the caller has asked the log to
+//! Invariant: only bytes that this process wrote itself are sent without first being read. The
+//! socket keeps referring to the cached pages after the send returns, so a log truncation could
+//! still change the bytes in transit, unless the caller has asked the log to
 //! [protect](crate::Log::protect) them.
 
 use std::io;
@@ -100,7 +101,8 @@ mod tests {
             .range
     }
 
-    /// Uses tmpfs, because not every file system supports non-blocking reads.
+    /// Creates a temporary directory on tmpfs, because not every file system supports non-blocking
+    /// reads.
     fn home() -> tempfile::TempDir {
         tempfile::tempdir_in("/dev/shm").unwrap()
     }

@@ -17,7 +17,8 @@ pub struct DirHealth {
 }
 
 impl DirHealth {
-    /// Creates an already failed health, for a log that fails while its directory may stay online.
+    /// Creates a `DirHealth` that is already in the failed state. A log uses it to stay failed even
+    /// if its directory stays online.
     pub(crate) fn failed(failure: StorageFailure) -> Self {
         Self {
             failure: Mutex::new(Some(failure)),
@@ -25,7 +26,10 @@ impl DirHealth {
         }
     }
 
+    /// Checks that the directory is online.
+    ///
     /// # Errors
+    ///
     /// The failure that took the directory offline.
     pub fn check(&self) -> Result<(), StorageFailure> {
         if !self.failed.load(Ordering::Acquire) {

@@ -22,9 +22,11 @@ use crate::error::{Removed, is_removed, is_shortage};
 
 /// Log files may use a quarter of the process's descriptor limit. Connections get half of it.
 const LIMIT_DIVISOR: u64 = 4;
-/// [`OpenFiles::close_unused`] closes files that have been idle for this many sweeps.
+/// [`OpenFiles::close_unused`] closes a file once this many scans of the descriptor cache have
+/// found it unused.
 const UNUSED_ROUNDS: u8 = 12;
-/// The most files that one sweep syncs in order to close them, since each sync can be slow.
+/// A file must be synced before its descriptor is closed. One scan for idle files syncs at most
+/// this many, since each sync can be slow.
 const SYNCS_PER_ROUND: usize = 256;
 /// The number of files to close when the system runs out of descriptors.
 const EVICTION_BATCH: usize = 16;
@@ -40,8 +42,9 @@ pub struct OpenFiles {
     ring: Mutex<Ring>,
 }
 
-/// The open files, evicted by the clock algorithm: the hand closes files not used since its last
-/// pass.
+/// The open files, in a circular list for the clock (second-chance) eviction algorithm. A cursor,
+/// called the hand, moves around the list and closes files that have not been used since it last
+/// passed them.
 #[derive(Debug, Default)]
 struct Ring {
     slots: Vec<Option<Arc<Shared>>>,
@@ -54,15 +57,18 @@ struct Ring {
 struct Shared {
     path: PathBuf,
     state: RwLock<State>,
-    /// The number of times the clock hand has passed since the last use.
+    /// The number of times that the cache's eviction scan has visited this file since the file was
+    /// last used.
     idle: AtomicU8,
-    /// The number of changes made so far. `synced` counts those covered by a sync.
+    /// The number of changes made to the file so far. The file has unsynced changes while this is
+    /// greater than `synced`.
     written: AtomicU64,
     synced: AtomicU64,
     /// The errno of a failed sync, or 0. It is kept because the kernel reports it only once, while
     /// the unwritten data stays lost.
     lost: AtomicI32,
-    /// The file's device, set when a large file is about to be deleted.
+    /// The id of the device that holds the file. It is set only when a large file is about to be
+    /// deleted, so that the file's space can be freed gradually by that device's background thread.
     retired: OnceLock<u64>,
 }
 
@@ -161,7 +167,8 @@ impl OpenFiles {
             if excess == 0 {
                 return;
             }
-            // Sweep twice, because the first pass may find every file recently used.
+            // Go around the list of open files twice. The first pass may find that every file was
+            // recently used, and then only marks them as idle.
             let steps = 2 * ring.slots.len();
             ring.sweep(steps, excess, 1)
         };
@@ -209,7 +216,7 @@ impl OpenFiles {
     }
 }
 
-/// The result of a sweep of the clock hand.
+/// The files that one eviction scan of the descriptor cache selected for closing.
 #[derive(Default)]
 struct Found {
     /// Evicted descriptors. Dropping them closes them, which must not happen under the lock.
@@ -237,8 +244,8 @@ impl Ring {
         self.free.push(slot);
     }
 
-    /// Advances the hand by `steps`, closing up to `max_closed` files that were idle for the last
-    /// `rounds` passes.
+    /// Visits the next `steps` slots of the circular list, and closes up to `max_closed` files that
+    /// have not been used during the last `rounds` visits.
     fn sweep(&mut self, steps: usize, max_closed: usize, rounds: u8) -> Found {
         let mut found = Found::default();
         for _ in 0..steps {
@@ -300,7 +307,8 @@ impl Shared {
 
     fn sync(&self, open: &File) -> io::Result<()> {
         self.check()?;
-        // Read the counter first, since writes made during the sync may not be covered.
+        // Read the write counter before syncing, because the sync may miss writes that are made
+        // while it runs.
         let covered = self.written.load(Ordering::Acquire);
         match open.sync_data() {
             Ok(()) => {
@@ -311,9 +319,9 @@ impl Shared {
                 let code = error.raw_os_error().unwrap_or(Errno::IO.raw_os_error());
                 self.lost.store(code, Ordering::Relaxed);
                 match is_shortage(&error) {
-                    // A resource shortage normally counts as transient. After a failed sync it is
-                    // unknown what reached the disk, so return the permanent error from `check`
-                    // instead.
+                    // A shortage of descriptors or memory is normally reported as a transient
+                    // error. But after a failed sync it is unknown what reached the disk, so return
+                    // the permanent error from `check` instead.
                     true => self.check(),
                     false => Err(error),
                 }
@@ -356,8 +364,9 @@ impl CachedFile {
         self.shared.check()?;
         let changed = self.with(|file| {
             let changed = act(file);
-            // Count the change only after making it. Otherwise a concurrent sync could count it as
-            // synced although the sync ran before the write.
+            // Increment the write counter only after the write. Otherwise a concurrent sync could
+            // run before the write, see the incremented counter, and wrongly mark the write as
+            // synced.
             self.shared.written.fetch_add(1, Ordering::Release);
             changed
         });

@@ -17,8 +17,9 @@ use parking_lot::Mutex;
 
 /// The log target. Operators set log levels by this name, so it does not follow the module's path.
 const LOGGER: &str = "kuorum_storage::reclaim";
-/// Files shrink to multiples of this size. Truncating there drops whole huge pages, and never
-/// zeroes part of one that a socket may still reference.
+/// A deleted file is truncated in steps, each time to a multiple of this size. Such a truncation
+/// drops whole huge pages from the page cache. Truncating inside a page would zero the rest of it,
+/// while a socket may still be sending from that page.
 pub(crate) const STEP: u64 = 4 * 1024 * 1024;
 const STEP_PAUSE: Duration = Duration::from_millis(5);
 /// The queue capacity. When the queue is full, further files are freed at once.
@@ -33,14 +34,16 @@ pub(crate) fn enqueue(file: File, directory: PathBuf, device: u64) {
     static QUEUES: Mutex<BTreeMap<u64, Queue>> = Mutex::new(BTreeMap::new());
     let start = || {
         let (sender, files) = sync_channel(QUEUE_CAPACITY);
-        // If the thread cannot be spawned, the queue is closed and sends fail.
+        // If the thread cannot be spawned, the queue's receiver is dropped. Sending to the queue
+        // then fails, and each file's space is freed at once instead.
         let _ = thread::Builder::new()
             .name("reclaim".to_owned())
             .spawn(|| work(files));
         sender
     };
     let queue = QUEUES.lock().entry(device).or_insert_with(start).clone();
-    // If the send fails, the file is closed, which also frees it.
+    // If the queue is full or closed, the file is dropped here. That closes it, and frees all its
+    // space at once.
     let _ = queue.try_send((file, directory));
 }
 

@@ -1,9 +1,9 @@
 //! A simulated in-memory disk. After [`SimDir::crash`], unsynced data may be lost or partly
 //! written.
 //!
-//! File contents survive a power loss sector by sector, and directory changes survive as a prefix
-//! of their order. Only what `sync_data` (contents and length) or `sync` (directory entries)
-//! covered is guaranteed.
+//! In a power loss, each unsynced sector of a file is kept or lost separately. Unsynced directory
+//! changes are kept in order up to some point, and the rest are lost. Only what was made durable
+//! with `sync_data` (contents and length) or `sync` (directory entries) is sure to survive.
 //!
 //! Invariant: the same seed and the same calls produce the same losses.
 
@@ -80,7 +80,8 @@ struct Disk {
     failing_syncs: u32,
     failing_writes: u32,
     full: bool,
-    /// The number of changes left before the power fails.
+    /// The number of writes, syncs and directory changes that may still happen before the simulated
+    /// power loss. `None` if no power loss is scheduled.
     fuse: Option<u64>,
     syncs: u64,
 }
@@ -368,7 +369,8 @@ impl SimDir {
         disk.fuse = None;
     }
 
-    /// Makes the next sync fail, so that the data it should have covered is not guaranteed.
+    /// Makes the next sync fail. The data that it should have made durable may then be lost in a
+    /// crash.
     pub fn fail_next_sync(&self) {
         self.disk.lock().failing_syncs += 1;
     }

@@ -1,7 +1,8 @@
-//! Tracks the files and directory entries of a log that a power loss could still destroy, apart
-//! from the active segment's records.
+//! Tracks which files and directory entries of a log have not been synced, and could still be lost
+//! in a power failure. The active segment's records are tracked elsewhere.
 //!
-//! Invariant: anything handed to a flush counts as unsynced until that flush completes.
+//! Invariant: a file that has been handed to a flush still counts as unsynced until that flush
+//! completes.
 
 use std::io;
 use std::sync::Arc;
@@ -65,9 +66,9 @@ impl<D: Dir> Dirty<D> {
 
 #[derive(Debug)]
 pub(crate) struct Unsynced<D: Dir> {
-    /// The state for the next flush to sync.
+    /// The files and directory entries that the next flush must sync.
     next: Dirty<D>,
-    /// The state that the flush in progress is syncing.
+    /// The files and directory entries that the flush in progress is syncing.
     taken: Option<Dirty<D>>,
     /// Bytes appended since the last flush began.
     pub(crate) bytes: u64,
@@ -113,12 +114,14 @@ impl<D: Dir> Unsynced<D> {
         &self.next.files
     }
 
-    /// Returns whether the next flush must make the log's existence durable.
+    /// Returns whether the log is new, so that the next flush must also sync its directory's entry
+    /// in the parent directory.
     pub(crate) fn is_log_new(&self) -> bool {
         self.next.names == Names::Directory
     }
 
-    /// Returns whether the log's existence is durable.
+    /// Returns whether the log's directory and initial files are synced, so that the log would
+    /// still exist after a power loss.
     pub(crate) fn is_named(&self) -> bool {
         let taken = self.taken.as_ref();
         !self.is_log_new() && taken.is_none_or(|taken| taken.names != Names::Directory)
@@ -129,7 +132,8 @@ impl<D: Dir> Unsynced<D> {
         self.taken.is_some()
     }
 
-    /// Takes the dirty state for a flush, adding the active segment's file.
+    /// Starts a flush by returning the files and directory entries that it must sync, including the
+    /// active segment's file.
     pub(crate) fn take(&mut self, active: Arc<D::File>) -> Dirty<D> {
         self.bytes = 0;
         let taken = self.taken.insert(std::mem::take(&mut self.next));
@@ -143,8 +147,8 @@ impl<D: Dir> Unsynced<D> {
         self.taken = None;
     }
 
-    /// Syncs everything now, including the state taken by a flush in progress, which may never
-    /// finish.
+    /// Syncs all unsynced files and directory entries now. This includes those that a flush in
+    /// progress is already syncing, because that flush may never finish.
     pub(crate) fn sync(&mut self, dir: &D) -> io::Result<()> {
         self.put_back();
         self.next.sync(dir)?;
@@ -152,7 +156,8 @@ impl<D: Dir> Unsynced<D> {
         Ok(())
     }
 
-    /// Adds the state taken by the flush in progress back to the next flush.
+    /// Makes the next flush also sync the files and directory entries that were handed to the flush
+    /// in progress.
     pub(crate) fn put_back(&mut self) {
         if let Some(taken) = &mut self.taken {
             let taken = std::mem::take(taken);

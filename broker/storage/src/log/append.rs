@@ -50,8 +50,11 @@ impl<D: Dir> Log<D> {
     /// producer, appends nothing and returns the original offsets.
     ///
     /// # Errors
-    /// `TooLarge`, `LargerThanSegment`, `Corrupt` and `WrongEpoch` for the batch; the producer's
-    /// `OutOfOrderSequence`, `InvalidProducerEpoch` and `InvalidTransactionState`; `Storage`.
+    ///
+    /// `TooLarge`, `LargerThanSegment` or `Corrupt` if the batch is invalid. `WrongEpoch` if
+    /// `epoch` is older than the log's latest leader epoch. `OutOfOrderSequence`,
+    /// `InvalidProducerEpoch` or `InvalidTransactionState` if the batch conflicts with its
+    /// producer's state. `Storage` if the disk fails.
     pub fn append_as_leader(
         &mut self,
         batch: &mut [u8],

@@ -23,7 +23,8 @@ const MAX_SEGMENTS: usize = 64;
 /// the exact timestamp of the record there. For a larger batch, its header's timestamp is used.
 const SMALL_BATCH: u64 = 64 * 1024;
 
-/// The records from some offset on, as far as they have been counted.
+/// A count of the records from a consumer's position on. The count proceeds in steps, so it may be
+/// incomplete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backlog {
     origin: Origin,
@@ -32,19 +33,20 @@ pub struct Backlog {
     first_timestamp: Option<Timestamp>,
 }
 
-/// The log state that a count depends on. The count is valid while this is unchanged.
+/// The state of the log when the count of a consumer's unread records began. If it changes, as it
+/// does on truncation or compaction, the count must start over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Origin {
     from: Offset,
     history: u64,
     cleaned: Offset,
-    /// The size of the log's compacted part. A compaction that only removes tombstones changes none
-    /// of the other fields, so this is how it is detected.
+    /// The size in bytes of the log's compacted part. It is needed to detect a compaction that only
+    /// removes tombstones, which changes none of the other fields.
     compacted_bytes: u64,
 }
 
 impl Backlog {
-    /// Returns whether everything below `until` has been counted.
+    /// Returns whether all of the consumer's unread records below offset `until` have been counted.
     #[must_use]
     pub fn is_complete(&self, until: Offset) -> bool {
         self.counted_to >= until
@@ -111,8 +113,9 @@ fn records_from(
 }
 
 impl<D: Dir> Log<D> {
-    /// Returns the backlog of a consumer at `position`: `known` if it is still valid, otherwise a
-    /// new one with nothing counted. Does no I/O.
+    /// Returns the count of unread records for a consumer at offset `position`. Reuses `known`, an
+    /// earlier and possibly incomplete count, if it is still valid. Otherwise starts a new count.
+    /// Does no I/O.
     pub fn backlog(&self, position: Offset, known: Option<Backlog>) -> Backlog {
         let from = position.max(self.start.at);
         let cleaned = self.cleaned.max(from);
@@ -133,8 +136,8 @@ impl<D: Dir> Log<D> {
         known.filter(|it| it.origin == origin).unwrap_or(fresh)
     }
 
-    /// Plans the next counting step toward `until`, which must not exceed the last stable offset.
-    /// Does no I/O. Returns `None` if the log has failed.
+    /// Plans the next step of counting a consumer's unread records up to offset `until`, which must
+    /// not exceed the last stable offset. Does no I/O. Returns `None` if the log has failed.
     pub fn plan_count(&self, backlog: Backlog, until: Offset) -> Option<BacklogScan<D>> {
         self.usable().ok()?;
         let backlog = self.backlog(backlog.origin.from, Some(backlog));
@@ -153,7 +156,7 @@ impl<D: Dir> Log<D> {
 /// Batches with the files that hold them.
 type Headers<'a, F> = Vec<(&'a F, BatchHeader)>;
 
-/// One step of a count.
+/// One step of counting a consumer's unread records, which runs without the log's lock.
 #[derive(Debug)]
 pub struct BacklogScan<D: Dir> {
     backlog: Backlog,
@@ -163,9 +166,9 @@ pub struct BacklogScan<D: Dir> {
 }
 
 impl<D: Dir> BacklogScan<D> {
-    /// Continues counting while `goes_on`, called with the number of batches so far, returns true.
-    /// May block on the disk. Returns `None` if the files cannot be read, and leaves reporting
-    /// corruption to fetches.
+    /// Counts records until `goes_on`, which is called with the number of batches examined so far,
+    /// returns false. May block on the disk. Returns `None` if the files cannot be read. Corruption
+    /// is not reported here, but by the fetches that reach it.
     pub fn run(self, goes_on: impl FnMut(usize) -> bool) -> Option<Backlog> {
         let mut backlog = self.backlog;
         let (batches, reached) = self.headers(goes_on).ok()?;
@@ -278,7 +281,9 @@ mod tests {
         }
     }
 
-    /// Checks every position against the offsets of the `records`, in steps of several sizes.
+    /// Checks the count of unread records from every consumer position, counting in steps of
+    /// several sizes. `records` lists the offsets of the records that a `read_committed` consumer
+    /// should receive.
     fn check(log: &Log<SimDir>, records: &[i64]) {
         let until = log.last_stable_offset(log.end_offset());
         for position in 0..=log.end_offset().0 {

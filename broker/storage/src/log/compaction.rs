@@ -87,8 +87,8 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Records the result of a horizon scan. Returns `false` if the segment may have changed in the
-    /// meantime.
+    /// Records when a segment's tombstones expire, as found by `scan`. Returns `false` if the
+    /// segment may have changed during the scan.
     pub fn finish_horizon_scan(&mut self, scan: &HorizonScan<D>, horizon: Horizon) -> bool {
         let is_current = self.usable().is_ok()
             && scan.history == self.history
@@ -166,8 +166,9 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Advances the cleaned offset once all of a round's segments are installed. Returns `false` if
-    /// the log has been truncated in the meantime.
+    /// Advances the offset up to which the log is compacted, once all the segments that a
+    /// compaction wrote have been installed. Returns `false` if the log has been truncated in the
+    /// meantime.
     pub fn finish_compaction(&mut self, round: &Rewriting<D>) -> bool {
         let is_whole = round.history() == self.history;
         if is_whole {
@@ -220,9 +221,10 @@ impl<D: Dir> Log<D> {
     }
 
     /// Called before compaction removes the transaction markers at the offsets in `markers`.
-    /// Deletes their aborted transaction index entries, or a consumer would wait for an abort
-    /// marker that never comes. Also deletes the producer snapshots up to the last marker, or a
-    /// replay from one would leave those transactions open.
+    /// Deletes their entries from the aborted transaction index, because a consumer would otherwise
+    /// wait for an abort marker that never comes. Also deletes the producer snapshots up to the
+    /// last of these markers. Replaying the log from such a snapshot would never see the markers,
+    /// and would leave their transactions open.
     fn forget_markers(&mut self, markers: &[Offset]) -> io::Result<()> {
         let Some(last) = markers.last() else {
             return Ok(());

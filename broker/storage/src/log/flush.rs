@@ -17,8 +17,8 @@ use crate::flush::FlushJob;
 /// would accumulate them and write them all at once, stalling every sync on that disk.
 const WRITE_BEHIND_BYTES: u64 = 4 * 1024 * 1024;
 
-/// A flushed end that may be written into the recovery-point checkpoint; see
-/// [`Log::prepare_checkpoint`].
+/// An offset below which the log is flushed, ready to be written to the recovery point checkpoint.
+/// See [`Log::prepare_checkpoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryPoint {
     /// The offset below which all records are durable.
@@ -27,13 +27,15 @@ pub struct RecoveryPoint {
 }
 
 impl<D: Dir> Log<D> {
-    /// Returns whether a flush has anything to make durable, even just the existence of a new log.
+    /// Returns whether a flush has anything to make durable. For a new log, that includes its
+    /// directory and initial files even if it has no records.
     pub fn is_dirty(&self) -> bool {
         self.flushed.end < self.end_offset() || self.unsynced.is_log_new()
     }
 
-    /// Returns whether to flush even though no acknowledgement needs it, because many bytes were
-    /// written or a segment was sealed. Only flushed segments are compacted or skipped by recovery.
+    /// Returns whether the log should be flushed although no producer is waiting for that, because
+    /// many bytes have been written or a segment was rolled. A rolled segment must be flushed
+    /// before it can be compacted, or skipped by recovery.
     pub fn is_flush_due(&self) -> bool {
         self.unsynced.bytes >= WRITE_BEHIND_BYTES || self.flushed.end < self.segments.active().base
     }
@@ -110,8 +112,9 @@ impl<D: Dir> Log<D> {
         remove_old_snapshots(&self.dir, &self.segments)
     }
 
-    /// Returns the flushed end, for a caller that stores it elsewhere and reads the whole log on
-    /// restart. Pass the result to `checkpointed` once it is stored.
+    /// Returns the offset below which the log is flushed, for a caller that stores it somewhere
+    /// other than the recovery point checkpoint and reads the whole log on restart. Pass the result
+    /// to `checkpointed` once it is stored.
     pub fn flushed_point(&self) -> RecoveryPoint {
         RecoveryPoint {
             offset: self.flushed.end,
@@ -126,9 +129,10 @@ impl<D: Dir> Log<D> {
     pub fn checkpointed(&mut self, point: RecoveryPoint) -> Result<(), LogError> {
         self.usable()?;
         let start = self.start.at;
-        // The truncation floor is a file that tells recovery not to treat later offsets as flushed.
-        // Keep it if the batch that contains the log start may be unflushed, because recovery would
-        // otherwise conclude from the checkpointed log start that this batch was flushed.
+        // Decide whether to keep the truncation floor, a file that tells recovery not to treat
+        // offsets above it as flushed. It must stay if the batch that contains the log start offset
+        // may be unflushed. Without it, recovery would infer from the checkpointed log start offset
+        // that this batch had been flushed.
         let is_more = self.flushed.end <= start && self.segments.first().base < start;
         if point.history != self.history || is_more {
             return Ok(());

@@ -30,9 +30,9 @@ pub(crate) struct Producers {
 }
 
 impl Producers {
-    /// Loads the newest valid snapshot at or below `end` and replays the batches after it. Their
-    /// append times are unknown, so the later time `now` is used. Also returns the number of bytes
-    /// read.
+    /// Loads the newest valid producer snapshot at or below offset `end`, and replays the batches
+    /// after it. The times at which those batches were appended are unknown, so `now` is used,
+    /// which can only delay the expiry of their producers. Also returns the number of bytes read.
     pub(crate) fn load<D: Dir>(
         dir: &D,
         segments: &Segments<D>,
@@ -171,7 +171,8 @@ pub(crate) fn remove_snapshots<D: Dir>(dir: &D, goes: impl Fn(Offset) -> bool) -
 pub(super) fn remove_old_snapshots<D: Dir>(dir: &D, segments: &Segments<D>) -> io::Result<()> {
     let is_between = |at: &Offset| !segments.iter().any(|segment| segment.base == *at);
     let between = snapshots(dir)?.into_iter().filter(is_between);
-    // The newest may not be durable yet, so keep its predecessor too.
+    // Of the producer snapshots that are not at a segment boundary, keep the newest two, because
+    // the newest one may not be durable yet.
     for at in between.rev().skip(2) {
         dir.remove(&file_name(at, SNAPSHOT))?;
     }

@@ -116,7 +116,8 @@ impl<D: Dir> Log<D> {
         let segments = self.segments.from(wanted.from).iter();
         for segment in segments.take_while(|it| it.size > 0 && it.base < wanted.until) {
             planned.push(PlannedSegment::new(segment, wanted.from)?);
-            // A segment with a timestamp holds a record, since empty batches do not set one.
+            // If a segment has a maximum timestamp, it holds at least one record, because the empty
+            // batches that compaction leaves do not update that timestamp.
             let ends_gap = segment.base >= wanted.from && segment.max_timestamp.is_some();
             if ends_gap || !wanted.omits_empty {
                 break;
@@ -143,9 +144,10 @@ impl<D: Dir> Log<D> {
         Ok(Some(read))
     }
 
-    /// Prevents truncation from changing the bytes of `range`, which `finish_read` has just
-    /// confirmed. Truncating into a protected range has to copy the segment, so use this for
-    /// committed records.
+    /// Prevents a later truncation from changing the file bytes in `range`, which `finish_read` has
+    /// just validated and which may still be in transit on a socket. Truncating into a protected
+    /// range requires copying the segment, so use this only for committed records, which are rarely
+    /// truncated.
     pub fn protect(&mut self, range: &FileRange) {
         let segment = self.segments.holding_mut(range.next.plus(-1));
         segment.protected = segment.protected.max(range.position + range.size as u64);

@@ -42,8 +42,9 @@ impl<D: Dir> PlannedSegment<D> {
 #[derive(Debug)]
 pub struct ReadPlan<D: Dir> {
     pub(crate) wanted: Wanted,
-    /// The segment that contains `wanted.from`, followed by those that the read may move on to if
-    /// compaction has removed all records before them. The result comes from only one segment.
+    /// The segment that contains `wanted.from`, followed by later segments in case compaction has
+    /// removed all the remaining records from it. The records that are returned all come from a
+    /// single segment.
     pub(crate) segments: Vec<PlannedSegment<D>>,
     /// The log's leader epochs. No checksum covers a batch's epoch field, so the read uses these to
     /// correct it in batches that were written before this process started. Empty if the read
@@ -92,7 +93,8 @@ impl<D: Dir> ReadPlan<D> {
         }
     }
 
-    /// Accesses every file through `access`.
+    /// Executes the read, passing each file through `access` first. This lets the caller choose
+    /// between blocking reads and reads that use only the page cache.
     fn read_through<F: DirFile>(
         &self,
         access: impl Fn(&Arc<D::File>) -> Arc<F>,

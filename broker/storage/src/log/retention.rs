@@ -69,7 +69,9 @@ impl<D: Dir> Log<D> {
     fn try_settle_start(&mut self, start: Offset, count: usize) -> io::Result<()> {
         let first = self.segments.get(count).base;
         if count > 0 {
-            // Snapshot first: once the new start is persisted, recovery may delete these segments.
+            // Make the producer snapshot durable before persisting the new log start. Once the
+            // start is persisted, recovery may delete these segments, and their producer state
+            // could no longer be rebuilt.
             keep_snapshot(&self.dir, &self.segments, first, self.wall)?;
         }
         self.start.settle(&self.dir, start, self.is_named())?;

@@ -43,7 +43,8 @@ impl<D: Dir> Log<D> {
     /// transaction has a marker below the high watermark.
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         let unstable = self.producers.states.first_unstable(high_watermark);
-        // The start of the transaction may have been deleted.
+        // The transaction's first records may have been deleted, so do not return an offset below
+        // the log start.
         let unstable = unstable.map(|first| first.max(self.start.at));
         unstable.map_or(high_watermark, |first| first.min(high_watermark))
     }

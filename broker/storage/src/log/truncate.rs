@@ -90,12 +90,14 @@ impl<D: Dir> Log<D> {
         Ok(salvage::salvage(&source, cause, into, bounds))
     }
 
-    /// Deletes and returns the redundant items in the salvage directory `dir`. An item is a copy of
-    /// records saved just before a truncation. It is redundant if the process exited before
-    /// truncating, so that this log still has all its records. They are saved again when the
-    /// truncation happens. Called after the log is opened.
+    /// Deletes the unneeded copies of this log's records from the salvage directory `dir`, and
+    /// returns them. Records are copied there just before they are truncated. If the process exited
+    /// between the copy and the truncation, the log still has all the records, so the copy is
+    /// unneeded. They are copied again when the truncation does happen. Called after the log is
+    /// opened.
     ///
     /// # Errors
+    ///
     /// If the disk fails.
     pub fn remove_redundant_salvage(
         &self,
@@ -185,9 +187,9 @@ impl<D: Dir> Log<D> {
     }
 
     /// Replaces all segments with an empty one at `base` and sets the log start to `start`. A crash
-    /// midway may leave any prefix of the old log. So that recovery does not take this for lost
-    /// data, first lowers the truncation floor, the offset above which recovery ignores what the
-    /// checkpoints claim is flushed.
+    /// midway may leave only the beginning of the old log, which recovery would mistake for the
+    /// loss of flushed data. To prevent that, this first lowers the truncation floor: the persisted
+    /// offset above which recovery does not expect records to exist, whatever the checkpoints say.
     pub(super) fn restart_at(&mut self, base: Offset, start: Offset) -> io::Result<()> {
         self.settle_raised_start()?;
         let lowest = base.min(self.start.at);

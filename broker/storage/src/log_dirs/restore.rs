@@ -1,4 +1,5 @@
-//! Puts stray logs back into use, for the recovery of a cluster.
+//! Puts stray logs back into use during a cluster recovery. A stray is a log that was taken out of
+//! use but kept on disk, in a directory with the `-stray` suffix.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,8 @@ use crate::checkpoint::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use crate::disk::dir::{Dir, DirFile};
 use crate::log::CheckpointedState;
 
-/// A stray log with records, whose topic and partition are known.
+/// A stray log (kept on disk, but no longer in use) that has records and whose topic and partition
+/// are known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorableLog {
     pub topic: String,
@@ -28,9 +30,11 @@ pub struct RestorableLog {
 }
 
 impl<D: Dir> LogDirs<D> {
-    /// Lists the strays that [`Self::restore`] can put back, ordered by directory and name.
+    /// Lists the stray logs (kept on disk, but no longer in use) that [`Self::restore`] can put
+    /// back into use, ordered by directory and name.
     ///
     /// # Errors
+    ///
     /// If a directory cannot be read.
     pub fn restorable(&self) -> io::Result<Vec<RestorableLog>> {
         let mut strays = Vec::new();
@@ -60,10 +64,11 @@ impl<D: Dir> LogDirs<D> {
         Ok(strays)
     }
 
-    /// Gives the stray called `stray` its partition's name again, and returns it for opening. No
-    /// log of that name may be open.
+    /// Renames the stray log directory `stray` back to `TOPIC-PARTITION`, and returns the log so
+    /// that the caller can open it. No log of that name may be open.
     ///
     /// # Errors
+    ///
     /// If there is no such stray, or the disk fails.
     pub fn restore(&self, id: DirectoryId, stray: &str) -> io::Result<FoundLog<D>> {
         let directory = self.directory(id).map_err(io::Error::other)?;
@@ -77,8 +82,9 @@ impl<D: Dir> LogDirs<D> {
         if dir.exists()? {
             self.rename_conflicting(directory, &name, topic_id)?;
         }
-        // The checkpoints may describe another log of this name. At the next start, its offsets
-        // would cut off the start of the restored log.
+        // Remove this partition's checkpoint entries, which may describe another log that had the
+        // same name. Otherwise the next startup would apply that log's start offset to the restored
+        // log and delete its first records.
         for file in [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, CLEANED] {
             let mut lines = read_offsets(&directory.dir, file)?;
             let before = lines.len();

@@ -50,7 +50,8 @@ impl Transactions {
         self.open.insert(first, producer_id);
     }
 
-    /// Returns the entry that the transaction starting at `first` will have once `marker` ends it.
+    /// Builds the description of the completed transaction that starts at offset `first` and is
+    /// ended by `marker`, without changing any state.
     pub(crate) fn ending(
         &self,
         (producer_id, first): (ProducerId, Offset),

@@ -1,9 +1,9 @@
-//! What the files on disk claim about a log's offsets, and which claimed data is missing after
-//! recovery. Does no I/O.
+//! Works out which offsets a log should contain according to the files on disk (their "claims"),
+//! and which of those offsets are missing after recovery. Does no I/O.
 //!
-//! The claims come from the log directory's checkpoints, and from the log's own "marks": two small
-//! files that hold its start offset and the offset of its last truncation. The marks take
-//! precedence, because the checkpoints may predate a truncation.
+//! There are two sources: the log directory's checkpoint files, and two small files in the log's
+//! own directory that hold its start offset and the offset of its last truncation. The log's own
+//! files take precedence, because the checkpoints may predate a truncation.
 
 use kuorum_protocol::Offset;
 
@@ -14,13 +14,14 @@ use crate::log::CheckpointedState;
 pub(super) struct Claims {
     /// The log start offset.
     pub(super) start: Offset,
-    /// The checkpointed log start. The log once had records up to this offset, so ending below it
-    /// means that data was lost. This is not true of `start`, which may come from the `log-start`
-    /// file and lie above the flushed end.
+    /// The checkpointed log start offset. The log once had records up to this offset, so data was
+    /// lost if it now ends earlier. `start` does not allow that conclusion, because it may come
+    /// from the `log-start` file and be higher than what had been flushed.
     reached: Offset,
     /// Recovery need not read below this offset.
     pub(super) recovery_point: Offset,
-    /// Damage below this offset is corruption. Above it, damage is a torn tail.
+    /// The offset below which the log is known to have been flushed. Damage below it is corruption.
+    /// Damage above it is treated as a write that a crash interrupted.
     pub(super) flushed: Offset,
 }
 
@@ -75,8 +76,9 @@ mod tests {
     #[test]
     #[rustfmt::skip] // Keeps the table's layout.
     fn what_is_said_and_what_is_left() {
-        // (log start, recovery point, high watermark), (start mark, floor), log end -> expected
-        // start, offset of the damage
+        // Each row has the checkpoints (log start, recovery point, high watermark), the offsets in
+        // the log's own files (log start, last truncation) and the log end. Then come the expected
+        // log start and the expected offset of the damage.
         let rows = [
             ("a new log",                              (0, 0, 0),   (-1, -1), -1,  0,  -1),
             ("all of it is there",                     (5, 30, 40), (5, -1),  40,  5,  -1),

@@ -48,8 +48,9 @@ impl<D: Dir> Recoverer<'_, D> {
             let possible = match (self.epoch_on_file(&batch.view()), next) {
                 (Some(recorded), _) => recorded..=recorded,
                 (None, Some(next)) if least <= next => least..=next,
-                // The neighbours cannot bound this batch's epoch: either there is no next batch, or
-                // its epoch is out of order, which makes it the suspect instead.
+                // The neighbouring batches cannot show whether this batch's epoch is wrong. Either
+                // there is no next batch, or the next batch's epoch is itself out of order and so
+                // more likely to be the corrupt one.
                 (None, _) => return,
             };
             if !possible.contains(&batch.view().leader_epoch()) && odd.len() < 2 {

@@ -1,6 +1,7 @@
-//! The recovery scan: reads as much of each segment as necessary and removes invalid data.
+//! The recovery scan, which reads as much of each segment as necessary and removes invalid data.
 //!
-//! Invariant: bytes that may include valid batches are set aside before they are truncated.
+//! Invariant: before bytes that may include valid batches are truncated, they are saved in a
+//! separate file.
 
 use std::io;
 use std::sync::Arc;
@@ -55,9 +56,9 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(Some(list))
     }
 
-    /// Scans one segment: from its last index entry if it is known to be flushed, otherwise from
-    /// the recovery point. Without usable indexes it scans the whole segment. `top` is the next
-    /// segment's base offset.
+    /// Scans the batches of one segment. A segment that is known to be flushed is scanned from its
+    /// last index entry, and any other from the recovery point. If its indexes are unusable, the
+    /// whole segment is scanned. `top` is the next segment's base offset.
     fn walk(
         &mut self,
         segment: &mut Segment<D>,
@@ -94,8 +95,9 @@ impl<D: Dir> Recoverer<'_, D> {
         if learn_epochs && !self.epochs_lost {
             self.epochs.truncate_from_end(expected);
         }
-        // Take the preceding epoch from the epoch file, unless the scan starts at the log's very
-        // first batch. Entries before that batch may be left over from before the log was reset.
+        // Look up the leader epoch of the preceding batch in the epoch file, unless the scan starts
+        // at the log's very first batch. The file's entries for earlier offsets may be stale, left
+        // over from before the log was reset.
         let before = self.epochs.epoch_at(expected.plus(-1));
         let mut last_epoch = before
             .filter(|_| position > 0 || !is_first)
@@ -174,8 +176,8 @@ impl<D: Dir> Recoverer<'_, D> {
         self.cut_tail(segment, expected, file_end, &rest, reason)
     }
 
-    /// Truncates the bytes after the last valid batch, first setting them aside if they may be more
-    /// than a torn write.
+    /// Truncates the bytes after the last valid batch. If they may be more than an interrupted
+    /// write, a copy of them is saved first.
     #[cfg_attr(feature = "mutations", without(
         TornTailStays if expected >= self.claims.flushed && !rest.valid_batch
             => { segment.size = file_end; Ok(Ending::Sound) }
@@ -198,9 +200,10 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(Ending::Cut)
     }
 
-    /// Records damage at `at` as either corruption or a torn tail. Damage below the flushed offset
-    /// is corruption. Above it, a power loss can keep later bytes and lose earlier ones, so valid
-    /// batches after the damage only indicate corruption if the machine has not rebooted.
+    /// Classifies damage at offset `at` as either corruption or a write that a crash interrupted.
+    /// Damage below the flushed offset is always corruption. Above it, valid batches after the
+    /// damage indicate corruption only if the machine has not rebooted, because a power loss can
+    /// keep later writes while losing earlier ones.
     fn note_damage(&mut self, at: Offset, valid_after: bool, reason: String) {
         let (dir, offset) = (self.dir.path(), at.0);
         let noted = if at < self.claims.flushed || (self.known.same_boot && valid_after) {

@@ -23,7 +23,7 @@ use crate::segment::scan::{BatchHeader, Scan, Step};
 
 /// The minimum distance between sparse index entries ([`Mark`]), in bytes.
 const STRIDE: u64 = 256 * 1024;
-/// The approximate maximum number of sparse index entries per item.
+/// The approximate maximum number of entries in the sparse index of one saved range of records.
 const MARKS: u64 = 1_000;
 
 /// A summary of an item's contents.
@@ -40,8 +40,8 @@ pub struct Summary {
     pub skipped: Vec<Skipped>,
     /// A sparse index of positions from which iteration can start, in ascending order.
     pub marks: Vec<Mark>,
-    /// For each of the item's files, the number of bytes before its first corruption, or its whole
-    /// length if it has none.
+    /// For each file of saved batches, the number of bytes before its first corruption, or its
+    /// whole length if it has none.
     pub sound: Vec<u64>,
     /// The location and cause of the first corruption found. The rest of that file is skipped.
     pub damage: Option<String>,
@@ -52,9 +52,10 @@ pub struct Summary {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skipped {
     pub producer_id: ProducerId,
-    /// The offset of the transaction's first batch in the item.
+    /// The offset of the transaction's first batch among the saved batches.
     pub from: Offset,
-    /// The offset of its abort marker, or `None` if the item has no marker for it.
+    /// The offset of the transaction's abort marker, or `None` if the saved batches include no
+    /// marker for it.
     pub until: Option<Offset>,
 }
 
@@ -101,9 +102,10 @@ impl<D: Dir> Contents<D> {
         self.item.id()
     }
 
-    /// Reads the whole item and summarizes it.
+    /// Reads all the saved batches and summarizes them, which includes counting their records.
     ///
     /// # Errors
+    ///
     /// If the disk fails or a file is missing.
     pub fn summarise(&self) -> io::Result<Summary> {
         let mut summary = Summary::default();
@@ -218,8 +220,9 @@ impl<D: Dir> Contents<D> {
         Ok(())
     }
 
-    /// Returns how many of a batch's records a reader of the item sees. That excludes control
-    /// batches, the transactions in `skipped`, and records below the item's first offset.
+    /// Returns how many of a saved batch's records are shown to readers. That excludes control
+    /// batches, the transactions in `skipped`, and records below the first offset of the saved
+    /// range.
     fn counted(
         &self,
         file: &D::File,
@@ -236,8 +239,8 @@ impl<D: Dir> Contents<D> {
         if batch.base_offset() >= self.item.first_offset {
             return Ok(u64::from(batch.record_count().unsigned_abs()));
         }
-        // The item starts in the middle of this batch, because `DeleteRecords` had moved the log
-        // start offset there. Decode the batch to count only the records from that offset on.
+        // The saved range starts in the middle of this batch, because `DeleteRecords` had moved the
+        // log start offset there. Decode the batch to count only the records from that offset on.
         Ok(self.records(file, header)?.len() as u64)
     }
 

@@ -224,7 +224,8 @@ impl<D: Dir> AbortedIndex<D> {
         Ok(())
     }
 
-    /// Removes the entries for `markers`, which must be in ascending order.
+    /// Removes the aborted transactions whose abort markers are at the offsets in `markers`, which
+    /// must be in ascending order.
     pub(crate) fn forget(&mut self, dir: &D, markers: &[Offset]) -> io::Result<()> {
         for mut file in std::mem::take(&mut self.files) {
             let known = file.base..=file.last.marker;

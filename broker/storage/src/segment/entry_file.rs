@@ -10,7 +10,8 @@ use crate::disk::dir::DirFile;
 
 /// Entries kept in memory before they are written together.
 const PENDING_ENTRIES: usize = 64;
-/// Below this many candidates a search reads them all at once.
+/// Once a binary search has narrowed the range to this many index entries, it reads them all in one
+/// call.
 const SEARCH_BLOCK: u64 = 64;
 
 /// A file of fixed-size entries of `N` bytes each.

@@ -56,8 +56,8 @@ pub struct FoundRecords {
     /// Whole batches.
     pub batches: Bytes,
     /// The location of the batches in the log file, for zero-copy sending. If this is set,
-    /// `batches` is empty. Only a read that allows [unread](crate::ReadPlan::unread) batches sets
-    /// it.
+    /// `batches` is empty. It is set only if the caller has asked for zero-copy with
+    /// [unread](crate::ReadPlan::unread).
     pub range: Option<FileRange>,
     /// The aborted transactions among the batches, for a `read_committed` read.
     pub aborted: Vec<EndedTransaction>,
@@ -90,8 +90,9 @@ pub(crate) struct Extent {
 }
 
 impl Extent {
-    /// Returns the position from which to scan for `offset`: that of the index entry if it points
-    /// to the expected batch, otherwise 0.
+    /// Returns the file position from which to scan for `offset`. That is the position in the
+    /// nearest offset index entry, provided that the batch found there matches the entry. Otherwise
+    /// the index is not trusted, and the result is 0.
     fn walk_from<F: DirFile>(&self, log: &F, index: &F, offset: Offset) -> io::Result<u64> {
         let Some(entry) = self.hint.look(index, self.base, offset)? else {
             return Ok(0);
@@ -189,8 +190,9 @@ impl Extent {
             }
             size = first.size;
         }
-        // Zero-copy needs bytes that can be sent unchanged. Data from an earlier process must be
-        // checked first, and an empty first batch may need its offset range narrowed.
+        // Zero-copy needs bytes that can be sent unchanged. That rules out data written before this
+        // process started, whose CRC must be checked first. It also rules out an empty first batch,
+        // which may have to be rewritten to start at the requested offset.
         let goes_unchanged = first.position >= self.trusted_from && first.view().record_count() > 0;
         if let Some(file) = sender.filter(|_| goes_unchanged && size >= MIN_RANGE_BYTES)
             && let Some(range) = range(log, file, first, size, wanted)?
@@ -251,8 +253,9 @@ impl Extent {
     }
 }
 
-/// Returns whether compaction has removed all of a batch's records at or after `from`. The CRC must
-/// confirm this, or a damaged header could make consumers skip records.
+/// Returns whether compaction has removed all of a batch's records at or after `from`. The header
+/// is believed only if the batch passes its CRC check, because a damaged header could otherwise
+/// make consumers skip records.
 fn is_gap<F: DirFile>(log: &F, header: &BatchHeader, from: Offset) -> Result<bool, SegmentError> {
     let batch = header.view();
     if header.size == HEADER_SIZE as u64 {

@@ -1,7 +1,8 @@
 //! Tracks when a segment's tombstones may be removed.
 //!
-//! Delete horizons are stored only in the batches. A segment collects them from every batch that it
-//! appends or recovers, and a background scan covers the batches that recovery skipped.
+//! That time, the delete horizon, is stored only in the header of each batch. A segment keeps the
+//! earliest one among the batches that it appends or that recovery reads. A background scan covers
+//! the batches that recovery skipped.
 
 use kuorum_protocol::Timestamp;
 use kuorum_protocol::record::{BatchView, for_each_record};

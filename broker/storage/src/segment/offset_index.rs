@@ -1,8 +1,9 @@
-//! Kafka's `.index` file, which maps offsets to positions in a segment. An entry is a batch's last
-//! offset relative to the base, and its position, 4 bytes each.
+//! Kafka's `.index` file, which maps offsets to byte positions in a segment. An entry holds a
+//! batch's last offset, relative to the segment's base offset, and the batch's position, in 4 bytes
+//! each.
 //!
-//! The index is only a hint, see [`crate::segment::entry_file`]. Position 0 never has an entry, so a zeroed
-//! file is detectable.
+//! The index is only a hint, see [`crate::segment::entry_file`]. No entry is ever written for the
+//! batch at position 0, so a file full of zeros can be recognized as damaged.
 
 use std::io;
 use std::sync::Arc;

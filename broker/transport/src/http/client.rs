@@ -75,7 +75,8 @@ impl Error {
 }
 
 fn with_causes(error: &BoxError) -> String {
-    // In TLS 1.3, a server rejects a client certificate only after the handshake has completed.
+    // Check for a TLS failure first. It can surface on a request rather than on connecting, because
+    // in TLS 1.3 a server rejects a client certificate only after the handshake has completed.
     if let Some(cause) = tls::explain(&**error) {
         return cause;
     }
@@ -93,10 +94,10 @@ pub trait Transport: Debug + Send + Sync + 'static {
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'static, Result<Response<Body>, Error>>;
 }
 
-/// An HTTP/1.1 client that keeps connections alive. Clones share them.
+/// An HTTP/1.1 client that keeps connections alive for reuse. Clones share the connections.
 ///
-/// A connection is driven by the runtime that opened it. A runtime that must not depend on another
-/// therefore needs its own client.
+/// A connection's I/O runs on the tokio runtime that opened it. A runtime that must keep working
+/// while another one is stalled therefore needs its own client.
 #[derive(Clone, Debug)]
 pub struct Client {
     transport: Arc<dyn Transport>,

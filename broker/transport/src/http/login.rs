@@ -25,10 +25,12 @@ use crate::audit::AuditLog;
 use crate::jwks::KeySets;
 use crate::{Clock, Peer};
 
-/// The limit on concurrent key derivations. Each takes milliseconds of CPU and any client can
-/// trigger one, so running one at a time leaves the other cores to the node.
+/// The maximum number of password checks that may derive a key from the password at the same time.
+/// Each derivation takes milliseconds of CPU and any client can trigger one, so running one at a
+/// time leaves the other cores free for the node's real work.
 const MAX_DERIVATIONS: usize = 1;
-/// How long a login may wait for its turn to derive a key.
+/// How long a password login may wait for other logins to finish their CPU-intensive key
+/// derivation.
 const DERIVATION_WAIT: Duration = Duration::from_secs(5);
 
 /// Looks up a user's SCRAM credential.
@@ -38,7 +40,7 @@ pub type Users<'a> = &'a (dyn Fn(&str, ScramMechanism) -> Option<ScramCredential
 #[derive(Clone, Debug)]
 pub struct LoginOptions {
     pub security: ListenerSecurity,
-    /// How long after the start of a failed login its error response is sent, at the earliest.
+    /// The minimum time between the start of a failed login and its error response.
     pub failed_login_delay: Duration,
 }
 
@@ -105,8 +107,9 @@ impl Authenticator {
     pub fn new(options: LoginOptions, key_sets: KeySets, audit: AuditLog, clock: Clock) -> Self {
         Self {
             options,
-            // This key derives fake salts for unknown users. HTTP login never sends a salt to the
-            // client, so each node can use its own random key.
+            // The verifier uses this key to derive fake SCRAM salts for unknown users, which hides
+            // that they do not exist. An HTTP login never sends a salt to the client, so the nodes
+            // need not agree on the key, and each uses a random one.
             verifier: Verifier::new(&random::<32>()),
             derivations: Arc::new(Semaphore::new(MAX_DERIVATIONS)),
             key_sets,
@@ -151,8 +154,8 @@ impl Authenticator {
         credential: Credential,
         users: Users<'_>,
     ) -> Result<Identity, LoginError> {
-        // Fix the time of a possible refusal before checking the credential, so that the response
-        // time does not reveal how long the check took.
+        // Decide when a failure response would be sent before checking the credential, so that the
+        // response time does not reveal how long the check took.
         let refuse_at = Instant::now() + self.options.failed_login_delay;
         let mechanism = match credential {
             Credential::Password { .. } => "Basic",

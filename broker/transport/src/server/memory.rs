@@ -1,12 +1,12 @@
 //! Bounds the memory that requests occupy (`queued.max.request.bytes`).
 //!
-//! Invariant: a full budget cannot deadlock. If partly read frames filled the budget, none could
-//! complete and release its memory. The frame that has waited longest is therefore allowed to
-//! exceed the limit. Usage is at most the limit plus one ordinary request, one large request, and
-//! the small requests, which never wait.
+//! Invariant: a full budget cannot deadlock. If partly read requests filled the budget, none could
+//! complete and release its memory. The request that has waited longest is therefore allowed to
+//! exceed the limit. Usage is at most the limit, plus one ordinary request, one large request, and
+//! the requests below `SMALL_FRAME`, which never wait.
 //!
-//! Large frames are read only while half of the budget is free. Otherwise a few clients that stall
-//! in the middle of large requests would block all producers.
+//! Requests of at least `LARGE_FRAME` bytes are read only while half of the budget is free.
+//! Otherwise a few clients that stall in the middle of large requests would block all producers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,13 +31,14 @@ struct Inner {
     large: Lane,
 }
 
-/// The waiting area for frames of one size class, ordinary or large. Reading such a frame pauses
-/// while the memory budget's usage is at least `limit`.
+/// Where partly read requests of one size class, ordinary or large, wait for memory. Reading such a
+/// request pauses while at least `limit` bytes of the memory budget are in use.
 #[derive(Debug)]
 struct Lane {
     limit: usize,
     available: Notify,
-    /// Lets one frame at a time exceed the limit, in order of arrival.
+    /// Allows one request at a time, in order of arrival, to be read to the end although the memory
+    /// limit is reached. Otherwise partly read requests could use up all memory and deadlock.
     overdraft: Arc<Semaphore>,
 }
 
@@ -93,14 +94,16 @@ impl Reservation {
         }
     }
 
-    /// Waits until more of a frame of `frame_bytes` may be read. Cancel safe.
+    /// Waits until the memory budget allows reading more of a request whose total size is
+    /// `frame_bytes`. Cancel safe.
     pub(crate) async fn ready(&mut self, frame_bytes: usize) {
         let lane = match frame_bytes {
             ..LARGE_FRAME => &self.budget.0.ordinary,
             _ => &self.budget.0.large,
         };
         while frame_bytes >= SMALL_FRAME && self.overdraft.is_none() {
-            // Created before the check, so that a release in between is not missed.
+            // Create the notification future before checking the budget, so that memory released
+            // between the check and the wait is not missed.
             let available = lane.available.notified();
             if self.budget.used() < lane.limit {
                 return;

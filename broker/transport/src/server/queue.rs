@@ -15,8 +15,9 @@ use crate::response::Response;
 /// Stop polling further responses once this many bytes are ready to send.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// Outstanding responses, each with the size that it contributes to the queue's byte count. A
-/// deferred response also holds the memory of its request.
+/// The responses that a connection has yet to send, each with the size that it adds to the queue's
+/// byte count. A response that is not ready yet also keeps its request's share of the memory budget
+/// reserved.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseQueue {
     entries: VecDeque<(Outcome, usize, Option<Reservation>)>,
@@ -28,8 +29,9 @@ impl ResponseQueue {
         self.entries.len()
     }
 
-    /// Returns the queue's byte count: the response size for requests that completed immediately,
-    /// and the request size for deferred ones.
+    /// Returns the size of the queue in bytes. A request that completed immediately counts with the
+    /// size of its response. One whose response was deferred counts with the size of the request
+    /// itself.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -65,8 +65,8 @@ pub struct SessionLimits {
     /// Whether the session has yet to log in. The server's `login_timeout` and `login_memory` apply
     /// until this first becomes false.
     pub awaiting_login: bool,
-    /// Whether the peer is a node, whose requests count against the server's `node_memory` instead
-    /// of `memory`.
+    /// Whether the peer is another broker or a controller. Its requests then count against the
+    /// server's `node_memory` budget instead of `memory`.
     pub is_node: bool,
     /// A lower limit than the server's `max_request_bytes`.
     pub max_frame_bytes: Option<usize>,
@@ -103,8 +103,8 @@ pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 pub enum Outcome {
     /// The response is ready.
     Reply(Response),
-    /// The response will be ready later, and keeps its position in the order. The future must not
-    /// resolve to another `Later`.
+    /// The response will be produced later by this future, and is still sent in request order. The
+    /// future must not resolve to another `Later`.
     Later(Pending),
     /// No response is expected (acks=0).
     Silent,

@@ -1,7 +1,7 @@
 //! The server side of the TLS handshake.
 //!
-//! Invariant: only a few handshakes compete with established connections for the processor, and a
-//! handshake that is waiting for its peer delays no other.
+//! Invariant: only a few handshakes use the CPU at a time, so that they cannot starve established
+//! connections. A handshake that is waiting for its peer does not count toward that limit.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -31,7 +31,7 @@ const ALERT: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
 /// A connection and the subject of its peer's certificate.
 type Accepted<S> = (Stream<S>, Option<Arc<str>>);
 
-/// Accepts TLS connections. Clones share their stores.
+/// Accepts TLS connections. Clones share the same key store and trust store.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
     stores: Stores,
@@ -39,7 +39,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    /// Loads the stores that `options` names. This blocks.
+    /// Loads the key store and trust store that `options` names. Blocks on file I/O.
     pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
         let cores = available_parallelism().map_or(1, usize::from);
         Ok(Self {

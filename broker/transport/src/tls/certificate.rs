@@ -84,7 +84,9 @@ impl Certificate {
         names.iter().filter_map(text).collect()
     }
 
-    /// Returns why other nodes would reject this certificate. A node is both server and client.
+    /// Returns the reason, if any, why other brokers or controllers would reject this certificate.
+    /// It must be valid for both server and client authentication, because nodes connect to each
+    /// other in both directions.
     pub(super) fn node_problem(&self, needs_names: bool) -> Option<String> {
         if self.fields.version() != Version::V3 {
             return Some(VERSION_1.to_owned());

@@ -22,7 +22,7 @@ use super::stream::Stream;
 use crate::connection::{AuthenticationError, CallError, Connection};
 use crate::tcp::{self, Dialed, Dialing};
 
-/// Opens TLS connections. Clones share their stores.
+/// Opens TLS connections. Clones share the same key store and trust store.
 #[derive(Clone, Debug)]
 pub struct Connector {
     stores: Stores,
@@ -30,7 +30,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Loads the stores that `options` names. This blocks.
+    /// Loads the key store and trust store that `options` names. Blocks on file I/O.
     pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
         let stores = Stores::open(options, Side::Client)?;
         let current = Arc::new(CurrentStores {
@@ -105,7 +105,8 @@ impl Dialing for Connector {
     }
 }
 
-/// Looks up the stores at each handshake, so that one `ClientConfig` survives reloads.
+/// Looks up the current key store and trust store at each handshake, so that one `ClientConfig`
+/// remains valid when the certificates are reloaded.
 #[derive(Debug)]
 struct CurrentStores {
     stores: Stores,

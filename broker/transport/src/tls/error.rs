@@ -40,7 +40,8 @@ fn find<'a>(mut error: &'a (dyn Error + 'static)) -> Option<&'a rustls::Error> {
         if let Some(found) = error.downcast_ref() {
             return Some(found);
         }
-        // The `source` of an `io::Error` skips the error that it wraps.
+        // `source` on an `io::Error` skips the error that it wraps, so use `get_ref` to reach that
+        // error.
         error = match error.downcast_ref::<io::Error>() {
             Some(error) => error.get_ref()?,
             None => error.source()?,

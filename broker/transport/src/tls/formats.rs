@@ -19,8 +19,9 @@ const WRONG_KEY_PASSWORD: &str = "the private key cannot be decrypted; check ssl
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     pub(super) certificates: Vec<CertificateDer<'static>>,
-    /// The private keys, or for each unreadable one the reason. The error is deferred until the key
-    /// is used, because a trust store needs no keys.
+    /// The store's private keys, with an error message in place of each key that could not be read.
+    /// The error is reported only if the key is needed, because a file used as a trust store needs
+    /// no keys.
     pub(super) keys: Vec<Result<PrivateKeyDer<'static>, String>>,
 }
 

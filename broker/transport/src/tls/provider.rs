@@ -1,5 +1,6 @@
-//! Selects protocol versions and cipher suites. The provider is always passed explicitly, so that
-//! a program that embeds the client keeps its own default.
+//! Selects TLS protocol versions and cipher suites. The rustls crypto provider is always passed
+//! explicitly instead of being installed as the process-wide default, so that a program that embeds
+//! the client can choose its own default.
 
 use std::sync::Arc;
 

@@ -46,8 +46,8 @@ struct Inner {
     options: TlsOptions,
     side: Side,
     provider: Arc<CryptoProvider>,
-    /// The files that were last parsed, whether or not they were valid. The lock is held during a
-    /// reload.
+    /// The contents of the key store, trust store and certificate revocation list files when they
+    /// were last parsed, whether or not they were valid. The lock is held during a reload.
     last_read: Mutex<Option<Files>>,
     state: Mutex<(Arc<Loaded>, Option<TlsError>)>,
     /// Dropping this sender stops the thread that rereads the files.
@@ -247,8 +247,9 @@ fn load(
         server_verifier = Some(verifier.map_err(invalid_crl)?);
     }
     let earliest_expiry = identity.as_ref().and_then(|identity| {
-        // From the trust store, consider only the expiry of the root that issued this chain. Trust
-        // stores often also hold unrelated authorities that have expired.
+        // Of the certificates in the trust store, only the root that issued this side's certificate
+        // chain counts toward the expiry time. Trust stores often also hold unrelated certificate
+        // authorities that have expired.
         let top = identity.chain.last()?;
         let roots = trusted.iter().flat_map(|der| Certificate::parse(der));
         let root = roots

@@ -1,4 +1,5 @@
-//! Pure expansion of the options of `kuorum acls` into rules, filters and checks.
+//! Turns the options of `kuorum acls` into ACL rules, ACL filters and authorization checks. Does no
+//! I/O.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::users;
 const NO_RESOURCE: &str = "give --topic, --group, --transactional-id or --cluster";
 const NO_OPERATION: &str = "give --producer, --consumer or --operation";
 
-/// Options that name rules. Those with a value may be repeated.
+/// The options that select ACL rules. Options that take a value may be repeated.
 #[derive(Debug, Args)]
 pub(crate) struct Selection {
     /// A user name, or '*' for all users. For a client certificate, use its subject

@@ -1,7 +1,8 @@
 //! `kuorum acls suggest`: turns denied requests into `kuorum acls create` commands.
 //!
-//! Invariant: clients choose the names in audit records. No name may become shell syntax, another
-//! option or a wildcard, and no rule is wider than the request that was denied.
+//! Invariant: the names in audit records come from clients and are untrusted, so a suggested
+//! command never lets a name act as shell syntax, another option or a wildcard. A suggested rule
+//! allows no more than the request that was denied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

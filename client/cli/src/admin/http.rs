@@ -115,7 +115,7 @@ impl Http {
         client.map_err(|error| Failure::usage(format!("cannot create an HTTP client: {error}")))
     }
 
-    /// Returns the cause and the fix if `error` is a TLS failure.
+    /// If `error` is a TLS failure, returns a message that explains its cause and how to fix it.
     pub(crate) fn explain_tls(&self, error: &reqwest::Error) -> Option<String> {
         let cause = tls::explain(error)?;
         Some(match &self.config.path {
@@ -141,7 +141,8 @@ impl Http {
         }
     }
 
-    /// Converts an error response from `url`, adding the fix if it is about security.
+    /// Converts an error response from `url` to a `Failure`. If the error is about TLS,
+    /// authentication or authorization, adds advice on how to fix it.
     pub(super) fn rejection(&self, url: &str, problem: &Problem) -> Failure {
         let mut failure = super::refusal(problem);
         if let Some(advice) = self.advice(url, problem.status, &failure.message) {

@@ -1,4 +1,4 @@
-//! Reads a topic for a benchmark, by assignment and without committing.
+//! Reads a topic for a benchmark, using manual partition assignment and committing no offsets.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -87,9 +87,9 @@ impl Reader {
                 polled = self.poll(run, &mut seen) => polled?,
             }
         };
-        // First just wait for the acknowledged records. Only if some do not arrive, look up the end
-        // offsets and read up to them. Doing that lookup first would add to the latency measured
-        // for the last records.
+        // First simply wait for the acknowledged records to arrive. Only if some do not, look up
+        // the end offsets and read up to them. Looking up the end offsets first would inflate the
+        // latency measured for the last records.
         if !self.wait_for(run, &acknowledged, &mut seen).await? {
             let ends = self.ends().await?;
             self.read_to(ends, |record| count(run, record, &mut seen))
@@ -117,7 +117,8 @@ impl Reader {
         Ok(seen)
     }
 
-    /// Returns whether every acknowledged record came within the grace period.
+    /// Keeps reading for up to `GRACE`, and returns whether every acknowledged record has been
+    /// read.
     async fn wait_for(
         &mut self,
         run: Run,
@@ -160,8 +161,9 @@ impl Reader {
                     .position(partition)
                     .is_ok_and(|at| at >= Some(*end))
             };
-            // Pause the finished partitions, because a fetch for them alone would wait at the
-            // broker and delay the others.
+            // Pause the partitions that have been read to their end. A fetch for only those
+            // partitions would wait at the broker for new data, and delay the fetches for the
+            // others.
             for (partition, _) in ends.extract_if(.., reached).collect::<Vec<_>>() {
                 self.consumer.pause(&partition, true)?;
             }

@@ -1,4 +1,5 @@
-//! The result of a benchmark, as text or JSON. What a command does not measure is `null` or empty.
+//! The result of a benchmark, as text or JSON. Fields that a benchmark does not measure are `null`
+//! or empty.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The schedule of a run, and the counting of its records. Times count from the run's start.
+//! Schedules the records of a benchmark run and counts their outcomes. All times are relative to
+//! the start of the run.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::{Duration, Instant};
@@ -51,12 +52,12 @@ impl Run {
     }
 }
 
-/// A set of record numbers, at one bit each.
+/// A set of record sequence numbers, stored as a bitmap.
 #[derive(Debug, Default)]
 pub(super) struct Numbers(Vec<u64>);
 
 impl Numbers {
-    /// Returns whether the number is new.
+    /// Inserts `number`, and returns `true` if it was not in the set yet.
     fn insert(&mut self, number: u64) -> bool {
         let (word, bit) = ((number / 64) as usize, 1 << (number % 64));
         self.0.resize(self.0.len().max(word + 1), 0);
@@ -112,7 +113,8 @@ pub(super) struct Stall {
     pub(super) longest: Duration,
     pub(super) began: Duration,
     last_acknowledged: Duration,
-    /// The start of the current stall, if there is one. A failed record does not end a stall.
+    /// The time since which this partition has had a record due but no acknowledgement, if that is
+    /// the case now. A record that fails does not reset it.
     open_since: Option<Duration>,
 }
 

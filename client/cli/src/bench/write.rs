@@ -20,7 +20,8 @@ use crate::waiting;
 /// The size of the random buffer from which record values are sliced. It is larger than a batch, so
 /// that values within a batch do not repeat and cannot be compressed.
 const NOISE: usize = 2 << 20;
-/// Maximum pending records per partition. Normally `buffer.memory` is the tighter bound.
+/// The maximum number of pending records per partition. Normally the producer reaches its
+/// `buffer.memory` limit first.
 const MAX_IN_FLIGHT: usize = 1 << 20;
 
 /// A record's number, scheduled send time and pending delivery.
@@ -71,8 +72,8 @@ impl Writer {
 
     pub(super) async fn write(self, run: Run) -> Written {
         let written = Arc::new(Mutex::new(Written::new(self.partitions, self.size)));
-        // One collector per partition, so that a stalled partition does not skew the others'
-        // timing.
+        // Await each partition's acknowledgements in a separate task, so that a stalled partition
+        // does not delay the timing of the others.
         let mut collectors = JoinSet::new();
         let mut queues = Vec::new();
         for _ in 0..self.partitions {

@@ -1,4 +1,5 @@
-//! `kuorum cluster recover`: shows the plan of a recovery, and confirms it.
+//! `kuorum cluster recover`: after the controller quorum has been rebuilt, shows how its metadata
+//! will be reconciled with the brokers' logs, and asks the operator to confirm that plan.
 //!
 //! Invariant: only the plan that was shown is carried out.
 
@@ -15,10 +16,11 @@ use crate::{Global, time};
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// Go on although this broker or one of its disks is missing; may be repeated
+    /// Continue even though this broker or one of its disks is missing; may be repeated
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     without_broker: Vec<i32>,
-    /// Where several topics had the same name, the one that keeps it; may be repeated
+    /// If several topics had the same name, the id of the topic that keeps the name; may be
+    /// repeated
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     topic_id: Vec<String>,
     /// Only show the plan
@@ -114,7 +116,8 @@ fn show(plan: &RecoveryPlan) -> Result<(), Failure> {
     ))
 }
 
-/// Returns one line per difference. Partitions that differ in the same way share a line.
+/// Returns one line for each of the recovery plan's notes about `topic` and its partitions, such as
+/// changed replicas or a missing log. Partitions with the same note share a line.
 fn differences(topic: &RecoveryTopic) -> Vec<String> {
     let mut partitions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for partition in &topic.partitions {

@@ -17,19 +17,20 @@ use crate::output::{Output, json, note, print_line};
 use crate::stop_check::{Scope, name, refusal, role};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long to wait before saying what for.
+/// How long the command waits for a node before printing the reason for the wait.
 const NOTE_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub(crate) struct Roll {
-    /// The shell command that restarts one node. It gets NODE_ID, NODE_HOST and NODE_ROLE (broker,
-    /// controller, or node for both): 'ssh $NODE_HOST sudo systemctl restart kuorum-$NODE_ROLE'
+    /// The shell command that restarts one node. It runs with the environment variables NODE_ID,
+    /// NODE_HOST and NODE_ROLE (broker, controller, or node for both). Example: 'ssh $NODE_HOST
+    /// sudo systemctl restart kuorum-$NODE_ROLE'
     #[arg(long, value_name = "COMMAND")]
     exec: String,
     #[command(flatten)]
     scope: Scope,
-    /// How long to wait for each step: until a node may stop, for the command, and until the node
-    /// has caught up
+    /// The timeout for each of three steps: waiting until a node may stop, running the --exec
+    /// command, and waiting until the node has caught up
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     wait: u32,
     /// Also restart nodes that can never stop safely, such as one with a partition's only replica
@@ -87,7 +88,7 @@ impl Roll {
         }
     }
 
-    /// The obstacles that the operator has not accepted.
+    /// Returns the reasons why `node` may not stop, except those that `--allow-outage` overrides.
     fn obstacles(&self, node: &StopCheck) -> Vec<HealthReason> {
         let mut obstacles = node.obstacles.clone();
         obstacles.retain(|it| !(self.allow_outage && StopCheck::is_lasting(it)));
@@ -125,7 +126,8 @@ impl Roll {
         Err(Failure::partial(message))
     }
 
-    /// Checks a node until `reason_to_wait` returns nothing, and returns that check.
+    /// Polls the controllers for the state of node `id` until `reason_to_wait` returns `None`, and
+    /// returns that state.
     async fn wait_while(
         &self,
         global: &Global,
@@ -139,7 +141,8 @@ impl Roll {
                     Some(reason) => Failure::refused(reason),
                     None => return Ok(node),
                 },
-                // The controller that is asked may be the one that restarts.
+                // Keep waiting if the admin API is unreachable, because the controller being
+                // queried may be the node that is restarting.
                 Err(failure) if failure.exit == Exit::Unreachable => failure,
                 Err(failure) => return Err(failure),
             };
@@ -156,14 +159,18 @@ impl Roll {
     }
 }
 
-/// Nodes that are down come first, because the others may not stop without them. Controllers come
-/// before brokers, as in an upgrade. The active controller comes late, so that one election suffices.
+/// Returns the sort key for the restart order. Nodes that are down come first, because stopping
+/// other nodes may be unsafe until they are back. Controllers come before brokers, as in an
+/// upgrade. The active controller comes after the standby controllers, so that only one election is
+/// needed.
 fn order(node: &StopCheck) -> impl Ord + use<> {
     let is_broker = node.roles.contains(&NodeRole::Broker);
     (node.caught_up, is_broker, node.active_controller, node.id)
 }
 
-/// Says why a node does not count as restarted yet. The command may return before the node stops.
+/// Returns why a node does not count as restarted yet, or `None` if it does. The `--exec` command
+/// may return before the node has even stopped, so this compares the node's state `before` the
+/// command with its state `now`.
 fn not_back(before: &StopCheck, now: &StopCheck) -> Option<String> {
     let is_same = |before: Option<i64>, now: Option<i64>| now.is_some() && now == before;
     let problem = if is_same(before.broker_epoch, now.broker_epoch) {

@@ -24,7 +24,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member may have no partitions before a note explains why.
 const UNASSIGNED_NOTE_DELAY: Duration = Duration::from_secs(5);
 
-/// Time allowed for the rebalance after a killed member's session expires.
+/// The extra time to wait for a rebalance to finish, after the session of a group member that was
+/// killed has expired.
 const REBALANCE_GRACE: Duration = Duration::from_secs(15);
 
 /// What a member without partitions waits for.
@@ -57,7 +58,9 @@ impl WaitReason {
         }
     }
 
-    /// Returns how long to wait in this state, given the `idle` timeout.
+    /// Returns how long this group member waits for partitions before giving up. Normally that is
+    /// the `idle` timeout. During a rebalance the wait is longer, because the group may first have
+    /// to wait for a dead member's session timeout, `session`, to pass.
     fn limit(self, idle: Duration, session: Duration) -> Duration {
         match self {
             Self::ForGroup => idle.max(session + REBALANCE_GRACE),
@@ -85,7 +88,8 @@ struct Progress {
     /// Each partition's end offset when it was first seen. `--exit` stops at these offsets, even if
     /// the log grows afterwards.
     ends: BTreeMap<TopicPartition, i64>,
-    /// The wait reason that was already printed, if any.
+    /// The reason for having no partitions that was last printed, if any, so that it is not printed
+    /// again.
     reported: Option<WaitReason>,
 }
 
@@ -139,7 +143,8 @@ impl Consume {
         };
         let left = tokio::select! {
             left = leaving => left,
-            // A second signal exits without waiting for the coordinator.
+            // A second SIGINT or SIGTERM makes the command exit at once, without waiting for the
+            // group coordinator to respond.
             () = termination_signal(&mut interrupt, &mut terminate) => Ok(()),
         };
         match end? {

@@ -11,8 +11,8 @@ use kuorum_client::{Consumer, ConsumerConfig, OffsetReset, StartAt, TopicPartiti
 use super::{POLL_TIMEOUT, names};
 use crate::failure::{Failure, STATUS_HINT};
 
-/// The size of the first search window, in offsets. A smaller one would not pay, because a round
-/// trip costs more than reading this many records.
+/// The size of the first search window, in offsets. A smaller window would save nothing, because a
+/// round trip costs more than reading this many records.
 const FIRST_WINDOW: i64 = 64;
 
 /// The search in one partition.
@@ -21,10 +21,11 @@ struct Search {
     log_start: i64,
     /// The offsets that are being read.
     window: std::ops::Range<i64>,
-    /// How many records are still needed after counting the windows already read.
+    /// How many more records must be found, after those in the offset ranges that the backward
+    /// search has already read.
     wanted: usize,
-    /// The offsets of the most recent records read in the current window. At most `wanted` are
-    /// kept.
+    /// The offsets of the latest records read from the offset range that is currently being
+    /// searched. At most `wanted` are kept.
     seen: VecDeque<i64>,
 }
 
@@ -53,8 +54,9 @@ impl Search {
         }
     }
 
-    /// Finishes the current window. Returns the start offset if found, or else moves to the
-    /// preceding window.
+    /// Finishes searching the current range of offsets. Returns the offset at which to start
+    /// consuming, if enough records have been found or the search has reached the start of the log.
+    /// Otherwise moves the search to the preceding range.
     fn advance(&mut self) -> Option<i64> {
         let std::ops::Range { start, end } = self.window;
         if self.seen.len() == self.wanted || start <= self.log_start {
@@ -74,8 +76,8 @@ pub(super) async fn starts(
     count: u64,
     timeout: Duration,
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
-    // Keep the fetch wait short, so that a fetch waiting at the end of the log does not delay the
-    // next search window.
+    // Use a short `fetch.max.wait.ms`, so that a fetch that is waiting at the end of the log does
+    // not delay the fetch for the next, earlier range of offsets.
     config.own.fetch_max_wait = Duration::from_millis(10);
     config.own.auto_offset_reset = OffsetReset::Earliest;
     let mut consumer = Consumer::new(config);
@@ -135,7 +137,7 @@ mod tests {
     #[test]
     fn the_last_records_are_found_whatever_lies_between_them() {
         let dense: Vec<i64> = (0..500).collect();
-        // (log start, end, the offsets that are records)
+        // Each row is (log start offset, log end offset, the offsets that hold records).
         let logs: [(i64, i64, &[i64]); 6] = [
             (0, 0, &[]),
             (0, 2, &[0]),

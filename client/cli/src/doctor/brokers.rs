@@ -1,4 +1,5 @@
-//! Probes over Kafka's protocol: the addresses that a client dials, and the disks behind them.
+//! Probes that use the Kafka protocol to check the addresses that clients connect to, and the
+//! brokers' disks.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -32,7 +33,8 @@ pub(super) async fn probe(
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Arc<View>>, Failure> {
     let config = global.consumer_config(servers, "kuorum-cli")?;
-    // A client for each address, so that a good address cannot hide a bad one.
+    // Use a separate client for each address. A shared client would fall back to a working address
+    // and hide the broken ones.
     let requests = config.client.bootstrap_servers.iter().map(async |address| {
         let mut config = config.clone();
         config.client.bootstrap_servers = vec![address.clone()];
@@ -95,8 +97,8 @@ pub(super) async fn probe(
     Ok(first)
 }
 
-/// Whether `address` accepts a connection and then neither responds nor closes it. That rules out a
-/// firewall or a wrong address.
+/// Whether `address` accepts a TCP connection and then neither responds nor closes it. If so,
+/// something is listening there, so the problem is not a firewall or a wrong address.
 async fn accepts_and_ignores(address: &str) -> bool {
     const TIMEOUT: Duration = Duration::from_secs(1);
     /// An encoded ApiVersions request, version 0, without a client id.

@@ -107,8 +107,10 @@ pub(super) fn listener(
         .advise(ADVERTISED)
 }
 
-/// Checks clock skew from an HTTP `Date` and the send and receive times, all in Unix seconds. The
-/// date is rounded down and the response may be slow, so only the provable skew counts.
+/// Checks a node's clock skew by comparing its HTTP `Date` header with the local times at which the
+/// request was sent and the response received, all in Unix seconds. The header is rounded down to a
+/// second and the response may be slow, so only skew that these two effects cannot explain is
+/// reported.
 pub(super) fn clock(subject: &str, sent: f64, date: f64, received: f64) -> Finding {
     let (ahead, behind) = (date - received, sent - (date + 1.0));
     let skew = ahead.max(behind);

@@ -25,7 +25,8 @@ pub(super) async fn probe(admin: &Admin) -> Vec<Finding> {
 }
 
 fn findings(session: &Session, report: &AuditReport) -> Vec<Finding> {
-    // On a cluster without any security, clients on loopback are intended and are not reported.
+    // If the cluster has neither authentication nor authorization, anonymous clients on loopback
+    // are expected, so do not report them.
     let is_open = session.authorizer == "off" && session.mechanism == "none";
     let is_loopback = |text: &str| text.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     let mut clients = BTreeMap::new();

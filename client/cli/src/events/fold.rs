@@ -12,9 +12,11 @@ const MERGE_WINDOW_MS: i64 = 10_000;
 /// One event, or several similar events merged.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Line {
-    /// The newest event, so that resuming after its id repeats none of the merged events.
+    /// The newest of the merged events. Resuming the stream after its id therefore repeats none of
+    /// them.
     pub(super) event: Event,
-    /// The message without the partition, if the event can be merged.
+    /// The key by which similar events are merged: the event's message without the partition.
+    /// `None` if the event cannot be merged.
     merge_key: Option<String>,
     partitions: BTreeSet<i32>,
     begun_ms: i64,
@@ -56,7 +58,8 @@ impl Line {
 pub(super) struct Lines(Vec<Line>);
 
 impl Lines {
-    /// Merges or buffers an event. If it cannot be merged, returns it as a line of its own.
+    /// Adds an event to a buffered line of similar events, or starts a new buffered line with it.
+    /// An event of a kind that is never merged is instead returned at once as a line of its own.
     pub(super) fn take(&mut self, event: Event) -> Option<Line> {
         let Some(merge_key) = merge_key(&event) else {
             return Some(Line::new(event, None));
@@ -99,18 +102,21 @@ pub(super) fn each(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     lines.collect()
 }
 
-/// Whether `lines` would stay the same if events older than `oldest_ms` were fetched too. That is
-/// so if no mergeable line starts within the merge window of that time.
+/// Whether the output `lines` would stay the same if events older than `oldest_ms` were fetched
+/// too. An older event could only be merged into a line that starts within `MERGE_WINDOW_MS` of
+/// that time, so this is true if no such line accepts merges.
 pub(super) fn are_complete(lines: &[Line], oldest_ms: i64) -> bool {
     let may_grow =
         |line: &Line| line.merge_key.is_some() && line.begun_ms - oldest_ms <= MERGE_WINDOW_MS;
     !lines.iter().any(may_grow)
 }
 
-/// Returns the partition-independent message by which events are merged, if this event can be. It
-/// omits epochs and replica order, which differ between partitions.
+/// Returns the key by which similar events are merged, or `None` if this event cannot be merged.
+/// The key is a message without the details that differ between partitions: the partition number,
+/// epochs and replica order.
 fn merge_key(event: &Event) -> Option<String> {
-    // Kafka's internal topics have this prefix.
+    // Treat a topic as internal if its name starts with `__`, as the names of Kafka's internal
+    // topics do.
     let is_internal = event.topic.as_ref()?.starts_with("__");
     if !is_internal || event.partition.is_none() {
         return None;

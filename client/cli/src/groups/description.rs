@@ -37,14 +37,15 @@ fn left(log: &Range<i64>, committed: Option<i64>) -> Option<i64> {
         // The committed offset is past the end, so the consumer will reset to an unknown position.
         Some(committed) if committed > log.end => None,
         Some(committed) => Some(log.end - committed.max(log.start)),
-        // Without a committed offset, the consumer may start anywhere.
+        // Without a committed offset, the consumer's start position is unknown, so the lag is known
+        // only if the log is empty.
         None => log.is_empty().then_some(0),
     }
 }
 
-/// Returns the offsets and lag of each partition that the group has committed or is assigned, in
-/// order. If `counted` has the coordinator's figure for a partition's lag, that is used instead of
-/// the end offset minus the committed offset.
+/// Returns the offsets and lag of each partition that the group has committed an offset for or is
+/// assigned, in order. `counted` holds the lags that the group coordinator reported. Where one is
+/// available, it is used instead of the end offset minus the committed offset.
 pub(super) fn readings(
     members: &[Member],
     committed: &BTreeMap<TopicPartition, i64>,

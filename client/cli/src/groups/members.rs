@@ -32,7 +32,7 @@ fn by_name<S: Serializer>(partitions: &[TopicPartition], to: S) -> Result<S::Ok,
     )
 }
 
-/// The members, and the ids of those whose assignment cannot be read.
+/// Returns the group's members, and the ids of the members whose assignment cannot be decoded.
 pub(super) fn of(group: &DescribedGroup) -> (Vec<Member>, Vec<String>) {
     let mut unreadable = Vec::new();
     let mut members: Vec<Member> = Vec::with_capacity(group.members.len());

@@ -1,7 +1,8 @@
-//! Fetches group lag and stuck status from the admin API, since brokers do not expose them to
-//! clients.
+//! Fetches each consumer group's lag, and whether the group is stuck, from the admin API, because
+//! brokers do not expose these through the Kafka protocol.
 //!
-//! Requests have a short timeout, and results from a different cluster are rejected.
+//! Requests have a short timeout. A response is rejected if it comes from a different cluster than
+//! the brokers that the command is using.
 
 use std::collections::BTreeMap;
 

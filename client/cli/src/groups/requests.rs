@@ -79,7 +79,7 @@ impl Brokers {
         })
     }
 
-    /// The id of the cluster that has answered.
+    /// Returns the id of the cluster that the brokers reported, if one has responded.
     pub(super) fn cluster_id(&self) -> Option<String> {
         self.consumer.cluster().view().cluster_id.clone()
     }
@@ -391,7 +391,8 @@ impl Brokers {
     }
 }
 
-/// The error for a member that joined after the group was checked to be empty.
+/// Builds the error for the case that a member joined the group after the command had found it
+/// empty.
 fn has_members_now(group: &str) -> Failure {
     Failure::refused(format!(
         "nothing was changed: a member has just joined group {group}; `kuorum groups describe` shows it"

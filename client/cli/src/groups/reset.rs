@@ -42,7 +42,7 @@ pub(crate) struct Reset {
     /// Reset to this offset, which must be 0 or greater
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true, value_parser = offset)]
     to_offset: Option<i64>,
-    /// To the first record from this time on: seconds or milliseconds since 1970,
+    /// Reset to the first record at or after this time: seconds or milliseconds since 1970,
     /// 2026-01-31T12:00:00Z, or 10m for ten minutes ago
     #[arg(
         long,
@@ -62,7 +62,7 @@ pub(crate) struct Reset {
     dry_run: bool,
 }
 
-/// A topic, and which of its partitions; all if none is named.
+/// A topic and the selected partitions. If no partition is listed, all are selected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct TopicSelection {
     topic: String,
@@ -117,7 +117,8 @@ struct PartitionState {
     committed: Option<i64>,
 }
 
-/// Returns the new offset, if any, and an optional remark for the user.
+/// Computes the offset to which a partition is reset, or `None` if it stays unchanged. May also
+/// return a remark for the user, for example that the offset was clamped to the log.
 fn planned(to: ResetTarget, known: PartitionState) -> (Option<i64>, Option<String>) {
     let PartitionState {
         start,
@@ -180,8 +181,9 @@ impl Reset {
                 true
             }
             None if self.all_topics => return Err(no_group(&self.group)),
-            // A reset normally creates a missing group. Refuse if the name has leading or trailing
-            // whitespace, because such a group would be hard to find later.
+            // Resetting the offsets of a group that does not exist normally creates the group.
+            // Refuse to do so if the name has leading or trailing whitespace, because such a group
+            // would be hard to find later.
             None if self.group.trim() != self.group => return Err(no_group(&self.group)),
             None => false,
         };
@@ -363,7 +365,8 @@ mod tests {
                 None,
                 Some("no committed offset"),
             ),
-            // The committed offset is outside the log, as after retention or an unclean election.
+            // In these cases the committed offset is outside the log, as it can be after retention
+            // or an unclean election.
             (ResetTarget::Shift(0), Some(4), Some(10), Some("before")),
             (ResetTarget::Shift(0), Some(200), Some(100), Some("past")),
         ];

@@ -100,8 +100,9 @@ impl Authority {
         })
     }
 
-    /// Loads an existing authority. Returns `None` unless `pem` has a certificate that
-    /// [`Self::generate`] made for this key.
+    /// Loads an existing certificate authority from its private `key` and the certificates in
+    /// `pem`. Returns `None` unless one of those certificates was created by [`Self::generate`] for
+    /// this key.
     pub(super) fn open(pem: String, key: &str) -> Option<Self> {
         let key = KeyPair::from_pem(key).ok()?;
         let is_pair = certificates(&pem).any(|(_, der)| is_certificate_of(&der, &key));
@@ -129,7 +130,8 @@ impl Authority {
         self.issuer.key().serialize_pem()
     }
 
-    /// Returns a key store with a new key and its certificate, which is also valid for loopback.
+    /// Issues a certificate for `node`, and returns a key store that holds it and its new private
+    /// key. The certificate is also valid for the loopback addresses.
     pub(super) fn issue(&self, node: &Node, days: u16) -> Result<String, Failure> {
         let mut hosts = node.hosts.clone();
         hosts.extend([node.name.as_str(), "localhost", "127.0.0.1", "::1"].map(str::to_owned));

@@ -1,6 +1,7 @@
 //! `kuorum security`: writes the certificates, settings and first user of a secured cluster.
 //!
-//! Invariant: no file is lost. A second run only adds nodes, and a renewal keeps the previous file.
+//! Invariant: existing files are never lost. Running the command again only adds nodes, and
+//! renewing a certificate keeps the previous file as a backup.
 
 mod authority;
 mod rotate;
@@ -40,7 +41,7 @@ pub(crate) enum Security {
   kuorum security init --nodes kafka-4=kafka-4.example.com+10.0.0.4
   kuorum security init --nodes kafka-4 --renew")]
     Init(Init),
-    /// Replace the authority that `init` wrote, in three steps and without a restart
+    /// Replace the certificate authority that `init` created, in three steps and without a restart
     #[command(
         after_help = "Example, copying the changed files to the machines after each step:
   kuorum security rotate-ca trust
@@ -261,7 +262,7 @@ fn open_authority(directory: &Path) -> Result<Authority, Failure> {
     })
 }
 
-/// Returns an absolute path that a line of a properties file can hold.
+/// Makes `path` absolute. Fails if the result cannot be written on one line of a properties file.
 fn absolute(path: &Path) -> Result<PathBuf, Failure> {
     let path = std::path::absolute(path).map_err(failed("find", path))?;
     match path.to_str() {
@@ -302,8 +303,8 @@ fn create(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     write().map_err(failed("write", path))
 }
 
-/// Replaces a file atomically, because a running node may read it. The previous one gets the
-/// first unused suffix of `.1`, `.2` and so on.
+/// Replaces a file atomically, because a running node may read it. The previous contents are kept
+/// as a backup, under the first unused suffix of `.1`, `.2` and so on.
 fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let mut number = 1;
     while path.with_added_extension(number.to_string()).exists() {

@@ -19,11 +19,12 @@ use super::{
 use crate::failure::Failure;
 use crate::output::{Output, json, print_line};
 
-/// The file that holds the new authority's key and certificate. The rotation's `trust` step creates
-/// it, and it exists until the `reissue` step is complete.
+/// The file that holds the new certificate authority's key and certificate while the authority is
+/// being replaced. `rotate-ca trust` creates it, and it exists until `rotate-ca reissue` is
+/// complete.
 const NEXT: &str = "ca.next.pem";
-/// The file that holds the old authority's certificate. It exists from the end of the rotation's
-/// `trust` step until the `retire` step is complete.
+/// The file that holds the old certificate authority's certificate while the authority is being
+/// replaced. It exists from the end of `rotate-ca trust` until `rotate-ca retire` is complete.
 const PREVIOUS: &str = "ca.previous.pem";
 
 #[derive(Debug, Args)]
@@ -40,11 +41,11 @@ pub(crate) struct RotateCa {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Step {
-    /// Create a new authority, and add it to every ca.pem
+    /// Create a new certificate authority, and add it to every ca.pem
     Trust,
-    /// Give every node a certificate from the new authority
+    /// Give every node a certificate from the new certificate authority
     Reissue,
-    /// Remove the old authority from every ca.pem
+    /// Remove the old certificate authority from every ca.pem
     Retire,
 }
 

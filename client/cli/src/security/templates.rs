@@ -12,7 +12,8 @@ use super::{CA_CERTIFICATE, KEY_STORE};
 
 const ADMIN: &str = "admin";
 
-/// The lines that secure a controller or a broker whose files are in `directory`.
+/// Returns the config file lines that enable security on a controller or broker whose certificate
+/// files are in `directory`.
 pub(super) fn node_settings(directory: &Path) -> String {
     let key_store = escaped(&directory.join(KEY_STORE));
     let trust_store = escaped(&directory.join(CA_CERTIFICATE));

@@ -1,6 +1,7 @@
-//! Writes a user's properties files, for Java and for librdkafka.
+//! Writes a user's client properties files, for Java and for librdkafka.
 //!
-//! Invariant: only the owner can read the files, and they hold none of the caller's secrets.
+//! Invariant: only the owner can read the files, and they hold none of the secrets of the
+//! administrator who runs the command.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -85,8 +86,8 @@ fn cannot_write(path: &Path, error: &io::Error) -> String {
     format!("cannot write {}: {error}", path.display())
 }
 
-/// Returns the absolute path of the caller's trust store if it is a PEM file, the format that both
-/// the Java client and librdkafka can read.
+/// Returns the absolute path of the trust store that this command uses, if it is a PEM file. That
+/// is the one format that both the Java client and librdkafka can read.
 fn pem_file(security: &ClientSecurity) -> Option<String> {
     let Source::File(path) = &security.tls.trust_store.as_ref()?.source else {
         return None;

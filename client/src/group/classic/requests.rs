@@ -1,6 +1,7 @@
-//! Request scheduling for the classic group protocol.
+//! Decides when to send each request of the classic group protocol.
 //!
-//! Invariant: each phase has at most one request in flight, plus one heartbeat and one commit.
+//! Invariant: at most one request for the member's current `Phase`, such as JoinGroup or SyncGroup,
+//! is in flight, plus one heartbeat and one offset commit.
 
 use kuorum_protocol::messages::join_group::JoinGroupRequestProtocol;
 use kuorum_protocol::messages::leave_group::MemberIdentity;

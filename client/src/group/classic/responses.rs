@@ -1,6 +1,7 @@
 //! Response handling for the classic group protocol.
 //!
-//! Invariant: a response to a request from an earlier phase never changes the current phase.
+//! Invariant: if the member has moved on to another `Phase` since it sent a request, the response
+//! does not change its phase.
 
 use super::super::assignor;
 use super::super::commits::code_of;
@@ -56,7 +57,8 @@ impl Classic {
                 return self.on_heartbeat(now, random, ticket, result);
             }
             GroupResponse::Commit(result) => return self.committed(now, random, ticket, result),
-            // After a poll timeout, LeaveGroup is sent without waiting for the response.
+            // Ignore the response to a LeaveGroup that was sent because `max.poll.interval.ms`
+            // expired. The member does not wait for that response.
             GroupResponse::Leave(_) if !matches!(self.phase, Phase::Leaving { .. }) => return,
             GroupResponse::ConsumerHeartbeat(_) | GroupResponse::Names(_) => return,
             _ if !is_current => return,
@@ -216,7 +218,8 @@ impl Classic {
             _ => {
                 self.requested = false;
                 if let Some(watched) = &mut self.watched {
-                    // The leader triggers a rebalance to assign new or withheld partitions.
+                    // As the group leader, trigger a rebalance if the partition counts have changed
+                    // or the last assignment withheld partitions.
                     self.rejoin |= watched.counts != counts || watched.is_partial;
                     watched.next_check = next_check;
                 }
@@ -268,8 +271,8 @@ impl Classic {
             decode_assignment(&response.assignment).map_err(|error| error.to_string())?;
         let revoking: BTreeSet<_> = self.holdings.held.difference(&assigned).cloned().collect();
         if !revoking.is_empty() {
-            // Release the revoked partitions first. The rebalance that follows delivers any added
-            // partitions.
+            // Let the application release the revoked partitions first. The member then rejoins,
+            // and receives any newly assigned partitions in that second rebalance.
             self.release(now, revoking);
             return Ok(());
         }
@@ -388,7 +391,8 @@ impl Classic {
             {
                 return self.recover(now, random, code);
             }
-            // The retry uses whatever generation the member has by then.
+            // Retry the commit. It will be sent with the generation that the member has at that
+            // time.
             _ => self.holdings.commits.again(),
         }
         self.retry_commit_at = now + self.commit_backoff.next_wait(random);

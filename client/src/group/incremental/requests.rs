@@ -1,6 +1,7 @@
-//! Request scheduling for the consumer protocol (KIP-848).
+//! Decides when to send each request of the consumer protocol (KIP-848).
 //!
-//! Invariant: at most one heartbeat, one commit and one lookup are awaited at a time.
+//! Invariant: at any time, the member awaits at most one heartbeat, one offset commit, and one
+//! request for topic names or committed offsets.
 
 use std::sync::Arc;
 
@@ -116,9 +117,9 @@ impl Incremental {
         self.claimed = claimed;
         self.beat = Some(Beat::Stay);
         self.is_known = true;
-        // Schedule a fallback time for the next heartbeat, early enough that the member learns of a
-        // revocation well within the rebalance timeout. The response reschedules it earlier if the
-        // coordinator's heartbeat interval is shorter.
+        // Schedule the next heartbeat now, early enough that the member would learn of a revocation
+        // well within the rebalance timeout. When the response arrives, the heartbeat is moved
+        // earlier if the coordinator's heartbeat interval is shorter.
         self.next_beat = now + self.settings.max_poll_interval / BEATS_PER_SESSION;
         Some(GroupRequest::ConsumerHeartbeat(
             ConsumerGroupHeartbeatRequest {

@@ -55,7 +55,8 @@ impl Incremental {
         let response = result.inspect_err(|_| self.beat_now())?;
         let code = ErrorCode::from(response.error_code);
         let is_fenced = matches!(code, ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId)
-            // Kafka returns `GROUP_ID_NOT_FOUND` to a former member of a deleted group.
+            // Treat `GROUP_ID_NOT_FOUND` as fencing too, because Kafka returns it to a former
+            // member of a deleted group.
             || (code == ErrorCode::GroupIdNotFound && self.epoch > JOIN);
         match beat {
             None | Some(Beat::Outdated) => return Ok(()),
@@ -105,8 +106,9 @@ impl Incremental {
                 })
                 .collect();
             if !self.assigned.is_subset(&assigned) {
-                // Abandon the in-flight offset lookup. A removed partition may be assigned again
-                // later, with newer offsets than that lookup returns.
+                // Abandon the in-flight request for committed offsets. A partition that was just
+                // removed from the assignment may be assigned again later, after another member has
+                // committed newer offsets than that request would return.
                 self.lookup = None;
             }
             self.assigned = assigned;
@@ -153,7 +155,9 @@ impl Incremental {
                 commits.done();
                 return Ok(());
             }
-            // The next heartbeat brings the new epoch, or confirms that the partitions are lost.
+            // The commit had an outdated member epoch. Retry it, and send a heartbeat now. The
+            // heartbeat response either brings the new member epoch or confirms that the partitions
+            // are lost.
             ErrorCode::StaleMemberEpoch
             | ErrorCode::FencedMemberEpoch
             | ErrorCode::UnknownMemberId => {

@@ -58,8 +58,8 @@ impl Topics for Catalogue {
 
 pub(super) struct Coordinator {
     pub(super) topics: Catalogue,
-    /// The real coordinator's state machine for one partition of the offsets topic. It identifies
-    /// each request by the `u64` id of the simulated call.
+    /// The real group coordinator's state machine for one partition of `__consumer_offsets`. The
+    /// simulation gives each request a `u64` id, which the coordinator returns with the response.
     shard: Shard<u64>,
     fx: Effects<u64>,
     log: Vec<Write>,

@@ -11,7 +11,8 @@ use crate::group::subscription::Subscription;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mutation {
-    /// Reports partitions as released while the application still reads them.
+    /// The member's JoinGroup and ConsumerGroupHeartbeat requests tell the coordinator that it owns
+    /// no partitions, while the application is still reading them.
     AcknowledgesEarly,
     /// Heartbeats omit the partitions that are assigned but have not reached the application yet.
     ClaimsOnlyWhatIsHeld,

@@ -10,7 +10,7 @@ pub(super) enum Property {
     OneReader,
     /// No record is skipped.
     NoGap,
-    /// Nothing below an acknowledged commit is read again.
+    /// No record below an acknowledged committed offset is read again.
     CommitsLast,
     /// Without network faults, nothing is read again after a revocation or a close.
     CleanHandover,
@@ -23,12 +23,14 @@ pub(super) enum Property {
 
 pub(super) type Checked = Result<(), (Property, String)>;
 
-/// One member's period of owning one partition.
+/// One member's state for one partition, from the time that it is assigned the partition until it
+/// gives it up.
 #[derive(Debug)]
 pub(super) struct Ownership {
     pub(super) next: i64,
-    /// The sequence number of this owner among the partition's readers. Set when it reads its first
-    /// record.
+    /// Members are numbered in the order in which they start reading a partition. This is the
+    /// member's number, set when it reads its first record. A higher number elsewhere means that
+    /// another member has taken over.
     pub(super) number: Option<u64>,
 }
 
@@ -57,8 +59,10 @@ impl Ledger {
             .is_some_and(|number| number < self.partitions[at].readers)
     }
 
-    /// Records that the owner `tenure` hands the partition's next record to its application, and
-    /// returns an error if that violates a property.
+    /// Simulates a group member delivering the next record of partition `at` to its application.
+    /// `tenure` holds that member's position in the partition. Returns an error if the read breaks
+    /// a checked property: another member has since started reading the partition, a record was
+    /// skipped, or a record is read again when it must not be.
     pub(super) fn read(&mut self, at: &TopicPartition, tenure: &mut Ownership) -> Checked {
         let is_network_sound = self.is_network_sound;
         let history = self.of(at);

@@ -25,7 +25,7 @@ struct Call {
     group_request: GroupRequest,
     /// When the request reaches the coordinator, or `None` if it has arrived or is lost.
     arrives: Option<Monotonic>,
-    /// When the member gets the outcome, or gives up.
+    /// When the member receives the response, or when its request times out.
     ends: Monotonic,
     outcome: Option<Outcome>,
 }
@@ -80,8 +80,8 @@ impl World {
             self.pass(self.up_to(HEARTBEAT * 2))?;
         }
         self.has_faults = false;
-        // Start a member only if the group is empty, because a new member's rebalance could hide a
-        // stuck group.
+        // Start a new member only if no other member remains. Its join triggers a rebalance, which
+        // could get a stuck group going again and so hide the bug.
         if self.members.values().all(|member| member.is_closing) {
             self.start(MEMBERS);
         }
@@ -131,7 +131,7 @@ impl World {
         Duration::from_millis(self.chance.random_below(most.as_millis() as u64))
     }
 
-    /// Member 0 is static.
+    /// Starts the member `id`. Member 0 is a static member, and all others are dynamic.
     fn start(&mut self, id: u64) {
         let instance = (id == 0).then(|| "static".to_owned());
         let member = Application::new(self.protocol, instance, self.mutation, &self.chance);
@@ -172,7 +172,8 @@ impl World {
         }
     }
 
-    /// When a message from or to a member arrives, if it does.
+    /// Returns a random arrival time for a message from or to `member`, or `None` if the message is
+    /// lost.
     fn travel(&self, member: u64) -> Option<Monotonic> {
         let now = self.now.monotonic;
         match self.chance.random_below(30) {
@@ -255,9 +256,10 @@ impl World {
                 .coordinator
                 .would_accept(application.member.member_id(), generation, self.now)
         {
-            // The coordinator would accept a zombie's commit, which is a violation. Poll before
-            // reporting it: if the zombie also reads the partition, that more serious violation is
-            // reported instead.
+            // The coordinator would accept a transactional offset commit from this member, although
+            // another member has taken over the partition. That is a violation. Poll before
+            // reporting it: if this member also still reads the partition, that more serious
+            // violation is reported instead.
             let how = format!("could commit {at} in generation {generation}");
             application.poll(now, &mut self.ledger)?;
             return Err((Property::ZombiesFenced, how));

@@ -125,7 +125,8 @@ impl World {
         self.plan.assign(at(partition), known);
     }
 
-    /// Cancels the handlers of a lost partition, possibly after a dead letter was written.
+    /// Cancels the running jobs of a lost partition. A job that was writing a dead letter may, at
+    /// random, still complete that write.
     fn cancel(&mut self, partition: usize) {
         for worker in 0..WORKERS {
             let is_of_it = |job: &mut Job<()>| job.ticket.at == at(partition);
@@ -259,7 +260,7 @@ impl World {
         }
     }
 
-    /// Rewinds the log, so that an offset is read again.
+    /// Moves the consumer's position back in the simulated log, so that an offset is read again.
     fn go_back(&mut self, partition: usize) -> Checked {
         let log = &mut self.logs[partition];
         let offset = log.position - 1;

@@ -126,16 +126,17 @@ pub(crate) struct PendingCall {
     pub(crate) attempt_timeout: Duration,
 }
 
-/// The request to send now, or when to step again.
+/// The result of `step`: the coordinator request to send now, or the time at which to call `step`
+/// again.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
     /// The request to send, if one is due.
     pub(crate) coordinator_request: Option<PendingCall>,
-    /// When to step again if no event occurs earlier.
+    /// When to call `step` again, if no event occurs earlier.
     pub(crate) wake_at: Option<Monotonic>,
 }
 
-/// The effect of a coordinator's response on the producer core.
+/// How a coordinator's response affects the sending of the producer's batches.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Effect {
     None,
@@ -167,7 +168,8 @@ pub(crate) struct Transactions {
     /// The transaction protocol version (KIP-890) used with the current producer epoch, or `None`
     /// if no transaction has begun in this epoch.
     version: Option<TransactionVersion>,
-    /// Whether the coordinator may know of the current transaction.
+    /// Whether the transaction coordinator may already have state for the current transaction,
+    /// which must then be ended with an EndTxn request.
     is_begun: bool,
     /// Whether a coordinator request in this epoch got no response.
     is_in_doubt: bool,
@@ -208,7 +210,8 @@ impl Transactions {
         match &self.phase {
             Phase::FatalError(error) => return Err(error.clone()),
             _ if !self.is_outcome_reported => return Err(self.unknown()),
-            // The application leaked the previous transaction, so abort it here.
+            // The application leaked the previous `Transaction` without committing or aborting it,
+            // so abort it here.
             Phase::InTransaction | Phase::Failed(_) => {
                 self.abort();
                 return Ok(false);
@@ -333,7 +336,8 @@ impl Transactions {
         })
     }
 
-    /// Returns `Ok` if a transaction can begin, an error if none ever can, and otherwise `None`.
+    /// Returns `Some(Ok(()))` if a transaction can begin now, `Some(Err(_))` if the producer has
+    /// failed fatally, and `None` if it is not ready yet.
     pub(crate) fn is_ready(&self) -> Option<Result<(), TransactionError>> {
         match &self.phase {
             Phase::Ready => Some(Ok(())),
@@ -347,12 +351,13 @@ impl Transactions {
         &self.last_failure
     }
 
-    /// Returns the highest Produce version that the transaction version allows.
+    /// Returns the highest Produce API version that may be used with the current transaction
+    /// protocol version (KIP-890).
     pub(crate) fn newest_produce(&self) -> i16 {
         self.version().newest(ApiKey::Produce)
     }
 
-    /// Returns the current transaction version.
+    /// Returns the transaction protocol version (KIP-890) currently in use.
     pub(crate) fn version(&self) -> TransactionVersion {
         self.version.unwrap_or(TransactionVersion::One)
     }
@@ -455,8 +460,8 @@ impl Transactions {
         match &self.phase {
             Phase::Uninitialised => Some(RequestKind::InitProducerId),
             Phase::Ready | Phase::Failed(_) | Phase::FatalError(_) => None,
-            // Wait for in-flight batches: one that arrived after the abort would leave a hanging
-            // transaction.
+            // Wait for in-flight batches before aborting. A batch that reached its broker after the
+            // abort would leave a hanging transaction in that partition.
             Phase::Aborting if is_first && !batch_state.is_quiet => None,
             Phase::Aborting => Some(RequestKind::End { is_commit: false }),
             Phase::InTransaction | Phase::Committing => match &self.offsets {
@@ -661,8 +666,8 @@ pub(crate) fn is_fatal(code: ErrorCode) -> bool {
     )
 }
 
-/// Classifies a response's error code. Errors that concern only the transaction's contents are
-/// abortable.
+/// Decides how to react to a response's error code. An error that concerns only the transaction's
+/// contents fails the transaction, but leaves the producer usable.
 fn reaction(kind: &RequestKind, code: ErrorCode, version: TransactionVersion) -> Reaction {
     let is_first = version == TransactionVersion::One;
     match (kind, code) {

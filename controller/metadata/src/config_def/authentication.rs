@@ -1,4 +1,5 @@
-//! The keys for TLS and SASL. `kuorum_security::settings` interprets their values, per listener.
+//! The config keys for TLS and SASL. `kuorum_security::settings` interprets their values, per
+//! listener.
 
 use kuorum_security::settings;
 

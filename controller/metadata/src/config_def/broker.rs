@@ -46,12 +46,13 @@ settings! {
         max_connections_per_ip_overrides: ConnectionOverrides = "max.connections.per.ip.overrides", Text, "", dynamic();
         /// The maximum number of new connections per second. Further connections are delayed.
         max_connection_creation_rate: u32 = "max.connection.creation.rate", int(0), "5000", dynamic();
-        /// The memory for received requests, above which the broker pauses reading; -1 for no limit.
-        /// It is raised to twice `socket.request.max.bytes` if that is more. Requests of 4 MiB or
-        /// more pause at half of it, so that they cannot block smaller ones.
+        /// The memory limit for received requests, in bytes; -1 for no limit. Above the limit, the
+        /// broker stops reading requests. The effective limit is at least twice
+        /// `socket.request.max.bytes`. Requests of 4 MiB or more wait once half of the limit is
+        /// used, so that they cannot block smaller ones.
         request_memory: Option<i64> = "queued.max.request.bytes", long(-1), "536870912";
-        /// The memory for the requests of all connections that have not authenticated yet. Kuorum
-        /// only.
+        /// The total memory limit for requests on connections that have not authenticated yet.
+        /// Kuorum only.
         unauthenticated_max_bytes: usize = "queued.max.unauthenticated.bytes", long(1), "67108864";
         /// How long a client may pause in the middle of a request before it is disconnected. Kuorum
         /// only.
@@ -81,8 +82,8 @@ settings! {
 
         /// The maximum size of a fetch response.
         fetch_max_bytes: i32 = "fetch.max.bytes", int(1024), "57671680";
-        /// The memory for all fetch responses that consumers have not read yet. As it fills up,
-        /// responses shrink, down to one batch. Kuorum only.
+        /// The total memory limit for fetch responses that consumers have not read yet. As usage
+        /// nears the limit, responses get smaller, down to a single batch. Kuorum only.
         fetch_memory_max_bytes: usize = "fetch.memory.max.bytes", long(0), "134217728";
         /// The maximum number of incremental fetch sessions.
         fetch_session_slots: usize = "max.incremental.fetch.session.cache.slots", int(0), "1000";
@@ -91,17 +92,19 @@ settings! {
         log_retention_check_interval: Duration = "log.retention.check.interval.ms", long(1), "300000";
         /// How often to check for logs to compact.
         log_cleaner_backoff: Duration = "log.cleaner.backoff.ms", long(0), "15000", dynamic();
-        /// The memory for the keys of a log under compaction. If they do not fit, compaction takes
-        /// several passes.
+        /// The memory that compaction uses to track the keys of a log. If the keys do not fit,
+        /// compaction takes several passes.
         log_cleaner_dedupe_buffer_bytes: usize = "log.cleaner.dedupe.buffer.size", long(0), "134217728", dynamic();
         /// The maximum rate at which compaction reads.
         log_cleaner_io_max_bytes_per_second: u64 = "log.cleaner.io.max.bytes.per.second",
             Double { min: 0.0, max: f64::INFINITY }, "1.7976931348623157e308", dynamic();
-        /// The maximum size of all salvaged data on this broker. The oldest is deleted first. Kuorum
-        /// only.
+        /// The maximum total size of salvaged data on this broker. Salvaged data is a copy of the
+        /// records that a replica truncated after an unclean election. The oldest data is deleted
+        /// first. Kuorum only.
         salvage_max_bytes: u64 = "salvage.max.bytes", long(0), "10737418240";
-        /// How long a truncation waits for its records to be salvaged. Whatever was copied by then is
-        /// kept. Kuorum only.
+        /// How long a replica may spend saving a copy of the records that it must truncate after an
+        /// unclean election. When the time is up, it keeps the partial copy and truncates. Kuorum
+        /// only.
         salvage_copy_max: Duration = "salvage.copy.max.ms", long(0), "2000";
 
         /// How long an empty group waits for more members before its first rebalance.
@@ -115,7 +118,8 @@ settings! {
         /// The enabled group protocols. `consumer` is KIP-848; `classic` is always enabled.
         group_protocols: Vec<String> = "group.coordinator.rebalance.protocols", ListOf(&["classic", "consumer"]),
             "classic,consumer";
-        /// How long a KIP-848 member may send no heartbeat before it is removed.
+        /// How long a member of a KIP-848 group may go without sending a heartbeat before it is
+        /// removed.
         group_consumer_session_timeout: Duration = "group.consumer.session.timeout.ms", int(1), "45000";
         /// The minimum session timeout of a KIP-848 group.
         group_consumer_min_session_timeout: Duration = "group.consumer.min.session.timeout.ms", int(1), "45000";
@@ -132,8 +136,9 @@ settings! {
         /// The assignors that KIP-848 members may request. The first is the default.
         group_consumer_assignors: Vec<String> = "group.consumer.assignors", ListOf(&["uniform", "range"]),
             "uniform,range";
-        /// Whether a group with members may change from the classic protocol to KIP-848 (`upgrade`),
-        /// back (`downgrade`), or both. An empty group can always change.
+        /// Whether a group that has members may switch from the classic protocol to KIP-848
+        /// (`upgrade`), from KIP-848 to classic (`downgrade`), or in both directions. An empty
+        /// group can always switch.
         group_consumer_migration_policy: String = "group.consumer.migration.policy",
             Choice(&["bidirectional", "upgrade", "downgrade", "disabled"]), "bidirectional";
         /// The maximum size of the metadata of a committed offset.
@@ -150,8 +155,9 @@ settings! {
         transaction_max_timeout: Duration = "transaction.max.timeout.ms", int(1), "900000";
         /// How long a transactional id is kept after its last transaction.
         transactional_id_expiration: Duration = "transactional.id.expiration.ms", int(1), "604800000";
-        /// Whether a leader verifies with the coordinator that an older client has added a partition
-        /// to its transaction. Without this, a late batch can leave a hanging transaction.
+        /// Whether a partition leader checks with the transaction coordinator that an older client
+        /// has added the partition to its transaction. Without this check, a delayed batch can
+        /// leave a hanging transaction.
         transaction_partition_verification_enable: bool = "transaction.partition.verification.enable", Boolean, "true",
             dynamic();
         /// How often to abort transactions that have timed out.
@@ -167,8 +173,9 @@ settings! {
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
-        /// The longest broker session timeout that this broker should expect. The timeout that is
-        /// actually enforced comes from the controllers' config.
+        /// The longest that this broker should expect the controller to wait for its heartbeat
+        /// before fencing it. The timeout that is actually enforced comes from the controllers'
+        /// config.
         session_timeout: Duration = values.get::<Option<Duration>>("broker.session.timeout.ms")
             .unwrap_or_else(|| default_session(heartbeat_interval).max(FALLBACK_SESSION));
         /// The listeners for Kafka's protocol. Exactly one is the inter-broker listener.
@@ -203,7 +210,7 @@ settings! {
 }
 
 impl BrokerConfig {
-    /// Checks the rules that involve several keys.
+    /// Checks the constraints that involve more than one config key.
     pub(super) fn check(&self, values: &mut Values) {
         require_controllers(values);
         let inter_broker = self.listeners.iter().filter(|it| it.inter_broker);

@@ -1,8 +1,8 @@
 //! Cluster-wide settings, which are read from the metadata image by name.
 //!
 //! Most cluster-wide defaults of topic settings (such as `log.retention.bytes`) are generated from
-//! the table in `topic.rs`. One is declared here only if its unit, range or default differs from
-//! that of its topic setting.
+//! the table in `topic.rs`. Such a default is declared here only if its unit, range or default
+//! value differs from that of the topic setting.
 
 use super::key::Kind::{Boolean, Choice, Short};
 use super::key::{ConfigKey, LONG_MAX, int, long};

@@ -39,32 +39,33 @@ settings! {
         admin_max_sessions: usize = "admin.session.max.count", int(1), "10000";
         /// The directory that stores the metadata log, its snapshots and the Raft vote.
         metadata_log_dir: PathBuf = "metadata.log.dir", Text, Required;
-        /// How long after its session connection breaks a broker is fenced. If its address refuses
-        /// connections, it is fenced within 50 ms. Kuorum only.
+        /// How long the controller waits to fence a broker after the broker's connection to it
+        /// breaks. A broker whose address refuses connections is fenced within 50 ms. Kuorum only.
         disconnect_grace: Duration = "broker.disconnect.grace.ms", int(0), "250";
         /// How often the quorum's leader sends heartbeats. Kuorum only.
         quorum_heartbeat_interval: Duration = "quorum.heartbeat.interval.ms", int(1), "100";
         /// The lower bound of the randomized election timeout. Kuorum only.
         quorum_election_timeout_min: Duration = "quorum.election.timeout.min.ms", int(1), "250";
-        /// The upper bound of the randomized election timeout, and the duration of the leader's
-        /// lease. Kuorum only.
+        /// The upper bound of the randomized election timeout. It is also the leader's lease: after
+        /// hearing from the leader, a controller votes for no other candidate for this long. Kuorum
+        /// only.
         quorum_election_timeout_max: Duration = "quorum.election.timeout.max.ms", int(1), "500";
         /// The timeout for sending one chunk of a snapshot. Kuorum only.
         quorum_install_snapshot_timeout: Duration = "quorum.install.snapshot.timeout.ms", int(1), "5000";
         /// How long a controller that is being added may take to catch up. After that, the addition is
         /// abandoned. Kuorum only.
         quorum_learner_timeout: Duration = "quorum.learner.timeout.ms", int(1), "60000";
-        /// The number of log entries between two snapshots. Kuorum only.
+        /// The number of metadata log entries between two snapshots. Kuorum only.
         max_records_between_snapshots: u64 = "metadata.log.max.records.between.snapshots", long(1), "10000";
-        /// The number of log entries kept before a snapshot, so that a slightly lagging node does not
-        /// need the snapshot. Kuorum only.
+        /// The number of metadata log entries to keep even though a snapshot covers them, so that a
+        /// slightly lagging node can catch up without the snapshot. Kuorum only.
         records_kept_after_snapshot: u64 = "metadata.log.kept.after.snapshot", long(0), "5000";
         /// The number of recent cluster events to keep, up to 16 MiB in total. Kuorum only.
         max_events: usize = "metadata.events.max.count", long(1), "20000";
         /// Whether leadership moves back to preferred leaders automatically.
         auto_leader_rebalance_enable: bool = "auto.leader.rebalance.enable", Boolean, "true";
-        /// How long a broker that has returned must be in sync before it gets its leaderships back.
-        /// Kuorum only.
+        /// How long a broker that has come back must stay in sync before it becomes leader again of
+        /// the partitions for which it is the preferred leader. Kuorum only.
         leader_return_delay: Duration = "leader.return.delay.ms", long(0), "5000";
         /// How often to check for partitions that are not led by their preferred leader.
         leader_imbalance_check_interval: Duration = "leader.imbalance.check.interval.seconds", long(1), "300";
@@ -75,7 +76,7 @@ settings! {
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
         session_timeout: Option<Duration> = values.get("broker.session.timeout.ms");
-        /// The listener at `controller_listener`.
+        /// The full configuration of the listener whose address is `controller_listener`.
         controller: ListenerConfig = listeners::single(values, Role::Controller, &controller_listener);
         /// The listener at `admin_listener`.
         admin: ListenerConfig = listeners::single(values, Role::Admin, &admin_listener);
@@ -89,7 +90,7 @@ settings! {
 }
 
 impl ControllerConfig {
-    /// Checks the rules that involve several keys.
+    /// Checks the constraints that involve more than one config key.
     pub(super) fn check(&self, values: &mut Values) {
         require_controllers(values);
         self.security
@@ -128,7 +129,7 @@ impl ControllerConfig {
         );
     }
 
-    /// Returns the broker liveness timeouts.
+    /// Returns the timeouts that the controller uses to decide whether a broker is alive.
     pub fn timings(&self) -> Timings {
         Timings {
             session_timeout: self.session_timeout,

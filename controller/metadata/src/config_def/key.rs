@@ -104,7 +104,8 @@ impl Kind {
 pub enum KeyDefault {
     /// The default value, as text.
     Is(&'static str),
-    /// No default value. The code falls back to another setting.
+    /// The key has no default value. If it is not set, the code that uses it falls back to another
+    /// setting.
     Null,
     /// No default. The config file must set the key.
     Required,
@@ -115,8 +116,8 @@ pub enum KeyDefault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: &'static str,
-    /// The multiplier to the topic key's unit: 1 for the same unit, or the number of milliseconds
-    /// in a minute or an hour.
+    /// Multiplying this key's value by this factor converts it to the topic key's unit. It is 1 for
+    /// the same unit, or the number of milliseconds in a minute or an hour.
     pub factor: i64,
 }
 
@@ -186,8 +187,8 @@ impl ConfigKey {
         }
     }
 
-    /// Lets a broker key be changed without a restart. Code that uses the key must read it from the
-    /// metadata image.
+    /// Marks a broker key as changeable without a restart. Code that uses the key must read its
+    /// current value from the metadata image, where dynamic changes are recorded.
     pub(super) const fn dynamic(self) -> Self {
         Self {
             scope: Scope::BrokerLive,

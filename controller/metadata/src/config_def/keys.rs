@@ -1,4 +1,5 @@
-//! The index of all tables of keys: lookup by name, and suggestions for unknown names.
+//! Looks up a config key's definition by name, across the topic, broker, controller and
+//! cluster-wide keys, and suggests a key for an unknown name.
 
 use std::sync::LazyLock;
 
@@ -59,7 +60,7 @@ pub fn topic_keys() -> impl Iterator<Item = &'static ConfigKey> {
     TOPIC_KEYS.iter()
 }
 
-/// Returns all keys of config files, ordered by name.
+/// Returns all keys that a broker's or controller's config file may set, ordered by name.
 pub fn file_keys() -> impl Iterator<Item = &'static ConfigKey> {
     FILE_KEYS.iter()
 }

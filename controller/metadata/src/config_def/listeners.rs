@@ -89,12 +89,14 @@ settings! {
         security: ListenerSecurity = values.security(&endpoint);
         /// Whether other nodes use this listener for Kafka's protocol.
         inter_broker: bool = endpoint.role == Role::InterBroker;
-        /// The name in metadata, metrics and logs.
+        /// The listener's name as it appears in cluster metadata, metrics and logs.
         name: String = endpoint.name;
         address: ListenAddress = endpoint.address;
-        /// Set only if this listener overrides the broker's limit.
+        /// This listener's connection limit. Set only if it overrides the broker's
+        /// `max.connections`.
         max_connections: Option<usize> = values.own("max.connections");
-        /// A limit for this listener, in addition to the broker's.
+        /// This listener's limit on new connections per second. It applies in addition to the
+        /// broker's limit.
         max_connection_creation_rate: Option<u32> = values.own("max.connection.creation.rate");
     }
 }
@@ -249,8 +251,9 @@ impl FromValue for ProtocolMap {
 pub(super) fn protocol(values: &mut Values, name: &str) -> SecurityProtocol {
     let map: ProtocolMap = values.get(PROTOCOL_MAP);
     let mapped = map.0.get(name).copied().or_else(|| name.parse().ok());
-    // Built-in listener names default to plaintext. As in Kafka, so does the controller listener
-    // under any name, provided that `listener.security.protocol.map` is empty.
+    // A listener with a built-in name defaults to plaintext. As in Kafka, the controller listener
+    // also defaults to plaintext whatever its name, provided that `listener.security.protocol.map`
+    // is empty.
     let is_plaintext =
         BUILT_IN.contains(&name) || (map.0.is_empty() && name == controller_name(values));
     let message = format!(

@@ -1,7 +1,7 @@
-//! Validates a config file against the tables and builds the typed config of a broker or controller.
+//! Validates a config file against the definitions of the config keys, and builds the typed config
+//! of a broker or controller.
 //!
-//! A process uses the keys of its own role, ignores those of the other role, and rejects unknown
-//! keys.
+//! A broker ignores keys that only controllers read, and vice versa. Both reject unknown keys.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -80,7 +80,7 @@ fn no_externals(_: External<'_>) -> io::Result<Vec<u8>> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Checks each key of a file by itself. Keys outside `scopes` are ignored.
+/// Validates each key of a config file individually. Keys outside `scopes` are ignored.
 fn validate(raw: &RawConfig, scopes: &[Scope], read: ReadExternal<'_>) -> Values {
     let mut values = Values::default();
     values.problems.extend_from_slice(raw.malformed());
@@ -147,7 +147,7 @@ fn find_key(raw: &RawConfig, name: &str) -> Result<(String, &'static ConfigKey),
     Err(ConfigError::new(name, message))
 }
 
-/// Whether `listener` is a built-in name or one that the file uses.
+/// Whether `listener` is a built-in listener name or a listener name that the config file uses.
 fn names_listener(raw: &RawConfig, listener: &str) -> bool {
     let lists =
         [LISTENERS, PROTOCOL_MAP, CONTROLLER_NAMES].map(|key| raw.get(key).unwrap_or_default());
@@ -168,8 +168,9 @@ fn unknown(raw: &RawConfig, name: &str) -> ConfigError {
         file_key(name).is_some_and(ConfigKey::is_sensitive)
     });
     match raw.line(name) {
-        // Report only the line number. A multi-line private key or JAAS entry without trailing
-        // backslashes is parsed as setting names, so the name may be part of a secret.
+        // Report only the line number of the unknown key, because its name may be part of a secret.
+        // If a multi-line private key or JAAS entry lacks its trailing backslashes, each further
+        // line is parsed as a key.
         Some(line) if has_secrets && suggestion.is_none() && !name.contains('.') => ConfigError {
             key: None,
             message: format!(

@@ -122,7 +122,8 @@ impl RawConfig {
     }
 }
 
-/// Whether a line ends in an odd number of backslashes.
+/// Whether a line ends in an odd number of backslashes, which means that it continues on the next
+/// line.
 fn is_continued(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }

@@ -1,7 +1,7 @@
 //! Config providers (KIP-297): `${file:PATH:KEY}`, `${directory:PATH:FILE}` and `${env:NAME}`.
 //!
-//! Invariant: only values of a local file are substituted. Otherwise a request could read the
-//! node's files.
+//! Invariant: these references are resolved only in a local config file, never in values that
+//! arrive in a request. Otherwise a client could use them to read the node's files.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,7 @@ use kuorum_security::{Secret, SecretBytes, settings};
 use super::error::{ConfigError, ConfigErrors};
 use super::properties::RawConfig;
 
-/// Something outside the config file that the file refers to.
+/// A file or environment variable that the config file refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum External<'a> {
     File(&'a Path),
@@ -101,7 +101,8 @@ impl<'a> Providers<'a> {
         Self { names, read }
     }
 
-    /// Replaces the references in the value of `key`.
+    /// Replaces each config provider reference, such as `${env:NAME}`, in the value of `key` with
+    /// the text that it refers to.
     pub fn substitute(&self, key: &str, value: &str) -> Result<Secret, ConfigError> {
         let lookup = |name: &str, path: Option<&str>, item: &str| self.lookup(name, path, item);
         settings::substitute(value, &lookup)

@@ -46,20 +46,22 @@ settings! {
     /// The security settings that brokers and controllers share.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SecurityConfig: Process {
-        /// Set it to `org.apache.kafka.metadata.authorizer.StandardAuthorizer` to turn ACLs on.
+        /// Set this to `org.apache.kafka.metadata.authorizer.StandardAuthorizer` to enable ACLs.
         authorizer_class: Option<String> = "authorizer.class.name", Text, Null;
-        /// `enforce` denies what the ACLs do not allow. `audit` allows it and records it in the audit
-        /// log. Kuorum only.
+        /// What happens to a request that the ACLs do not allow. `enforce` denies the request.
+        /// `audit` allows it and records it in the audit log. Kuorum only.
         authorizer_mode: AuthorizerMode = "authorizer.mode", AuthorizerMode::KIND, "enforce";
         /// The principals that bypass ACLs, separated by semicolons: `User:admin;User:CN=ops`.
         super_users: BTreeSet<Principal> = "super.users", Text, Null;
-        /// Whether a resource that no ACL names is accessible to everyone.
+        /// Whether everyone may access a resource to which no ACL applies.
         allow_everyone_if_no_acl_found: bool = "allow.everyone.if.no.acl.found", Boolean, "false";
-        /// The principals of the brokers' and controllers' certificates, separated by semicolons. Only
-        /// these may replicate or join the quorum. Defaults to `super.users`. Kuorum only.
+        /// The principals in the certificates of brokers and controllers, separated by semicolons.
+        /// Only these principals may replicate partitions or join the quorum. Defaults to
+        /// `super.users`. Kuorum only.
         listed_node_principals: Option<BTreeSet<Principal>> = "node.principals", Text, Null;
-        /// Whether this node uses TLS to connect to other nodes' TLS listeners. Set it to `false`, with
-        /// `plaintext.allowed=true`, until every node accepts TLS. Kuorum only.
+        /// Whether this node uses TLS when it connects to other nodes' TLS listeners. While
+        /// migrating to TLS, set this to `false` and `plaintext.allowed` to `true` until every node
+        /// accepts TLS. Kuorum only.
         node_tls_dial: bool = "node.tls.dial", Boolean, "true";
         /// Whether reading `/metrics` requires the permission Describe on the cluster. Kuorum only.
         metrics_authentication: bool = "metrics.authentication", Boolean, "false";
@@ -69,7 +71,7 @@ settings! {
     computed(values: &mut Values, data_dir: &Path, own_listener: &str) {
         /// `None` if ACLs are off.
         authorizer: Option<AuthorizerMode> = authorizer_class.as_ref().map(|_| authorizer_mode);
-        /// The principals whose certificates identify nodes.
+        /// The certificate principals that are accepted as brokers or controllers of this cluster.
         node_principals: BTreeSet<Principal> = listed_node_principals.as_ref().unwrap_or(&super_users).clone();
         node_tls: NodeTls = if node_tls_dial { NodeTls::read(values, own_listener) } else { NodeTls::default() };
         /// `None` if the audit log is off.
@@ -78,13 +80,14 @@ settings! {
 }
 
 settings! {
-    /// The file that records authentications and denied requests.
+    /// The settings of the audit log, the file that records authentications and denied requests.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct AuditConfig: Process {
         /// Whether authentications and denied requests are written to the audit log. Kuorum only.
         enable: bool = "audit.log.enable", Boolean, "true";
-        /// The audit log, with one JSON object per line. Defaults to `audit.jsonl` in the first of
-        /// `log.dirs`, or in `metadata.log.dir`. Each process needs its own file. Kuorum only.
+        /// The path of the audit log, which has one JSON object per line. Defaults to `audit.jsonl`
+        /// in the first directory of `log.dirs`, or in `metadata.log.dir`. Each process needs its
+        /// own file. Kuorum only.
         configured_file: Option<PathBuf> = "audit.log.file", Text, Null;
         /// The size at which the audit log is rotated. Kuorum only.
         max_bytes: u64 = "audit.log.max.bytes", long(4096), "67108864";
@@ -109,7 +112,8 @@ impl FromValue for BTreeSet<Principal> {
         let parse = |item: &str| {
             let invalid = |_| format!("{name}: `{item}` is not a principal; write User:NAME");
             let principal: Principal = item.parse().map_err(invalid)?;
-            // Every login gives a principal of the type `User`, so any other would match nobody.
+            // Authentication always yields a principal of type `User`, so a principal of any other
+            // type would never match.
             if principal.kind() != "User" {
                 return Err(format!(
                     "{name}: `{item}` matches no login; write User:NAME"
@@ -140,8 +144,8 @@ impl NodeTls {
             let found = candidates
                 .map(|listener| Prefixed::new(values, listener).dial_options())
                 .find(|options| options.key_store.is_some());
-            // Report a missing key store only if there is no earlier problem, which may have caused
-            // it.
+            // Report a missing key store only if no other config error has been found, because an
+            // earlier error may be the reason why it is missing.
             if found.is_none() && values.problems.is_empty() {
                 let key = "ssl.keystore.location";
                 let message =

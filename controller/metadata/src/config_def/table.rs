@@ -44,7 +44,8 @@ macro_rules! settings {
     };
 }
 
-/// Declares keys without fields. A row is `"name", kind, default, description;`.
+/// Declares config keys that have no field in a settings struct. A row is `"name", kind, default,
+/// description;`.
 macro_rules! keys {
     (@default Null) => { $crate::config_def::key::KeyDefault::Null };
     (@default Required) => { $crate::config_def::key::KeyDefault::Required };
@@ -158,8 +159,8 @@ impl FromValue for Vec<String> {
 
 impl FromValue for Vec<PathBuf> {
     fn from_value(name: &str, text: &str) -> Result<Self, String> {
-        // Reject `[a,b]`, because the bracket would become part of a relative path and data would
-        // be stored there.
+        // Reject a list written as `[a,b]`. The bracket would be read as the start of a relative
+        // path, and data would be stored in that directory.
         if text.starts_with('[') {
             return Err(format!(
                 "{name} must be a comma-separated list of directories, without brackets"

@@ -78,8 +78,9 @@ settings! {
     /// The effective configuration of one topic.
     #[derive(Clone, Debug, PartialEq)]
     pub struct TopicConfig: Topic {
-        /// When a write is acknowledged. `flushed`: once it is on the disk of every in-sync replica.
-        /// `page.cache`: once it is in their memory, where a power failure can lose it. Kuorum only.
+        /// When a write is acknowledged. With `flushed`, the write must be on the disk of every
+        /// in-sync replica. With `page.cache`, it need only be in their memory, where a power
+        /// failure can lose it. Kuorum only.
         acks_durability: Durability = "acks.durability", Durability::KIND, "flushed",
             synonyms(&[is("acks.durability")]);
         /// How old data is removed. `delete` deletes old segments, `compact` keeps the latest record
@@ -105,9 +106,11 @@ settings! {
         /// No effect: a deleted segment is unlinked at once, and its space is freed within seconds.
         file_delete_delay_ms: i64 = "file.delete.delay.ms", long(0), "60000",
             synonyms(&[is("log.segment.delete.delay.ms")]);
-        /// Forces a flush after this many records, in addition to the flushes for acknowledgements.
+        /// Forces a flush to disk after this many records, in addition to any flushes that
+        /// `acks.durability` requires.
         flush_messages: i64 = "flush.messages", long(1), LONG_MAX, synonyms(&[is("log.flush.interval.messages")]);
-        /// Forces a flush after this much time, in addition to the flushes for acknowledgements.
+        /// Forces a flush to disk after this much time, in addition to any flushes that
+        /// `acks.durability` requires.
         flush_ms: i64 = "flush.ms", long(0), LONG_MAX, synonyms(&[is("log.flush.interval.ms")]);
         /// The number of log bytes between two entries of the offset index.
         index_interval_bytes: i32 = "index.interval.bytes", int(0), "4096", synonyms(&[is("log.index.interval.bytes")]);
@@ -145,11 +148,11 @@ settings! {
         /// Whether a replica saves the records that it truncates after an unclean election, so that
         /// they can be inspected and replayed. Kuorum only.
         salvage_enable: bool = "salvage.enable", Boolean, "true", synonyms(&[is("salvage.enable")]);
-        /// The maximum size of salvaged data per partition and broker; -1 for no limit. The oldest
-        /// is deleted first. Kuorum only.
+        /// The maximum size of salvaged data (see `salvage.enable`) that a broker keeps for each
+        /// partition; -1 for no limit. The oldest data is deleted first. Kuorum only.
         salvage_retention_bytes: Option<i64> = "salvage.retention.bytes", long(-1), "-1",
             synonyms(&[is("salvage.retention.bytes")]);
-        /// How long salvaged data is kept; -1 for no limit. Kuorum only.
+        /// How long salvaged data (see `salvage.enable`) is kept; -1 for no limit. Kuorum only.
         salvage_retention_ms: Option<i64> = "salvage.retention.ms", long(-1), "604800000",
             synonyms(&[is("salvage.retention.ms")]);
         /// The size at which the log rolls to a new segment.

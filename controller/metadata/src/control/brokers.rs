@@ -37,8 +37,9 @@ pub fn register(
 ) -> Result<Decision<()>, Refusal> {
     check_registration(image, request)?;
     let Some(known) = image.broker(request.broker_id) else {
-        // Partitions may still list this broker id as a replica although it is not registered, so
-        // check whether it must give up leaderships or ISR memberships.
+        // Even though this broker id is not currently registered, partitions may still list it as a
+        // replica. So check whether the registering broker must give up leaderships or ISR
+        // memberships.
         let mut records = revoke_roles(image, soft, None, request);
         records.push(registration_record(request, None));
         return Ok(decided(records));
@@ -318,9 +319,9 @@ fn is_in_other_leaders_isr(image: &MetadataImage, id: BrokerId) -> bool {
 /// Whether a broker in controlled shutdown may stop: it leads no partition, it is in no other
 /// leader's ISR, and every active broker has applied the metadata that says so.
 ///
-/// After a controller failover, this also waits for leaders that have not contacted the new
-/// controller yet. The controller does not shrink their ISRs until they do, so their writes would
-/// block on the stopped broker.
+/// After a controller failover, the broker must also wait for partition leaders that have not
+/// contacted the new controller yet. Until they do, it is not removed from their ISRs, so writes to
+/// their partitions would block if it stopped.
 fn may_shut_down(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
     let leads = image
         .partitions()
@@ -351,8 +352,9 @@ pub fn fence(
         return Decision::unchanged(());
     };
     let records = vec![state_change(broker, Some(true), None)];
-    // When electing replacements, skip brokers whose sessions have also expired, since they are
-    // fenced next. An unclean election of such a broker would discard records for nothing.
+    // When electing new leaders for this broker's partitions, skip other brokers that are also due
+    // to be fenced. An unclean election of such a broker would discard records for a leader that is
+    // about to be fenced too.
     let eligibility = |after: &MetadataImage, other| match soft.is_due(after, other, now) {
         true => Eligibility::Suspect,
         false => soft.eligibility(after, other),
@@ -479,7 +481,7 @@ pub fn assign_directories(
     }))
 }
 
-/// The broker, if one is registered under this id.
+/// Returns the registration of the broker with this id, or an error if there is none.
 pub(super) fn registered(image: &MetadataImage, id: BrokerId) -> Result<&BrokerImage, Refusal> {
     let broker = image.broker(id).map(|broker| &**broker);
     broker.ok_or_else(|| {

@@ -178,9 +178,9 @@ fn keeps_leadership(leader: Eligibility) -> bool {
     leader == Eligibility::Suspect
 }
 
-/// Returns the ISR for a leader that is shutting down but has no successor yet. Unavailable members
-/// are removed, because an ISR proposal that includes them is rejected, so the leader could never
-/// add a replica to take over.
+/// Returns the ISR for a partition whose leader is shutting down but has no successor yet.
+/// Unavailable members are removed, because the controller rejects any proposed ISR that includes
+/// them. If they stayed, the leader could never add a replica to the ISR to take over from it.
 #[cfg_attr(feature = "mutations", without(LeavingLeaderKeepsTheDead => partition.isr.clone()))]
 fn isr_of_leaving_leader(
     partition: &PartitionImage,
@@ -295,8 +295,8 @@ pub fn elr_for_isr(partition: &PartitionImage, isr: &[BrokerId], min_isr: usize)
 
 /// Returns the record that applies an election result, or `None` if nothing changes.
 ///
-/// A change of leader raises the leader epoch, leaderless or not; every change raises the partition
-/// epoch.
+/// Every change increments the partition epoch. A change of leader, including to or from having no
+/// leader, also increments the leader epoch.
 pub fn change(
     topic_id: TopicId,
     index: PartitionIndex,
@@ -335,9 +335,9 @@ pub fn change(
     })
 }
 
-/// Updates leaders and ISRs to match the brokers' current state. All broker state changes reach
-/// partitions through this function. If the parameter `of` names a broker, only the partitions with
-/// a replica on that broker are considered.
+/// Updates partition leaders and ISRs to match the brokers' current state. Every change of a
+/// broker's state, such as fencing, is applied to partitions through this function. If the
+/// parameter `of` names a broker, only the partitions with a replica on that broker are considered.
 pub fn reconcile(
     image: &MetadataImage,
     eligibility: impl Fn(BrokerId) -> Eligibility,
@@ -380,8 +380,9 @@ pub fn reconcile_partition(
             Eligibility::Active | Eligibility::Draining
         )
     });
-    // A non-empty ELR must be cleared once the ISR meets the minimum. That can happen without an
-    // ISR change, if the minimum was lowered or the partition has fewer replicas.
+    // The list of eligible leader replicas (ELR) must be cleared once the ISR has the minimum size.
+    // That can happen without an ISR change, if `min.insync.replicas` was lowered or the
+    // partition's replication factor was reduced.
     let elr_stays = partition.elr.is_empty()
         || partition.isr.len() < effective_min_isr(image, topic, partition);
     if leader_stays && members_stay && elr_stays {

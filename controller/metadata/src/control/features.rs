@@ -146,8 +146,9 @@ pub fn update(image: &MetadataImage, request: &UpdateFeatures) -> Decision<Outco
     }
 }
 
-/// Returns the record that keeps the balancer off if `records` raise the feature level that enables
-/// it, so that an upgrade moves no data by itself. A mode that the operator has set is kept.
+/// If `records` raise `kuorum.version` to the level that enables the balancer, returns a record
+/// that sets `balancer.mode` to `off`, so that an upgrade alone moves no data. Returns `None` if
+/// the operator has already set a mode.
 pub(super) fn keep_balancer_off(
     image: &MetadataImage,
     records: &[MetadataRecord],

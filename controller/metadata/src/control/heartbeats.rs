@@ -56,12 +56,14 @@ struct Contact {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stream {
-    /// The broker has no session stream to this controller: it never opened one, or a broken one
-    /// was forgotten when the broker was unfenced. Only the session timeout can fence it.
+    /// The broker has no session stream (its long-lived connection) to this controller. Either it
+    /// never opened one, or the stream broke and that state was cleared when the broker was
+    /// unfenced. The broker is then fenced only if its session times out.
     None,
     Open {
         session: u64,
-        /// The broker announced that it will close the stream, so the close is not a failure.
+        /// Whether the broker has announced that it will close this connection, in which case the
+        /// close is not treated as a failure.
         goodbye: bool,
     },
     /// The broker's connection to the controller closed without the broker announcing it, so the
@@ -71,8 +73,8 @@ enum Stream {
         /// The broker's address also refuses connections, so its process is gone.
         refused: bool,
     },
-    /// No stream was opened to this controller and the broker's address refuses connections, so its
-    /// process is gone.
+    /// The broker never opened a session connection to this controller, and its address refuses
+    /// connections, so its process is gone.
     Refused { at: Monotonic },
     /// The broker closed its session stream deliberately, after announcing it. It is fenced only
     /// when its session times out, but a new process may register with its id right away.
@@ -84,8 +86,8 @@ enum Stream {
 pub enum FenceReason {
     /// No heartbeat arrived for `broker.session.timeout.ms`.
     SessionExpired,
-    /// Its session stream broke and was not reopened within `broker.disconnect.grace.ms`, or its
-    /// address refuses connections.
+    /// The broker's connection to the controller broke, and either it was not reopened within
+    /// `broker.disconnect.grace.ms` or the broker's address refuses connections.
     Disconnected,
     /// The broker has not contacted this controller, and its address has refused connections for
     /// `broker.disconnect.grace.ms`.
@@ -204,7 +206,8 @@ impl Heartbeats {
         SessionId(session)
     }
 
-    /// Records that a broker is about to close its session stream deliberately.
+    /// Records that a broker is about to close its connection to the controller deliberately, so
+    /// that the close is not treated as a crash.
     pub fn goodbye(&mut self, broker: BrokerId, epoch: BrokerEpoch) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && contact.epoch == epoch
@@ -214,7 +217,8 @@ impl Heartbeats {
         }
     }
 
-    /// Records the end of a session stream. Ignored unless it is the broker's newest stream.
+    /// Records that a broker's session stream (its long-lived connection to the controller) has
+    /// closed. Ignored if the broker has opened a newer stream since.
     pub fn session_closed(&mut self, broker: BrokerId, closed: SessionId, now: Now) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && let Stream::Open { session, goodbye } = contact.stream
@@ -231,9 +235,9 @@ impl Heartbeats {
         }
     }
 
-    /// Returns the unfenced brokers, with their epochs, whose stream broke or that have not
-    /// contacted this controller. They may be dead or just slow, so the caller should probe their
-    /// addresses.
+    /// Returns the unfenced brokers, with their epochs, whose connection to this controller broke
+    /// or that have never contacted it. They may be dead or just slow, so the caller should try
+    /// connecting to their addresses to find out.
     pub fn missing(&self, image: &MetadataImage) -> Vec<(BrokerId, BrokerEpoch)> {
         self.deadlines(image)
             .filter_map(|(id, _, _)| Some((id, self.brokers.get(&id)?)))
@@ -246,9 +250,10 @@ impl Heartbeats {
             .collect()
     }
 
-    /// Returns how long an unfenced broker has been silent, if it is overdue: its stream broke, it
-    /// has not contacted this controller, or half its session has elapsed. Such a broker is not
-    /// considered dead yet.
+    /// Returns how long an unfenced broker has been silent, but only if it is overdue: its
+    /// connection to this controller broke, it has never contacted this controller, or half its
+    /// session timeout has elapsed. If its connection broke, the time is counted from the break.
+    /// Such a broker is not considered dead yet.
     pub fn silent_for(
         &self,
         image: &MetadataImage,
@@ -269,9 +274,10 @@ impl Heartbeats {
         Some(now.monotonic.since(since)).filter(|reason| *reason >= forgiven)
     }
 
-    /// Records that a probe of a possibly dead broker's address was refused, so that the broker is
-    /// fenced sooner. If the broker has never contacted this controller, any later contact cancels
-    /// this. If its session stream broke, only opening a new stream does.
+    /// Records that a possibly dead broker's address refused a test connection, so that the broker
+    /// is fenced before its session times out. If the broker had never contacted this controller,
+    /// any later contact cancels the early fencing. If its session stream (its long-lived
+    /// connection) broke, only opening a new stream cancels it.
     pub fn refused(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Now) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && contact.epoch == epoch
@@ -291,7 +297,8 @@ impl Heartbeats {
         self.brokers.remove(&broker);
     }
 
-    /// Returns the unfenced broker whose deadline expired first, if any.
+    /// Returns an unfenced broker that is due to be fenced, if any. If there are several, returns
+    /// the one that became due first.
     pub fn expired(&self, image: &MetadataImage, now: Now) -> Option<(BrokerId, FenceReason)> {
         self.deadlines(image)
             .filter(|(_, deadline, _)| *deadline <= now.monotonic)
@@ -299,7 +306,8 @@ impl Heartbeats {
             .map(|(id, _, reason)| (id, reason))
     }
 
-    /// Whether an unfenced broker's deadline has expired, so that it is about to be fenced.
+    /// Whether an unfenced broker is due to be fenced, because its session has timed out or it is
+    /// considered dead after a broken or refused connection.
     pub fn is_due(&self, image: &MetadataImage, broker: BrokerId, now: Now) -> bool {
         self.deadlines(image)
             .any(|(id, deadline, _)| id == broker && deadline <= now.monotonic)
@@ -319,8 +327,8 @@ impl Heartbeats {
         })
     }
 
-    /// Whether the broker has a valid session with an open stream. It is either alive, or its host
-    /// died without closing its connections.
+    /// Whether the broker's session is valid and its connection to the controller is still open.
+    /// Either the broker is alive, or its host died without closing its connections.
     pub fn has_open_session(&self, broker: BrokerId, now: Now) -> bool {
         let stream = self.brokers.get(&broker).map(|contact| contact.stream);
         matches!(stream, Some(Stream::Open { .. })) && self.has_valid_session(broker, now)
@@ -357,10 +365,10 @@ impl Heartbeats {
         })
     }
 
-    /// Whether the broker appears to have just died: its session stream broke and its address
-    /// refuses connections. A heartbeat that arrives now must have been sent before that. This
-    /// stays true for at most `broker.disconnect.grace.ms`, in case the broker is alive after all
-    /// and has not noticed the broken stream.
+    /// Whether the broker appears to have just died: its connection to the controller broke and its
+    /// address refuses connections. A heartbeat that arrives now must then have been sent before it
+    /// died. This stays true for at most `broker.disconnect.grace.ms`, in case the broker is alive
+    /// after all and has not noticed the broken connection.
     pub(crate) fn is_gone(&self, broker: BrokerId, now: Now) -> bool {
         let grace = self.timings.disconnect_grace;
         self.brokers.get(&broker).is_some_and(|contact| {
@@ -368,8 +376,9 @@ impl Heartbeats {
         })
     }
 
-    /// Clears the broken-stream state of a broker that is about to be unfenced. Only the session
-    /// timeout applies until it opens a new stream.
+    /// Forgets that a broker's connection to the controller broke, because the broker is about to
+    /// be unfenced. Until it opens a new connection, it is fenced again only if its session times
+    /// out.
     pub(crate) fn clear_disconnect(&mut self, broker: BrokerId) {
         if let Some(contact) = self.brokers.get_mut(&broker)
             && matches!(contact.stream, Stream::Broken { .. })

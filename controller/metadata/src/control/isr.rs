@@ -105,7 +105,8 @@ fn check(
     partition: &PartitionImage,
     proposal: &AlterPartition,
 ) -> Result<(), ErrorCode> {
-    // If the leader has a newer epoch, this controller is out of date.
+    // If the partition leader knows a newer leader epoch or partition epoch than this controller
+    // does, this controller's metadata is out of date.
     if proposal.leader_epoch > partition.leader_epoch
         || proposal.partition_epoch > partition.partition_epoch
     {
@@ -169,8 +170,8 @@ fn is_eligible(
         && replica_eligibility(image, partition, member, eligibility) == Eligibility::Active
 }
 
-/// Whether a broker may be in an ISR. A leader that is shutting down may, because it must be able
-/// to add its successor.
+/// Whether a broker may be in an ISR. A broker that is shutting down qualifies only if it is the
+/// leader, which must still be able to add its successor to the ISR.
 #[cfg_attr(feature = "mutations", without(LeavingMayJoin => true))]
 #[cfg_attr(feature = "mutations", without(LeavingLeaderKeepsTheDead => broker.is_active()))]
 fn is_in_service(broker: &BrokerImage, leads: bool) -> bool {

@@ -40,10 +40,12 @@ use crate::image::MetadataImage;
 use crate::record::{Actor, MetadataRecord};
 use crate::rpc::RpcError;
 
-/// The records to propose, and the response to send once they are applied.
+/// The result of handling a request: the metadata records to append, and the response to send once
+/// they are applied.
 ///
-/// A broker registration must be the last decision in its log entry. The broker epoch is the
-/// entry's offset, so two registrations of one broker in one entry would get the same epoch.
+/// The records of several requests can share one metadata log entry, but a broker registration must
+/// come last in its entry. The broker epoch is the entry's offset, so two registrations of one
+/// broker in one entry would get the same epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a decision that is not proposed never happens"]
 pub struct Decision<R> {
@@ -62,8 +64,9 @@ impl<R> Decision<R> {
         }
     }
 
-    /// Appends a record that names the client who requested this decision, so that the event
-    /// history can show it. Call this last, because it covers only the records added so far.
+    /// Appends a record that names the client who requested these changes, so that the event
+    /// history can show it. Call this last, because only the records added so far are attributed to
+    /// the client.
     pub fn by(mut self, actor: Option<Actor>) -> Self {
         let count = self
             .records

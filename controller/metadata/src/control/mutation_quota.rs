@@ -1,6 +1,7 @@
 //! `controller_mutation_rate` (KIP-599): limits how fast a client creates and deletes partitions.
 //!
-//! Only topics that change are counted. A request that is merely validated costs nothing.
+//! Only topics that are actually changed count against the quota. A validate-only request costs
+//! nothing.
 
 use std::hash::{BuildHasher, RandomState};
 

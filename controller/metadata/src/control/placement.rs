@@ -93,8 +93,9 @@ impl Placer {
         }
     }
 
-    /// Returns a scratch copy of the placer for placing one topic. If the topic is rejected
-    /// halfway, the copy is dropped, so its replicas do not count towards the brokers' load.
+    /// Returns a scratch copy of the placer for placing one topic's replicas. If the topic is
+    /// rejected halfway, the copy is dropped, so that the replicas placed so far do not count
+    /// towards the brokers' load.
     #[must_use]
     pub fn trial(&self, topic: &str) -> Self {
         let room = match is_internal_topic(topic) {

@@ -20,7 +20,8 @@ pub fn allocate(
     request: &AllocateProducerIdsRequest,
 ) -> Result<Decision<AllocateProducerIdsReply>, Refusal> {
     brokers::known_incarnation(image, request.broker_id, request.broker_epoch)?;
-    // The restored counter is behind the ids that are in use until the recovery raises it.
+    // During a cluster recovery, the restored producer id counter may be below ids that are already
+    // in use. Allocate none until the recovery has raised it.
     recovery::check_not_pending(image)?;
     let first = image.producer_ids().map_or(ProducerId(0), |ids| ids.next);
     let Some(next) = first.0.checked_add(i64::from(BLOCK_SIZE)) else {

@@ -390,7 +390,8 @@ fn settle(
     change.original_replicas = Some(Vec::new());
 }
 
-/// Whether a replica is removed, which requires a new leader epoch.
+/// Whether ending the reassignment removes a replica from the partition, which requires a new
+/// leader epoch.
 #[cfg_attr(feature = "mutations", without(MoveKeepsLeaderEpoch => false))]
 fn loses_replicas(partition: &PartitionImage, kept: &PartitionImage) -> bool {
     let mut replicas = partition.replicas.iter();
@@ -493,7 +494,8 @@ pub(super) fn unthrottle(
     records
 }
 
-/// Removes the cluster-wide throttle rates if `records` delete the last throttled topics.
+/// Removes the cluster-wide replication throttle rates if `records` delete the last topics that
+/// have throttled replicas.
 pub(super) fn forget_throttled(
     image: &MetadataImage,
     deleted: &BTreeSet<TopicId>,
@@ -637,8 +639,8 @@ struct PlannedLoad {
     racks: BTreeMap<BrokerId, Option<String>>,
     holds: BTreeMap<BrokerId, usize>,
     leads: BTreeMap<BrokerId, usize>,
-    /// The maximum number of its current replicas that a broker keeps in the plan: an even share of
-    /// all replicas, rounded up.
+    /// The maximum number of replicas that the plan leaves in place on one broker: the total number
+    /// of replicas divided by the number of brokers, rounded up.
     most: usize,
     rack_count: usize,
 }
@@ -666,8 +668,9 @@ impl PlannedLoad {
         replicas.iter().filter(same).count()
     }
 
-    /// Given a partition's current replicas in `now`, returns those that need not move: their
-    /// broker is part of the plan, and neither it nor its rack exceeds an even share.
+    /// Given a partition's current replicas in `now`, returns those that need not move. A replica
+    /// can stay if its broker is one of the plan's target brokers, and neither that broker nor its
+    /// rack would have more than an even share of replicas.
     fn keep(&mut self, now: &[BrokerId]) -> Vec<BrokerId> {
         let allowed = now.len().div_ceil(self.rack_count.max(1)).max(1);
         let mut stay = Vec::new();

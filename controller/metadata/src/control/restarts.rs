@@ -10,7 +10,8 @@ use super::{Decision, Heartbeats, leaders};
 use crate::image::MetadataImage;
 use crate::log_state::LogState;
 
-/// The time between two scans of all partitions, while some broker waits for its leaderships.
+/// The interval between scans of all partitions while a broker that is back in service waits to
+/// become leader again of the partitions for which it is the preferred leader.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A number of partitions, and the names of the first few.
@@ -23,17 +24,19 @@ pub struct Partitions {
 /// The partitions that would be below `min.insync.replicas` without one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AtRisk {
-    /// Those that are safe again once their other replicas are in sync.
+    /// The partitions that would fall below `min.insync.replicas` if the broker stopped now, but
+    /// not once their other replicas are back in sync.
     pub too_few_in_sync: Partitions,
-    /// Those that need every one of their replicas.
+    /// The partitions that need all of their replicas to meet `min.insync.replicas`.
     pub too_few_replicas: Partitions,
 }
 
-/// Returns what is at risk if a broker stops, for each broker that cannot stop safely. Brokers for
-/// which `is_silent` holds do not count as in sync. At most `sample` partitions are named.
+/// For each broker that cannot stop safely, returns the partitions that would fall below
+/// `min.insync.replicas`, naming at most `sample` of them. Brokers for which `is_silent` returns
+/// true do not count as in sync.
 ///
-/// A broker that is still catching up counts as needed, because stopping it prolongs the outage. A
-/// fenced broker is out of service already.
+/// A broker that is still catching up also counts as unsafe to stop, because stopping it would
+/// prolong the outage. A fenced broker is safe to stop, because it is already out of service.
 pub fn at_risk(
     image: &MetadataImage,
     is_silent: impl Fn(BrokerId) -> bool,
@@ -85,11 +88,12 @@ pub fn catching_up(image: &MetadataImage) -> BTreeSet<BrokerId> {
     found
 }
 
-/// Gives a broker the partitions that prefer it, once it has been in sync for a while after it
-/// restarted, was unfenced or was undrained. This happens once for each return, so it does not undo
-/// what an operator does later.
+/// Moves leadership back to a preferred leader that was restarted, unfenced or undrained, once it
+/// has been in sync for a while. This happens only once each time the broker returns, so it does
+/// not undo an operator's later changes.
 ///
-/// A new active controller starts with a new value, and so treats every broker as returning.
+/// A newly active controller starts without this state, so it treats every broker as having just
+/// returned.
 #[derive(Clone, Debug)]
 pub struct LeaderReturn {
     delay: Duration,
@@ -105,7 +109,8 @@ enum Stage {
 }
 
 impl LeaderReturn {
-    /// `delay` is how long a broker must have been in sync.
+    /// Creates the initial state. `delay` is how long a broker must have been in sync before
+    /// leadership is moved back to it.
     pub fn new(delay: Duration) -> Self {
         Self {
             delay,
@@ -114,8 +119,9 @@ impl LeaderReturn {
         }
     }
 
-    /// Moves at most `limit` leaderships a second, and responds with their number. Call it on every
-    /// tick, so that it notices short absences.
+    /// Moves leadership back to preferred leaders in at most `limit` partitions per second. The
+    /// response is the number moved. Call this on every periodic controller tick, so that it
+    /// notices brokers that were away only briefly.
     pub fn step(
         &mut self,
         image: &MetadataImage,

@@ -57,8 +57,8 @@ pub fn reserve(
     }
     let name = match into_target().next() {
         None => item.to_owned(),
-        // Different records were already replayed under the same item id, so add the last leader
-        // epoch to make the name unique.
+        // A different set of salvaged records was already replayed under the same id. Append the
+        // last leader epoch of this set, so that its replay is stored under a unique name.
         Some(_) => format!("{item}.{}", history.last_epoch()),
     };
     let topic = image.topic_by_id(target).ok_or_else(|| {
@@ -168,7 +168,7 @@ pub fn stop(
     })
 }
 
-/// Builds the metadata record for an unfinished replay.
+/// Builds the metadata record that stores the state of an unfinished replay of salvaged records.
 fn record_of(item: &str, target: TopicId, replay: &SalvageReplayImage) -> MetadataRecord {
     MetadataRecord::SalvageReplay {
         item: item.to_owned(),

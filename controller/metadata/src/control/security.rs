@@ -1,8 +1,8 @@
 //! Changes to ACLs, SCRAM credentials and client quotas.
 //!
-//! Invariant: below `kuorum.version` 2 no such record is written, because older builds cannot read
-//! it. The limits below keep every decision within one Raft entry and the snapshot within its
-//! maximum size.
+//! Invariant: no metadata record for these is written while `kuorum.version` is below 2, because
+//! older builds cannot read such records. The size limits in this module ensure that the records of
+//! one request fit into one Raft entry, and that the snapshot stays within its maximum size.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -31,11 +31,13 @@ impl std::fmt::Display for Ticked {
     }
 }
 
-/// Returns the next periodic decision. Call it until it returns `None`.
+/// Returns the next batch of periodic metadata changes. Call this repeatedly until it returns
+/// `None`.
 ///
-/// Expired brokers are fenced first, in deadline order. Next, partitions are reconciled: a leader
-/// may have become available because a broker reconnected or first contacted this controller, or
-/// because unclean election was enabled. Finally, reassignments that are ready are completed.
+/// Brokers that are due to be fenced are fenced first, in the order in which they became due. Next,
+/// leaders and ISRs are updated: a leader may have become available because a broker reconnected or
+/// first contacted this controller, or because unclean election was enabled. Finally, reassignments
+/// that are ready are completed.
 pub fn tick(image: &MetadataImage, soft: &Heartbeats, now: Now) -> Option<Decision<Ticked>> {
     if let Some((broker, reason)) = soft.expired(image, now) {
         let fenced = brokers::fence(image, soft, broker, reason, now);

@@ -24,7 +24,8 @@ use crate::record::{CLUSTER_METADATA, ConfigResource, MetadataRecord, PartitionR
 /// limit them to 255 bytes.
 const NAME_LIMIT: usize = 249;
 
-/// Maximum number of records per command, so that one command cannot monopolize the controller.
+/// Maximum number of metadata records that one admin command may generate, so that it cannot
+/// monopolize the controller.
 pub const MAX_RECORDS_PER_COMMAND: usize = 10_000;
 
 /// Creates topics. New partitions have their active replicas in sync, and the first of them leads.
@@ -428,8 +429,9 @@ impl<'a> Names<'a> {
         }
     }
 
-    /// Finds a name that is `prefix` followed by `rest`, with any `.` and `_` in `rest` exchanged.
-    /// It follows only prefixes that exist, so the cost does not grow with the number of topics.
+    /// Finds an existing topic name that equals `prefix` followed by `rest`, treating `.` and `_`
+    /// in `rest` as interchangeable. The search follows only prefixes of existing names, so its
+    /// cost does not grow with the number of topics.
     fn colliding(&self, prefix: &str, rest: &str) -> Option<String> {
         let Some((word, rest)) = rest.split_once(['.', '_']) else {
             let name = format!("{prefix}{rest}");

@@ -27,8 +27,9 @@ pub fn derive(
     derive_spanning(before, offset, offset, at, records)
 }
 
-/// Like [`derive()`], for a decision whose parts lie between `first_offset` and `offset`. If one offset
-/// has too few event ids, those of the earlier parts are used too.
+/// Like [`derive()`], for a batch of records that was split across the metadata log entries from
+/// `first_offset` to `offset`. Each entry's offset provides a fixed range of event ids. If the
+/// events do not fit into the last entry's range, the ranges of the earlier entries are used too.
 pub fn derive_spanning(
     before: &MetadataImage,
     first_offset: i64,
@@ -153,15 +154,15 @@ impl PendingEvent {
     }
 }
 
-/// State for deriving the events of one entry.
+/// State for deriving the events of one metadata log entry from its records.
 struct Derivation {
     /// The image before the current record.
     image: MetadataImage,
     delta: MetadataDelta,
     offset: i64,
     found: Vec<PendingEvent>,
-    /// For each topic that this entry creates, the index of its `TopicCreated` event in the list
-    /// `found`. `grown` does the same for `PartitionsAdded` events.
+    /// For each topic that the current metadata log entry creates, the index of its `TopicCreated`
+    /// event in the list `found`. `grown` does the same for `PartitionsAdded` events.
     created: BTreeMap<TopicId, usize>,
     grown: BTreeMap<TopicId, usize>,
 }

@@ -9,7 +9,7 @@ use crate::quota::QuotaValue;
 use crate::record::ConfigResource;
 
 impl fmt::Display for Event {
-    /// One sentence for people, without the cause.
+    /// Formats the event as one human-readable sentence, without its cause.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.topic, self.topic_id, self.partition, self.broker) {
             (Some(topic), _, Some(partition), _) => write!(f, "{topic}-{partition}: ")?,

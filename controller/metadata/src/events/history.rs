@@ -61,7 +61,8 @@ impl History {
                 continue;
             }
             self.end = event.id;
-            // Measuring is slow, and needless if the events that follow will evict this one.
+            // Computing an event's size requires serializing it, which is slow. Skip that if later
+            // events in this call will evict it anyway.
             let bytes = match events.size_hint().0 >= self.max_events {
                 true => 0,
                 false => line(&event).len(),

@@ -53,7 +53,8 @@ pub enum EventKind {
     DrainEnded,
     /// An operator asked for all replicas to be moved off the broker.
     DecommissionStarted,
-    /// The broker may keep and take replicas again.
+    /// The broker's decommission was cancelled, so it keeps its remaining replicas and can get new
+    /// ones.
     DecommissionCancelled,
     /// Log directories of a broker have failed.
     LogDirectoriesOffline {
@@ -148,7 +149,8 @@ pub enum EventKind {
         from: Offset,
         to: Offset,
         leader_epoch: LeaderEpoch,
-        /// The time of the restart, by the broker's clock.
+        /// When the follower discarded its log and started again at a new offset, by the broker's
+        /// clock.
         happened_at_ms: Timestamp,
     },
     /// A replica saved a copy of the records that it had to truncate after an unclean election, so
@@ -176,7 +178,7 @@ pub enum EventKind {
         /// The time of the deletion, by the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// Retention deleted records of a partition; [`crate::record::DeletedRecords`].
+    /// Retention deleted records of a partition. See [`crate::record::DeletedRecords`].
     RecordsDeleted {
         first_offset: Offset,
         end_offset: Offset,
@@ -187,7 +189,8 @@ pub enum EventKind {
         /// The time of the deletion, by the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// A consumer group began a new generation; [`crate::record::GroupRebalance`].
+    /// A consumer group rebalanced and began a new generation. See
+    /// [`crate::record::GroupRebalance`].
     GroupRebalanced {
         group: String,
         generation: i32,
@@ -242,7 +245,7 @@ pub enum EventKind {
         value: Option<QuotaValue>,
         previous_value: Option<QuotaValue>,
     },
-    /// An operator's note; [`crate::record::Annotation`].
+    /// A note that an operator added to the event history. See [`crate::record::Annotation`].
     Annotation {
         text: String,
         controller: Option<u64>,

@@ -48,7 +48,7 @@ struct Rule {
 enum Hosts {
     All,
     Range(IpNet),
-    /// The host is not an address, so it matches no client.
+    /// The ACL's host is not an IP address or range, so it matches no client.
     None,
 }
 
@@ -68,7 +68,8 @@ impl Hosts {
     fn contains(self, address: IpAddr) -> bool {
         match self {
             Self::All => true,
-            // A dual-stack socket reports an IPv4 client as `::ffff:a.b.c.d`.
+            // Convert the address to its canonical form first, because a dual-stack socket reports
+            // an IPv4 client as `::ffff:a.b.c.d`.
             Self::Range(range) => range.contains(&address.to_canonical()),
             Self::None => false,
         }
@@ -83,7 +84,8 @@ impl Index {
         }
     }
 
-    /// The rules of each pattern that covers `name`, most specific pattern first.
+    /// Returns the ACLs of each resource pattern that matches the resource `name`, most specific
+    /// pattern first.
     fn covering<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Rules> {
         let lengths = self.prefix_lengths.range(..=name.len()).rev();
         let prefixed =
@@ -347,9 +349,9 @@ impl<'a> Authorizer<'a> {
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        // First authorize the empty resource name, which only wildcard ACLs match. If a wildcard
-        // ACL matches, its verdict holds for every resource. This call also lets through super
-        // users and applies `allow.everyone.if.no.acl.found`.
+        // First authorize the empty resource name, which only wildcard ACLs match. If one does, its
+        // result holds for every resource of this type. This call also handles super users and
+        // `allow.everyone.if.no.acl.found`.
         let unnamed = self.authorize(
             principal,
             address,
@@ -370,9 +372,10 @@ impl<'a> Authorizer<'a> {
                 && Hosts::parse(&acl.host).contains(address)
         });
         allowing.any(|acl| {
-            // Check that no Deny overrides this Allow, by authorizing a name that it covers. For a
-            // prefixed Allow, use a name longer than the prefix, so that a literal Deny on the
-            // prefix itself does not match. The added Unicode noncharacter occurs in no real name.
+            // Check that no Deny ACL overrides this Allow ACL, by authorizing a sample resource
+            // name that the Allow matches. For a prefixed Allow, append a character to the prefix,
+            // so that a Deny on exactly the prefix does not match. The character is a Unicode
+            // noncharacter, which occurs in no real name.
             let name = match acl.pattern_type {
                 PatternType::Literal => acl.resource_name.clone(),
                 PatternType::Prefixed => format!("{}{}", acl.resource_name, char::MAX),

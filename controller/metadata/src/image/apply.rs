@@ -354,7 +354,8 @@ impl MetadataImage {
         }
     }
 
-    /// Removes the salvage replays that target a deleted topic.
+    /// Removes the state of every replay of salvaged records (saved from truncation after an
+    /// unclean election) that writes to a deleted topic.
     fn forget_replays_into(&mut self, topic_id: TopicId) {
         let gone: Vec<(String, TopicId)> = self
             .salvage_replays
@@ -422,7 +423,7 @@ impl MetadataImage {
     }
 }
 
-/// The epoch that a batch starts, if it activates a controller.
+/// If the batch makes a controller active, returns the controller epoch that it starts.
 fn epoch_opened_by(batch: &RecordBatch) -> Option<ControllerEpoch> {
     batch.records.iter().find_map(|record| match record {
         MetadataRecord::ControllerEpoch { epoch, .. } => Some(*epoch),

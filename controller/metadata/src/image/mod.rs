@@ -41,8 +41,9 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 pub const KUORUM_VERSION: &str = "kuorum.version";
 /// The level of [`KUORUM_VERSION`] from which ACLs, SCRAM credentials and quotas may be stored.
 pub const SECURITY_LEVEL: i16 = 2;
-/// The level of [`KUORUM_VERSION`] from which the quorum's members may change, a decision may span
-/// several log entries, and the balancer and recovery may write their records.
+/// The level of [`KUORUM_VERSION`] from which the quorum's members may change, one atomic batch of
+/// records may span several metadata log entries, and the balancer and cluster recovery may write
+/// their records.
 pub const OPERATIONS_LEVEL: i16 = 3;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
@@ -94,7 +95,8 @@ pub struct BrokerImage {
     /// Whether leadership is being drained from this broker. Persists across restarts until the
     /// broker is undrained.
     pub draining: bool,
-    /// Whether the broker is being emptied for good. It gets no new replicas, also after a restart.
+    /// Whether all replicas are being moved off the broker so that it can be removed. It gets no
+    /// new replicas, even after a restart.
     pub decommissioning: bool,
     pub version: String,
     /// The sequence number of the last [`crate::record::BrokerEvent`] that this broker process
@@ -174,7 +176,8 @@ pub struct SalvageReplayImage {
     pub history: SalvageHistory,
     /// The number of records known to have been written to the target topic.
     pub acknowledged: u64,
-    /// Whether the replay was stopped. It resumes when requested again.
+    /// Whether the writing of the salvaged records to the target topic was stopped before it
+    /// finished. It resumes when the replay is requested again.
     pub stopped: bool,
     /// The replay's result, once it has finished.
     pub replayed: Option<SalvageReplayedImage>,
@@ -235,7 +238,7 @@ impl MetadataImage {
         self.quorum_setting(QUORUM_ID)?.parse().ok().map(QuorumId)
     }
 
-    /// The ids of the quorums that this one was recovered from, directly or not.
+    /// The ids of all earlier quorums from which this quorum was recovered, directly or indirectly.
     pub fn quorum_predecessors(&self) -> BTreeSet<QuorumId> {
         let ids = self.quorum_setting(QUORUM_PREDECESSORS).unwrap_or_default();
         let ids = ids.split(',').filter_map(|id| id.parse().ok());
@@ -258,7 +261,8 @@ impl MetadataImage {
         settings.get(name).map(String::as_str)
     }
 
-    /// Whether the quorum is known to have deleted this topic. Old deletions are forgotten.
+    /// Whether the metadata records that this topic was deleted. Only recent deletions are
+    /// remembered.
     pub fn was_deleted(&self, id: TopicId) -> bool {
         self.deleted_topics.iter().rev().any(|topic| *topic == id)
     }
@@ -344,13 +348,15 @@ impl MetadataImage {
         })
     }
 
-    /// The running reassignments that the balancer started, with their goals.
+    /// Returns the running reassignments that the balancer started, each with the reason for the
+    /// move.
     pub fn balancer_moves(&self) -> impl Iterator<Item = (TopicId, PartitionIndex, BalancerGoal)> {
         let moves = self.balancer_moves.iter();
         moves.map(|((topic_id, index), goal)| (*topic_id, *index, *goal))
     }
 
-    /// The goal of a partition's running reassignment, if the balancer started it.
+    /// Returns why the balancer started a partition's running reassignment, or `None` if the
+    /// balancer is not moving the partition.
     pub fn balancer_goal(&self, id: TopicId, index: PartitionIndex) -> Option<BalancerGoal> {
         self.balancer_moves.get(&(id, index)).copied()
     }
@@ -375,9 +381,10 @@ impl MetadataImage {
             .cloned()
     }
 
-    /// Returns all replays of the salvaged item with the id `item`, each with its stored name and
-    /// target topic. Brokers can hold different records under the same item id. The replay of such
-    /// a variant is named `{id}.{epoch}`, after the leader epoch of its last record.
+    /// Returns all replays of the salvaged records with the id `item`, each with the name it is
+    /// stored under and its target topic. The name is normally the id. But brokers can hold
+    /// different records under the same id, and the replay of a further set of records is then
+    /// named `{id}.{epoch}`, after the leader epoch of that set's last record.
     pub fn salvage_replays(
         &self,
         item: &str,
@@ -392,7 +399,8 @@ impl MetadataImage {
             .map(|((name, target), replay)| (name.as_str(), *target, replay))
     }
 
-    /// Returns the replays that the active controller must run: those neither finished nor stopped.
+    /// Returns the replays of salvaged records that the active controller must carry out: those
+    /// that are neither finished nor stopped.
     pub fn running_replays(&self) -> impl Iterator<Item = (&str, TopicId, SalvageReplayImage)> {
         self.salvage_replays
             .iter()

@@ -11,9 +11,9 @@ use crate::quota::{QuotaEntity, QuotaFilter, QuotaKey, QuotaValue};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas(OrdMap<QuotaEntity, BTreeMap<QuotaKey, QuotaValue>>);
 
-/// The quota that applies to a client. The fields `user` and `client_id` identify the token bucket:
-/// clients that get equal values share the limit. For example, `client_id` is `None` if all of a
-/// user's clients share it.
+/// The quota that applies to a client. The fields `user` and `client_id` identify the token bucket,
+/// so clients for which both fields are equal share the limit. For example, `client_id` is `None`
+/// if all of a user's clients share one limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ClientQuota<'a> {
     pub limit: f64,

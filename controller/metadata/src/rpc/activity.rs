@@ -1,6 +1,7 @@
-//! The feed through which controllers copy a broker's recent traffic and takeovers.
+//! The activity feed: a broker endpoint that controllers poll for the broker's recent traffic
+//! counts, and for the times at which it became leader of partitions.
 //!
-//! The rules of [`super::internal`] apply. Times are by the broker's clock.
+//! The compatibility rules of [`super::internal`] apply. Times are by the broker's clock.
 
 use kuorum_protocol::{LeaderEpoch, PartitionIndex, Timestamp, TopicId};
 use serde::{Deserialize, Serialize};
@@ -14,10 +15,12 @@ pub const BROKER_INTERVAL_MS: i64 = 100;
 /// The length of the intervals in which a broker counts each topic's traffic.
 pub const TOPIC_INTERVAL_MS: i64 = 5_000;
 
-/// A reader's position in the feed. The default is its start.
+/// A controller's position in a broker's activity feed of traffic counts and leadership changes.
+/// The default is the start of the feed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActivityCursor {
-    /// Identifies the broker's process, because entries are numbered anew after a restart.
+    /// Identifies the run of the broker process that this position refers to, because a broker
+    /// numbers its activity feed from the beginning again after a restart.
     pub process: i64,
     /// The number of the next entry.
     pub next: u64,
@@ -28,17 +31,19 @@ pub struct ActivityCursor {
 pub struct ActivityReport {
     pub entries: Vec<ActivityEntry>,
     pub cursor: ActivityCursor,
-    /// The broker has kept all entries since this time.
+    /// The broker still has all traffic counts and leadership changes from this time on.
     pub since: Timestamp,
-    /// With this report, the reader has all intervals that end at or before this time.
+    /// Once it has this report, the reader has the traffic counts of all intervals that end at or
+    /// before this time.
     pub until: Timestamp,
 }
 
-/// An entry of the feed. Intervals without traffic have none.
+/// An entry in a broker's activity feed: the traffic counts of one interval, or a report that it
+/// became a partition's leader. An interval without traffic has no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ActivityEntry {
-    /// The traffic of one topic or of all, in the interval that starts at `at`.
+    /// The traffic of one topic, or of all topics together, in the interval that starts at `at`.
     Traffic {
         at: Timestamp,
         topic_id: Option<TopicId>,
@@ -66,7 +71,8 @@ impl std::ops::AddAssign for TrafficCounts {
     }
 }
 
-/// A broker began to lead a partition. This is reported again at its first write.
+/// Reports that a broker became leader of a partition. The broker sends the report again after its
+/// first write as leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Takeover {
     pub topic_id: TopicId,

@@ -1,6 +1,6 @@
 //! The routes through which the admin API reaches a broker's records, settings and clients.
 //!
-//! The rules of [`super::internal`] apply.
+//! The compatibility rules of [`super::internal`] apply.
 
 use std::net::IpAddr;
 
@@ -27,7 +27,8 @@ pub struct RecordScan {
     pub topic_id: TopicId,
     /// The partitions, with the position to start at if it is known.
     pub partitions: Vec<(PartitionIndex, Option<Offset>)>,
-    /// Without a position, the scan starts at this time, or else at one end of the log.
+    /// The time at which to start in partitions that have no start position. If this is `None` too,
+    /// the scan starts at the start or end of the log, depending on its direction.
     pub timestamp: Option<Timestamp>,
     pub newest_first: bool,
     pub key: Option<Vec<u8>>,
@@ -46,8 +47,8 @@ pub struct ScannedPartition<T> {
     pub skipped_batches: u64,
 }
 
-/// A request to delete the oldest records of partitions that the broker leads. Without a bound, it
-/// deletes up to the high watermark.
+/// A request to delete the oldest records of partitions that the broker leads. If it gives neither
+/// an offset nor a time, all records below the high watermark are deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TruncateRequest {
     pub topic_id: TopicId,
@@ -61,7 +62,7 @@ pub struct TruncateRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Truncated {
     pub partition: PartitionIndex,
-    /// The log start offset before and afterwards.
+    /// The log start offset before and after the truncation.
     pub starts: Result<(Offset, Offset), RpcError>,
 }
 
@@ -69,7 +70,7 @@ pub struct Truncated {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientsReport {
     pub clients: Vec<ClientReport>,
-    /// How many more there are.
+    /// The number of clients left out of the report.
     pub omitted: usize,
 }
 

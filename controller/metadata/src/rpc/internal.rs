@@ -24,7 +24,8 @@ pub const PATH_STRAYS: &str = "/internal/v1/strays";
 pub const PATH_USAGE: &str = "/internal/v1/usage";
 /// `GET`: the recent failed logins and denied requests, as a list of audit records.
 pub const PATH_AUDIT: &str = "/internal/v1/audit";
-/// POST, from group coordinators: looks up offsets and unread records in partitions.
+/// POST: a group coordinator asks a partition leader for the log offsets of partitions and for the
+/// number of records that a group has yet to read.
 pub const PATH_OFFSETS: &str = "/internal/v1/places";
 
 /// GET [`ListQuery`] → a [`CoordinatorPage`] of groups.
@@ -62,10 +63,12 @@ pub const PATH_SALVAGE: &str = "/internal/v1/salvage";
 pub const PATH_SALVAGE_ITEM: &str = "/internal/v1/salvage/{id}";
 /// GET [`RecordsQuery`] → a [`RecordPage`].
 pub const PATH_SALVAGE_RECORDS: &str = "/internal/v1/salvage/{id}/records";
-/// GET [`SegmentQuery`] → the raw record batches of a salvaged item.
+/// GET [`SegmentQuery`] → the raw record batches that a replica saved before truncating them after
+/// an unclean election.
 pub const PATH_SALVAGE_SEGMENT: &str = "/internal/v1/salvage/{id}/segment";
-/// GET [`BatchQuery`] → some records of a salvaged item as one record batch. The body is empty if
-/// the query starts past the last record.
+/// GET [`BatchQuery`] → some of the records that a replica saved before truncating them after an
+/// unclean election, as one record batch. The body is empty if the query starts past the last
+/// record.
 pub const PATH_SALVAGE_BATCH: &str = "/internal/v1/salvage/{id}/batch";
 
 /// Fills in the `{id}` of a path. The id must not need URL escaping.
@@ -365,8 +368,9 @@ pub struct SegmentQuery {
     pub max_bytes: Option<usize>,
 }
 
-/// Selects records of a salvaged item, to be returned as one batch that is ready to produce. The
-/// index of the first record, `from`, also becomes the batch's base sequence.
+/// Selects some of the records that a replica saved from truncation, to be returned as one batch
+/// that is ready to produce. The index of the first record, `from`, also becomes the batch's base
+/// sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchQuery {
     /// The index of the first record to return.

@@ -6,8 +6,9 @@ use kuorum_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-/// GET → [`Inventory`]. POST an array of [`StrayReport`] → the [`Inventory`] after those strays were
-/// put back into use. Both answer 409 unless the broker waits for a recovery.
+/// GET → [`Inventory`]. POST takes an array of [`StrayReport`], puts those unused logs back into
+/// use, and returns the new [`Inventory`]. Both return 409 unless the broker is waiting for a
+/// cluster recovery.
 pub const PATH_INVENTORY: &str = "/internal/v1/inventory";
 
 /// Every log on one broker.
@@ -43,11 +44,12 @@ pub struct LogReport {
     pub highest_producer_id: Option<ProducerId>,
     /// Whether the log was found to have lost records when it was opened.
     pub damaged: bool,
-    /// Whether the log was a stray until this recovery restored it.
+    /// Whether the log was an unused (stray) log until this recovery put it back into use.
     pub restored: bool,
 }
 
-/// A log that was taken out of use. It is not opened until the operator confirms the recovery.
+/// A stray log: a partition log that its broker no longer uses but has kept on disk. It is not
+/// opened until the operator confirms the cluster recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StrayReport {
     pub topic: String,

@@ -9,7 +9,7 @@ use super::reason::SAMPLE;
 use crate::admin::Admin;
 use crate::admin::balancer::View;
 
-/// Returns the notes that the balancer is off, and that it is blocked.
+/// Returns health notes if the balancer is off or blocked.
 pub(super) async fn notes(admin: &Admin, image: &MetadataImage) -> Vec<HealthNote> {
     let mut notes = Vec::from_iter(off(image));
     if admin.active.may_decide()
@@ -38,7 +38,8 @@ fn off(image: &MetadataImage) -> Option<HealthNote> {
     })
 }
 
-/// Leaves out the waits for brokers that may return, since every restart causes one.
+/// Builds the health note that the balancer cannot move some replicas. Ignores cases in which it is
+/// only waiting for an offline broker to return, because that happens on every broker restart.
 fn blocked(blockers: &[Blocker]) -> Option<HealthNote> {
     let lasting = blockers
         .iter()

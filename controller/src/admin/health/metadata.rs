@@ -14,7 +14,8 @@ use super::reason::{SAMPLE, reason};
 pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
     let mut reasons = Vec::new();
     if image.recovery().is_some() {
-        // Every broker is fenced and every partition offline, and the usual cures do not apply.
+        // During a recovery, every broker is fenced and every partition is offline. Report only the
+        // recovery, because the usual advice for those problems does not apply.
         return vec![reason(
             "RECOVERY_PENDING",
             vec!["cluster".to_owned()],
@@ -30,7 +31,8 @@ pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
             "start a broker; if one runs, its log says why it is not admitted",
         ));
     }
-    // A broker that has been decommissioned and emptied is meant to be switched off.
+    // Do not report a fenced broker that has been decommissioned and has no replicas left, because
+    // it is meant to be switched off.
     let fenced = image.brokers().filter(|broker| {
         broker.fenced && !(broker.decommissioning && image.load(broker.id).replicas == 0)
     });
@@ -135,7 +137,8 @@ fn offline_directories(image: &MetadataImage) -> Vec<String> {
         .collect()
 }
 
-/// The state of a leaderless partition. Partitions with equal states are reported as one reason.
+/// The replica state of a leaderless partition. Partitions with equal states are reported together,
+/// as one problem in the health report.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct LeaderlessState {
     // The broker lists in this struct, except `last_known`, are sorted by id, so that states that
@@ -275,8 +278,8 @@ fn unavailable_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
 }
 
 /// Reports partitions that have a leader but fewer in-sync replicas than `min.insync.replicas`.
-/// Topics that allow unclean election get a separate entry: their owners chose availability, yet
-/// `acks=all` writes to them now fail.
+/// Topics that allow unclean election are reported separately, because that setting suggests that
+/// they must stay available, yet `acks=all` writes to them now fail.
 fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
     let under = |unclean: bool| {
         image.partitions().filter(move |(topic, _, partition)| {

@@ -1,8 +1,9 @@
 //! `GET /cluster/health`: the cluster's problems, with causes and remedies.
 //!
-//! Counts are exact, and samples are truncated. Deliberate settings produce notes, which do not
-//! make the cluster unhealthy. A standby controller that cannot reach the active one reports that
-//! itself.
+//! Each problem has an exact count of the affected resources, but lists only a few as examples.
+//! Deliberate settings produce notes, which do not make the cluster unhealthy. If a standby
+//! controller cannot forward the request to the active one, it responds itself and reports that as
+//! a problem.
 
 mod balancer;
 mod metadata;
@@ -35,7 +36,8 @@ use super::access::Access;
 use super::context::Json;
 use super::extract::{NoParameters, Query};
 
-/// The state of the cluster. Topics that the caller may not describe are counted, but not named.
+/// Returns the cluster's health, with the cause of each problem and how to fix it. Topics that the
+/// caller may not describe are counted, but not named.
 #[utoipa::path(get, operation_id = "getHealth", tag = "health", path = "/api/v1/cluster/health", responses((status = 200, body = Health)))]
 pub(super) async fn get(
     State(admin): State<Admin>,
@@ -61,7 +63,8 @@ pub(super) async fn get(
         silent.map(voters::Checked::name).collect(),
     ));
     reasons.extend(voters::reasons(&admin, &voters));
-    // A controller outside the quorum has no metadata or stale metadata, so it reports only that.
+    // A controller that is not a member of the quorum has no metadata or stale metadata. So it
+    // reports only that it is not a member, and skips the other checks.
     let is_excluded = reasons.iter().any(|it| it.code == "NOT_A_VOTER");
     if is_excluded || voters.is_empty() {
         reasons.retain(|it| !is_excluded || it.code == "NOT_A_VOTER");

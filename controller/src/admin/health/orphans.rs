@@ -1,5 +1,6 @@
-//! Health checks for logs that the metadata does not account for: logs that a broker has set aside
-//! (stray logs), and brokers whose data belongs to another controller quorum.
+//! Health checks for logs that the metadata does not account for: stray logs, which a broker no
+//! longer uses but has kept on disk, and the logs of brokers whose data belongs to another
+//! controller quorum.
 //!
 //! Invariant: while a broker holds records that the cluster does not serve, the health check
 //! reports their location.
@@ -61,9 +62,9 @@ fn report(
         ),
     ];
     reasons.retain(|reason| reason.count > 0);
-    // A set-aside log without a topic id gets only a note, and does not make the cluster unhealthy.
-    // A power cut can leave a new log without its id, and the replica is then fetched again from
-    // the leader.
+    // A stray (unused) log without a topic id gets only a note, and does not make the cluster
+    // unhealthy. A power cut can leave a new log without its id, and the broker then fetches the
+    // replica again from the leader.
     let unidentified = reason("UNIDENTIFIED_LOGS", paths(false), "", "");
     let note = (unidentified.count > 0).then(|| HealthNote {
         code: unidentified.code,

@@ -7,7 +7,8 @@ use kuorum_metadata::acl::{Operation, ResourceType};
 
 use crate::admin::access::Access;
 
-/// Codes whose samples are paths. They may name deleted topics, so they are removed altogether.
+/// The codes of health problems whose examples are file paths. A path may contain the name of a
+/// deleted topic, so these examples are removed altogether.
 const PATH_CODES: [&str; 2] = ["STRAY_LOGS", "UNIDENTIFIED_LOGS"];
 
 /// Redacts a report for the caller.
@@ -23,7 +24,8 @@ pub(super) fn redact(health: &mut Health, access: &Access) {
     }
 }
 
-/// Removes the items that name a topic which the caller may not describe.
+/// Removes from a health problem's examples those that name a topic which the caller may not
+/// describe.
 pub(in crate::admin) fn redact_sample(sample: &mut Vec<String>, access: &Access) {
     sample.retain(|item| !names_any(item, &|name| is_hidden(access, name)));
 }
@@ -32,7 +34,8 @@ fn is_hidden(access: &Access, name: &str) -> bool {
     access.image.topic(name).is_some() && !access.may_describe_topic(name)
 }
 
-/// Hanging transactions name transactional ids, and listing them takes READ on their topics.
+/// Redacts the report of hanging transactions, because it contains transactional ids, and listing
+/// those transactions requires READ on their topics.
 fn redact_hanging(reason: &mut HealthReason) {
     if reason.code == "HANGING_TRANSACTIONS" {
         reason.sample.clear();

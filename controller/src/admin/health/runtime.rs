@@ -34,7 +34,7 @@ pub(super) fn damaged_logs(
     (found.count > 0).then_some(found)
 }
 
-/// Topics whose producers send times in another unit than milliseconds.
+/// Reports topics whose producers send timestamps in a unit other than milliseconds.
 pub(super) fn wrong_unit_timestamps(
     image: &MetadataImage,
     found: Vec<(TopicId, PartitionIndex, Timestamp)>,

@@ -1,5 +1,6 @@
-//! Health notes about open listeners, certificates and the authorizer. They are notes, because the
-//! cluster serves its clients as configured.
+//! Health checks for listeners without authentication, certificates and the authorizer. Their
+//! findings are only notes and do not make the cluster unhealthy, because it still serves its
+//! clients as configured.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,11 +17,12 @@ use super::reason::SAMPLE;
 use crate::admin::Admin;
 use crate::quorum::controller_name;
 
-/// Timeout for another controller's report.
+/// Timeout for fetching another controller's report on its listeners, certificates and authorizer.
 const TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_REPORT_BYTES: usize = 1024 * 1024;
 
-/// Asks every node for its report. Nodes that are down or run an older release report nothing.
+/// Asks every node for a report on its listeners, certificates and authorizer, and turns the
+/// reports into health notes. Nodes that are down or run an older release report nothing.
 pub(super) async fn check(admin: &Admin, image: &MetadataImage) -> Vec<HealthNote> {
     let mut addresses = BTreeMap::from([(admin.config.node_id, String::new())]);
     let voters = admin.quorum.status().voters.into_iter();

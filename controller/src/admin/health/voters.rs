@@ -14,17 +14,19 @@ use crate::quorum::{ControllerId, ControllerInfo, Probe, Status};
 
 /// Timeout for probing another controller.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// Retries for a lagging voter, since followers learn of a commit only with the next heartbeat.
+/// How many times to check a lagging voter again before reporting it. A healthy follower can lag
+/// briefly, because it learns of a commit only with the next heartbeat.
 const RETRIES: usize = 5;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// One voter, and what was found at its address.
+/// A voter of the controller quorum, and the result of probing its address.
 #[derive(Debug)]
 pub(in crate::admin) struct Checked {
     pub(in crate::admin) id: ControllerId,
     address: String,
     probe: Probe,
-    /// The configured address at which the voter answered, if it did not at the recorded one.
+    /// The address from the config file at which the voter responded, if it did not respond at the
+    /// address recorded in the quorum.
     moved_to: Option<String>,
     /// Whether the voter failed to reach the offset that was committed when the check began.
     is_behind: bool,
@@ -114,7 +116,8 @@ async fn check_one(
 pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
     let image = admin.quorum.image();
     let own = admin.quorum.info();
-    // A controller that is ahead of this one knows the members better.
+    // Whether, according to another controller, this controller is not a member of the quorum. The
+    // other controller is believed only if it has applied more of the metadata log than this one.
     let excludes_this = |found: &ControllerInfo| match own.members.is_empty() {
         true => found.applied_end > Some(0),
         false => {
@@ -191,7 +194,8 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
     reasons
 }
 
-/// Notes a controller that is being added, and a number of voters that wastes one.
+/// Returns a health note if a controller is being added, or if the number of voters is even, which
+/// tolerates no more failures than one voter fewer.
 pub(super) fn notes(status: &Status) -> Option<HealthNote> {
     let (code, members, meaning) = match status.voters.len() {
         _ if !status.learners.is_empty() => (

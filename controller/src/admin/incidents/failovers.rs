@@ -1,5 +1,5 @@
-//! Finds the failovers in the event history, and joins them with the times that the new leaders
-//! measured.
+//! Finds the failovers in the event history, and combines them with the times that the new leaders
+//! reported, such as when each began to lead and first appended records.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,22 +13,22 @@ use crate::activity::Store;
 
 /// How many partitions a failover lists.
 const MAX_PARTITIONS: usize = 100;
-/// A partition that was last written longer than this before the decision was idle, so that write
-/// says nothing about the failure.
+/// If a partition's last write was longer than this before the failover, the partition was idle, so
+/// that write does not show when the broker failed.
 const IDLE_MS: i64 = 10_000;
 
 /// A partition that lost its leader.
 struct Lost<'a> {
-    /// The event about the broker.
+    /// The event that recorded the old leader's failure, restart or shutdown.
     cause: &'a Event,
     topic: &'a str,
     topic_id: TopicId,
     partition: PartitionIndex,
     leader_epoch: LeaderEpoch,
-    /// The successor, and when it was chosen.
+    /// The new leader, and when it was elected.
     successor: Option<(BrokerId, i64)>,
     unclean: bool,
-    /// The size of the ISR before, if the decision changed it.
+    /// The size of the ISR before the failover, if the failover changed the ISR.
     previous_isr: Option<usize>,
     isr_restored: Option<i64>,
 }
@@ -46,7 +46,9 @@ pub(super) fn find(events: &[Arc<Event>], activity: &Store) -> Vec<Failover> {
 }
 
 fn lost_partitions(events: &[Arc<Event>]) -> Vec<Lost<'_>> {
-    // The events of one decision share a metadata offset, in any order.
+    // The event that ends a broker's leaderships, such as its fencing, has the same metadata offset
+    // as the leader changes that it causes, but they can be in any order. So first index the
+    // possible causes by metadata offset and broker.
     let mut causes: HashMap<(i64, BrokerId), &Event> = HashMap::new();
     for event in events.iter().filter(|event| ends_leaderships(&event.what)) {
         causes.extend(
@@ -56,7 +58,8 @@ fn lost_partitions(events: &[Arc<Event>]) -> Vec<Lost<'_>> {
         );
     }
     let mut found: Vec<Lost<'_>> = Vec::new();
-    // The indexes into `found` of the items that have not recovered yet.
+    // For each partition, the indexes into `found` of its failovers that it has not yet recovered
+    // from.
     let mut open: HashMap<(TopicId, PartitionIndex), Vec<usize>> = HashMap::new();
     for event in events {
         let (Some(topic), Some(topic_id), Some(partition)) =
@@ -105,7 +108,8 @@ fn ends_leaderships(kind: &EventKind) -> bool {
 }
 
 impl Lost<'_> {
-    /// Applies an event about this partition, and returns whether later ones still matter.
+    /// Updates this partition's failover timeline from an event about the partition. Returns
+    /// whether later events can still change the timeline.
     fn observe(&mut self, event: &Event) -> bool {
         let is_same_decision = event.id.offset() == self.cause.id.offset();
         match &event.what {
@@ -136,7 +140,8 @@ impl Lost<'_> {
         is_same_decision || self.in_sync().is_none()
     }
 
-    /// Returns when the partition had a leader and as many in-sync replicas as before.
+    /// Returns when the partition again had a leader and as many in-sync replicas as before the
+    /// failover.
     fn in_sync(&self) -> Option<i64> {
         let (_, chosen) = self.successor?;
         match self.previous_isr {
@@ -164,7 +169,8 @@ impl Lost<'_> {
     }
 }
 
-/// Summarizes the partitions of one decision, of which there is at least one.
+/// Summarizes one failover from the partitions that lost their leader in it. `lost` must not be
+/// empty.
 fn summarize(lost: &[Lost<'_>], activity: &Store) -> Failover {
     let cause = lost[0].cause;
     let mut partitions: Vec<FailoverPartition> =

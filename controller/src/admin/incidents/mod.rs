@@ -18,8 +18,8 @@ use super::extract::Query;
 use super::page::page;
 use super::problem::ApiError;
 
-/// Lists failovers with their measured steps, newest first, without contacting brokers. Only
-/// partitions of topics that the caller may describe are considered.
+/// Lists failovers with their measured timelines, newest first, without contacting brokers. Only
+/// topics that the caller may describe are included.
 #[utoipa::path(get, operation_id = "listFailovers", tag = "events", path = "/api/v1/failovers", params(IncidentQuery),
     responses((status = 200, body = Page<Failover>)))]
 pub(super) async fn list_failovers(
@@ -34,8 +34,7 @@ pub(super) async fn list_failovers(
     })
 }
 
-/// Lists unclean elections with the records that they cut off, newest first, without contacting
-/// brokers.
+/// Lists unclean elections and the records lost in them, newest first, without contacting brokers.
 #[utoipa::path(get, operation_id = "listUncleanElections", tag = "events", path = "/api/v1/unclean-elections",
     params(IncidentQuery), responses((status = 200, body = Page<UncleanElection>)))]
 pub(super) async fn list_unclean(
@@ -49,7 +48,8 @@ pub(super) async fn list_unclean(
     })
 }
 
-/// Returns the events from `since` on that are about no topic, or about a wanted and visible one.
+/// Returns the events from `since` on. An event about a topic is included only if the topic matches
+/// the query and the caller may describe it.
 fn events(
     admin: &Admin,
     access: &Access,

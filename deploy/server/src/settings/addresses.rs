@@ -1,4 +1,5 @@
-//! Derives the addresses that a configuration for Kafka leaves open.
+//! Derives the listener addresses that Kuorum needs but a configuration written for Kafka does not
+//! specify.
 
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 
@@ -47,7 +48,7 @@ impl Host {
                 .nodename()
                 .to_string_lossy()
                 .into_owned(),
-            // Only an address of this machine can be bound.
+            // Test by binding a socket, which succeeds only for an address of this machine.
             is_local: |host| {
                 let mut addresses = (host, 0).to_socket_addrs().into_iter().flatten();
                 addresses.any(|address| UdpSocket::bind(address).is_ok())
@@ -56,12 +57,13 @@ impl Host {
     }
 }
 
-/// This node's place in the quorum, according to its settings.
+/// Whether and how this node forms a controller quorum by itself, according to its settings.
 #[derive(Debug, Default)]
 pub(super) struct Quorum {
     /// Whether this node is the only controller.
     pub is_alone: bool,
-    /// Whether it is the only controller because it is its own only bootstrap server.
+    /// Whether this node is the only controller because its bootstrap server list names only the
+    /// node itself.
     pub is_standalone: bool,
 }
 
@@ -72,7 +74,8 @@ struct Endpoint {
     address: ListenAddress,
 }
 
-/// Fills in the listeners of each role, and the quorum of a node that `is_unconfigured`.
+/// Fills in the missing listener settings of the broker and the controller. If `is_unconfigured` is
+/// true, also configures this node as the only controller.
 pub(super) fn complete(
     draft: &mut Draft,
     roles: Roles,
@@ -82,7 +85,8 @@ pub(super) fn complete(
     let advertised = endpoints(draft, ADVERTISED)?;
     let mut listeners = endpoints(draft, LISTENERS)?;
     if listeners.is_empty() {
-        // Kafka's images listen on the advertised ports.
+        // If `listeners` is not set, listen on the advertised ports, as Kafka's container images
+        // do.
         let derived = advertised
             .iter()
             .map(|it| endpoint(&it.name, "", it.address.port));
@@ -107,7 +111,8 @@ pub(super) fn complete(
         if listeners.is_empty() {
             listeners = vec![endpoint("CLIENT", "", 9092), endpoint(INTERNAL, "", 9102)];
             if is_unconfigured {
-                // Like the file that Kafka ships, this suits a container whose port is published.
+                // Advertise `localhost`, as Kafka's default config file does. This works for a
+                // container whose port is published on its host.
                 host_name = "localhost";
             }
         }
@@ -190,8 +195,9 @@ fn advertise(
     draft.raw.set(ADVERTISED, join(&advertised));
 }
 
-/// Puts `http.listener` beside the inter-broker listener, because the controllers call it. It
-/// serves records too, so a default never makes it more open than that listener.
+/// Defaults the host of `http.listener` to that of the inter-broker listener, because the
+/// controllers must be able to reach it. The default is never more exposed than the inter-broker
+/// listener, because the HTTP listener also serves record data.
 fn default_http_listener(draft: &mut Draft, listeners: &[Endpoint], is_alone: bool) -> Result<()> {
     if draft.raw.get("http.listener").is_some() {
         return Ok(());
@@ -213,7 +219,8 @@ fn default_http_listener(draft: &mut Draft, listeners: &[Endpoint], is_alone: bo
     let protocol =
         |name: &str| items(&map).find_map(|item| item.strip_prefix(name)?.strip_prefix(':'));
     let host = match names.iter().find_map(find) {
-        // The loader reports that there is no inter-broker listener.
+        // There is no inter-broker listener. Any host will do here, because config validation
+        // reports that error later.
         None => LOOPBACK.to_owned(),
         Some(listener) => {
             let uses_tls = protocol(&listener.name)
@@ -237,8 +244,8 @@ fn default_http_listener(draft: &mut Draft, listeners: &[Endpoint], is_alone: bo
     Ok(())
 }
 
-/// Rejects an advertised address that nobody can connect to, and warns of one that only this
-/// machine can.
+/// Rejects an advertised address that nobody can connect to, and warns about an address that only
+/// this machine can connect to.
 pub(super) fn check_advertised(config: &BrokerConfig, warnings: &mut Vec<String>) -> Result<()> {
     for listener in &config.advertised_listeners {
         let address = address(&listener.host, listener.port);
@@ -302,7 +309,7 @@ fn address(host: &str, port: u16) -> ListenAddress {
     ListenAddress { host, port }
 }
 
-/// Returns `given`, with `host` if its own is empty.
+/// Returns the address `given`, with `host` filled in if the address has an empty host.
 fn or_host(given: &ListenAddress, host: &str) -> ListenAddress {
     match given.host.is_empty() {
         true => address(host, given.port),

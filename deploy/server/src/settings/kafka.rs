@@ -1,4 +1,5 @@
-//! Kafka's settings that Kuorum's tables do not have: aliases, and those that mean nothing here.
+//! Handles the Kafka settings that Kuorum does not define: aliases of other settings, and settings
+//! that have no effect in Kuorum.
 //!
 //! Invariant: a setting that restricts access is never ignored.
 
@@ -7,11 +8,12 @@ use kuorum_metadata::config_def::{did_you_mean, file_key};
 
 use super::{Draft, items};
 
-/// Kafka's second names for keys. The first name wins if both are set.
+/// Pairs of a config key and its Kafka alias. The key wins if both are set.
 const ALIASES: [(&str, &str); 2] = [("node.id", "broker.id"), ("log.dirs", "log.dir")];
 
-/// The prefixes of the keys of Kafka 3 and 4, and of its vendors, that tune something that Kuorum
-/// lacks or does in another way. A key in Kuorum's own tables is never matched against these.
+/// Prefixes of config keys that have no effect. The keys come from Kafka 3 and 4 and from Kafka
+/// vendors, and tune features that Kuorum lacks or implements differently. A key that Kuorum
+/// defines is never matched against these prefixes.
 const WITHOUT_EFFECT: &str = "\
     add.partitions.to.txn. alter.log.dirs. broker.id.generation. confluent. controlled.shutdown.max.retries \
     controlled.shutdown.retry. controller.performance. controller.quorum.append. controller.quorum.auto.join. \
@@ -29,13 +31,15 @@ const WITHOUT_EFFECT: &str = "\
     socket.send. telemetry. transaction.state.log.load. transaction.two.phase. unclean.leader.election.interval. \
     unstable. zookeeper.";
 
-/// A key with one of these words is about security.
+/// An unknown config key that contains one of these words is treated as a security setting, and is
+/// rejected rather than ignored. Keys that start with `zookeeper.` are exempt.
 const SECURITY_WORDS: &str = "\
     acl acls authentication authorizer callback delegation jaas keystore password passwords policy principal \
     principals sasl security ssl tls truststore user users";
 
-/// Renames aliases, and removes the keys that have no effect. Any other unknown key stays, so that
-/// the loaders reject it as a misspelling.
+/// Renames Kafka's aliases to the keys that they stand for, and removes the keys that have no
+/// effect in Kuorum. Any other unknown key stays, so that config validation later rejects it as a
+/// misspelling.
 pub(super) fn translate(draft: &mut Draft) -> Result<()> {
     for (key, alias) in ALIASES {
         match (draft.get(key), draft.get(alias).map(str::to_owned)) {
@@ -61,7 +65,8 @@ pub(super) fn translate(draft: &mut Draft) -> Result<()> {
     Ok(())
 }
 
-/// Kafka 4 lists the protocols of share groups and streams groups beside the others.
+/// Removes `share` and `streams` from `group.coordinator.rebalance.protocols`. Kafka 4 accepts
+/// these group protocols, but Kuorum does not support them.
 fn drop_group_protocols(draft: &mut Draft) {
     let key = "group.coordinator.rebalance.protocols";
     let text = draft.get(key).unwrap_or_default().to_owned();
@@ -73,7 +78,8 @@ fn drop_group_protocols(draft: &mut Draft) {
     }
 }
 
-/// Whether the translation or the loaders interpret `key`.
+/// Whether `key` is used by the translation of Kafka's settings, or by the broker's or controller's
+/// config loader.
 pub(super) fn is_known(key: &str) -> bool {
     file_key(key).is_some()
         || key == super::ROLES
@@ -96,7 +102,7 @@ pub(super) fn is_about_security(key: &str) -> bool {
         let mut words = key.split(['.', '_', '-']);
         words.any(|word| SECURITY_WORDS.split(' ').any(|known| known == word))
     };
-    // A login to ZooKeeper protects nothing here.
+    // ZooKeeper's security settings are safe to ignore, because Kuorum does not use ZooKeeper.
     !key.starts_with("zookeeper.") && (has_word(key) || did_you_mean(key).is_some_and(has_word))
 }
 

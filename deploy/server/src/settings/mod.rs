@@ -46,7 +46,8 @@ pub struct Sources {
 
 impl std::fmt::Debug for Sources {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // The variables and overrides may hold passwords.
+        // Leave the values of the environment variables and `--set` overrides out of the output,
+        // because they may hold passwords.
         let mut fields = f.debug_struct("Sources");
         fields.field("file", &self.file).finish_non_exhaustive()
     }
@@ -64,7 +65,8 @@ pub struct Settings {
     pub generates_cluster_id: bool,
     /// Whether the settings name no controller besides this node.
     pub is_alone: bool,
-    /// Whether this controller is its own only bootstrap server, and so founds a quorum of one.
+    /// Whether this controller lists only itself as a bootstrap server, and so creates a new quorum
+    /// with itself as the only voter.
     pub is_standalone: bool,
     /// A file with the users that a new cluster starts with.
     pub users_file: Option<PathBuf>,
@@ -79,7 +81,8 @@ struct Roles {
     controller: bool,
 }
 
-/// Settings while they are merged and translated.
+/// The node's settings before validation, while those from the file, the environment and `--set`
+/// are merged and translated from Kafka's form.
 #[derive(Debug, Default)]
 struct Draft {
     raw: RawConfig,
@@ -107,7 +110,8 @@ impl Settings {
             draft.origins.remove(key.trim());
         }
         draft.resolve_references()?;
-        // An empty or truncated file must not start a cluster of its own.
+        // A node defaults to a single-node cluster only if it has no config file. An empty or
+        // truncated file must not make it start a new cluster by accident.
         let is_unconfigured = sources.file.is_none()
             && [ROLES, VOTERS, BOOTSTRAP_SERVERS]
                 .iter()
@@ -119,7 +123,8 @@ impl Settings {
         }
         draft.default_directories(options.is_bitnami);
         let quorum = addresses::complete(&mut draft, roles, is_unconfigured, host)?;
-        // Bitnami's examples rely on these values, which come from the file inside that image.
+        // Default the internal topics to one replica on a single node. Examples for Bitnami's image
+        // rely on this, because the config file inside that image sets these values.
         if quorum.is_alone && roles.broker && (is_unconfigured || options.is_bitnami) {
             draft.default_to_one_replica();
         }
@@ -140,7 +145,8 @@ impl Settings {
             broker,
             controller,
             cluster_id: options.cluster_id,
-            // Nobody else needs the id of such a node. Kafka's images start without one too.
+            // A single node without a config file may generate its cluster id, because no other
+            // node needs to know it. Kafka's container images also start without being given an id.
             generates_cluster_id: quorum.is_alone && roles.broker && sources.file.is_none(),
             is_alone: quorum.is_alone,
             is_standalone: quorum.is_standalone,
@@ -169,7 +175,8 @@ impl Draft {
             .filter(|value| !value.is_empty())
     }
 
-    /// Sets a key that is missing. An empty value stays, for the loaders to report.
+    /// Sets a key if it is missing. An empty value is left unchanged, so that config validation
+    /// reports it.
     fn set_default(&mut self, key: &str, value: impl Into<String>) {
         if self.raw.get(key).is_none() {
             self.raw.set(key, value);
@@ -182,7 +189,8 @@ impl Draft {
         self.ignored.push(key.to_owned());
     }
 
-    /// Resolves references such as `${env:NAME}` in the keys that the translation reads.
+    /// Resolves references such as `${env:NAME}`, but only in the values that this module itself
+    /// reads while it translates Kafka's settings.
     fn resolve_references(&mut self) -> Result<()> {
         let is_read = |key: &str| {
             let others = [
@@ -230,7 +238,8 @@ impl Draft {
     }
 
     fn default_directories(&mut self, is_bitnami: bool) {
-        // These are the directories that users of Kafka's images mount a volume at.
+        // Default to the data directory of Bitnami's or Apache's Kafka image, because that is where
+        // users of those images mount their volume.
         let default = match is_bitnami {
             true => "/bitnami/kafka/data",
             false => "/var/lib/kafka/data",
@@ -238,7 +247,8 @@ impl Draft {
         self.set_default("log.dirs", default);
         let log_dirs = self.get("log.dirs").unwrap_or(default).to_owned();
         let mut log_dirs = items(&log_dirs).map(Path::new);
-        // Kafka lets the metadata share a log directory. Here each role locks its own.
+        // Kafka lets the metadata log share a log directory, but here the broker and the controller
+        // each lock their own directory. Give the controller a subdirectory instead.
         let parent = match self.get("metadata.log.dir") {
             Some(given) => log_dirs.find(|dir| *dir == Path::new(given)),
             None => log_dirs.next(),
@@ -268,7 +278,8 @@ impl Draft {
     fn validate(&self, roles: Roles) -> Result<(Option<BrokerConfig>, Option<ControllerConfig>)> {
         let mut of_controller = self.raw.clone();
         if let Some(file) = self.get("audit.log.file").filter(|_| roles.broker) {
-            // Each role rotates its audit log, so they cannot share one.
+            // Give the controller its own audit log file. The broker and the controller each rotate
+            // their file, so they cannot share one.
             of_controller.set("audit.log.file", format!("{file}.controller"));
         }
         let broker = roles

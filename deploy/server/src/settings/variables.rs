@@ -12,10 +12,12 @@ use kuorum_security::settings::is_secret_key;
 use super::{Draft, Host, join_problems, kafka};
 
 const BITNAMI: &str = "KAFKA_CFG_";
-/// The prefixes of variables that hold settings. Later ones win.
+/// The prefixes of environment variables that hold settings. If several variables set the same key,
+/// the one whose prefix is later in this list wins.
 const PREFIXES: [&str; 3] = ["KAFKA_", BITNAMI, "KUORUM_"];
 
-/// The variables that name the cluster id. Earlier ones win.
+/// The environment variables that can give the cluster id. If several are set, the one that is
+/// earlier in this list wins.
 const CLUSTER_IDS: [&str; 4] = [
     "KUORUM_CLUSTER_ID",
     "KAFKA_KRAFT_CLUSTER_ID",
@@ -25,7 +27,8 @@ const CLUSTER_IDS: [&str; 4] = [
 const USERS_FILE: &str = "KUORUM_ADD_SCRAM_FILE";
 const ID_OFFSET: &str = "KUORUM_NODE_ID_FROM_HOSTNAME";
 
-/// The variables of the log and of the `kuorum` command.
+/// The environment variables that configure logging or the `kuorum` command, and are not node
+/// settings.
 const NOT_SETTINGS: [&str; 6] = [
     "KUORUM_LOG",
     "KUORUM_ADMIN",
@@ -35,10 +38,11 @@ const NOT_SETTINGS: [&str; 6] = [
     "KUORUM_PROFILE_FILE",
 ];
 
-/// The directory in which Apache's and Confluent's images look for stores and their passwords.
+/// The directory in which Apache's and Confluent's images look for key stores, trust stores and
+/// their passwords.
 const SECRETS: &str = "/etc/kafka/secrets";
 
-/// What the variables say besides settings.
+/// The options from environment variables that are not config settings.
 #[derive(Debug)]
 pub(super) struct Options {
     pub cluster_id: Option<String>,
@@ -47,8 +51,9 @@ pub(super) struct Options {
     pub is_bitnami: bool,
 }
 
-/// Adds the settings in `variables` to `draft`. An unknown variable is only a warning, because
-/// environments hold many that are meant for other programs, unless it is about security.
+/// Adds the settings in `variables` to `draft`. An unknown variable causes only a warning, because
+/// many variables are meant for other programs. An unknown variable that concerns security is an
+/// error.
 pub(super) fn apply(
     variables: &BTreeMap<String, String>,
     host: &Host,
@@ -64,7 +69,8 @@ pub(super) fn apply(
     for ((_, key), name, value) in settings {
         let (key, translated) = image_setting(&key, value).unwrap_or_else(|| (key, value.clone()));
         if kafka::is_known(&key) {
-            // Java's options are split at spaces, and a password may begin with anything.
+            // Do not check these values for stray quotes and spaces. `KAFKA_OPTS` is split at
+            // spaces anyway, and a password may begin with any character.
             let is_free_text = name == "KAFKA_OPTS" || is_secret_key(&key);
             let checked = check_spelling(name, if is_free_text { "" } else { value });
             problems.extend(checked.err().map(|error| error.to_string()));
@@ -94,7 +100,8 @@ pub(super) fn apply(
 }
 
 fn is_setting(name: &str, value: &str) -> bool {
-    // Kubernetes sets these for every service in the namespace, such as one named `kafka-ssl`.
+    // Kubernetes sets variables of this form for every service in the namespace. Those for a
+    // service named `kafka-ssl`, for example, would look like Kafka settings.
     let is_service_link = name.contains("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || name.contains("_PORT_") && name.contains("_TCP")
@@ -137,13 +144,14 @@ fn image_setting(key: &str, value: &str) -> Option<(String, String)> {
     }
 }
 
-/// Rejects the quotes and spaces that Compose's list syntax and `--env-file` leave in a variable.
+/// Rejects a variable with stray quotes or spaces. Docker Compose's list syntax and `--env-file`
+/// pass those on as part of the variable instead of stripping them.
 fn check_spelling(name: &str, value: &str) -> Result<()> {
     ensure!(
         name == name.trim(),
         "the variable `{name}` has a space around its name; write NAME=value"
     );
-    // A block of YAML ends in a line break, which is not a mistake.
+    // A YAML block scalar ends in a line break, so do not treat a trailing line break as a mistake.
     let value = value.trim_end_matches('\n');
     ensure!(
         value == value.trim(),
@@ -180,7 +188,8 @@ fn cluster_id(variables: &BTreeMap<String, String>) -> Result<Option<String>> {
     Ok(None)
 }
 
-/// Adds `offset` to the number that ends the name of a StatefulSet's pod.
+/// Returns the node id for a StatefulSet pod: the ordinal at the end of its host name, plus
+/// `offset`.
 fn node_id(offset: &str, host_name: &str) -> Result<u64> {
     let offset = offset.parse::<u32>().ok();
     let offset =

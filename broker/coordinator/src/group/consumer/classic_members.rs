@@ -1,6 +1,7 @@
-//! Classic members of a KIP-848 group. The coordinator takes the leader's place: JoinGroup
-//! reconciles the member, SyncGroup returns its partitions, and Heartbeat tells it when to rejoin.
-//! The generation of such a member is its member epoch.
+//! Support for members that use the classic protocol in a KIP-848 group. The coordinator computes
+//! their assignment, in place of a group leader. JoinGroup moves such a member towards its target
+//! assignment, SyncGroup returns its partitions, and Heartbeat tells it when to rejoin. Its member
+//! epoch serves as its generation.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Monotonic, Now};
@@ -46,7 +47,8 @@ impl Consumer {
         self.table.classic(member_id).is_some()
     }
 
-    /// Handles JoinGroup, which does not wait for other members here.
+    /// Handles JoinGroup from a classic member of a KIP-848 group. Unlike in a classic group, the
+    /// response does not wait for the other members to join.
     pub(crate) fn classic_join(
         &mut self,
         join: Join,
@@ -111,7 +113,8 @@ impl Consumer {
         Ok((Response::Joined(joined), changes))
     }
 
-    /// Whether a classic member may join. Returns the static member that it replaces, if any.
+    /// Checks that a classic member may join. Returns the id of the static member that it replaces,
+    /// if any.
     fn admit_classic(
         &self,
         join: &Join,
@@ -139,8 +142,9 @@ impl Consumer {
             return Ok(holder.cloned());
         }
         // A member that is static or claims to own partitions must still be in the group. If it was
-        // evicted, the error tells it that it lost its partitions. Were it simply admitted, it
-        // could use its new generation to overwrite the new owners' offsets.
+        // evicted, return an error so that it learns that it has lost its partitions. If it were
+        // admitted instead, it could use its new generation to overwrite the offsets of the
+        // partitions' new owners.
         let claims_partitions = subscription.owned.values().any(|owned| !owned.is_empty());
         if instance.is_some() || claims_partitions && !self.pending_ids.contains_key(id) {
             self.find(id, instance)?;
@@ -186,7 +190,8 @@ impl Consumer {
         })
     }
 
-    /// Handles Heartbeat. REBALANCE_IN_PROGRESS starts the member's rebalance timeout.
+    /// Handles Heartbeat from a classic member. If the response is REBALANCE_IN_PROGRESS, the
+    /// member must rejoin within its rebalance timeout.
     pub(crate) fn classic_heartbeat(
         &mut self,
         who: &Committer,
@@ -207,8 +212,9 @@ impl Consumer {
     }
 
     fn must_rejoin(&self, member: Member<'_>, topics: &dyn Topics) -> bool {
-        // An eager member stops consuming whenever it rejoins. So if it is only waiting for more
-        // partitions, make it rejoin once, after their previous owners have released all of them.
+        // A member that uses eager rebalancing stops consuming whenever it rejoins. So if it is
+        // only waiting for more partitions, make it rejoin just once, after the previous owners
+        // have released all of those partitions.
         let missing = without(member.target, &member.current.assigned);
         let known_topics = self.table.epoch.unwrap_or_default().topics;
         member.current.epoch < self.epoch()
@@ -217,7 +223,8 @@ impl Consumer {
             || fingerprint(&self.table, topics) != known_topics
     }
 
-    /// The classic member that sent a request, if it is in that generation.
+    /// Returns the classic member that sent a request, after checking that the request's
+    /// `generation` is the member's epoch.
     fn classic_member(
         &self,
         member_id: &str,

@@ -1,6 +1,8 @@
-//! Converts the members of a live group between the two protocols.
+//! Converts a group that has members between the classic protocol and the KIP-848 consumer
+//! protocol.
 //!
-//! Invariant: every member keeps its id, generation and partitions, so its commits stay valid.
+//! Invariant: every member keeps its id, generation and partitions, so its offset commits stay
+//! valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +23,8 @@ use crate::records::consumer::{
 };
 use crate::subscription;
 
-/// Why a group with members refuses a member of the other protocol.
+/// The reason why a non-empty classic group refuses a KIP-848 member, or a KIP-848 group refuses a
+/// classic member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MigrationError {
     #[error(
@@ -62,7 +65,8 @@ pub(crate) fn is_fully_assigned<T>(classic: &Classic<T>, topics: &dyn Topics) ->
 }
 
 impl Consumer {
-    /// The KIP-848 group with the members of a classic one, and the records that create it.
+    /// Converts a classic group to a KIP-848 group with the same members. Returns the new group and
+    /// the records that create it.
     pub(crate) fn from_classic<T>(
         classic: &Classic<T>,
         topics: &dyn Topics,
@@ -76,7 +80,8 @@ impl Consumer {
             ..Self::default()
         };
         let mut draft = Draft::new(&mut this.table);
-        // A new member may not know its id yet. It owns nothing, and simply joins again.
+        // Skip members that are still waiting for their first JoinGroup response, because they may
+        // not know their member id yet. They own no partitions, and will simply join again.
         for (id, member) in classic.members().filter(|(_, member)| !member.is_new()) {
             let (value, current) = convert(member, generation, is_standard, topics)?;
             let target = current.assigned.clone();
@@ -109,8 +114,8 @@ impl Consumer {
     }
 
     /// Converts this group to a classic group and its record, if all members are classic. A classic
-    /// group has one generation, so this returns `None` until they share an epoch and have nothing
-    /// to revoke.
+    /// group has a single generation, so this returns `None` until all members have the same epoch
+    /// and no partitions to revoke.
     pub(crate) fn to_classic<T>(
         &self,
         group: &str,
@@ -174,7 +179,8 @@ fn convert<T>(
         return Err(MigrationError::CustomAssignor);
     }
     let assigned = by_id(&assigned, topics);
-    // A cooperative member keeps reading revoked partitions until it rejoins.
+    // A member that uses cooperative rebalancing keeps reading revoked partitions until it rejoins.
+    // So the partitions that it reported owning but is no longer assigned are pending revocation.
     let pending_revocation = without(&by_id(&subscription.owned, topics), &assigned);
     let owned = flatten(&assigned).chain(flatten(&pending_revocation));
     let current = Current {

@@ -25,7 +25,8 @@ pub(super) fn of_instance<'a>(table: &'a Table, instance: &str) -> Option<&'a St
     found.map(|(id, _)| id)
 }
 
-/// Admits a joining or existing member, updates its subscription and reconciles it.
+/// Handles a heartbeat from a joining or existing member: validates the member, updates its
+/// subscription, and moves it towards its target assignment.
 pub(super) fn join_or_update(
     draft: &mut Draft<'_>,
     heartbeat: Heartbeat,
@@ -38,7 +39,8 @@ pub(super) fn join_or_update(
     advance(draft, heartbeat, None, topics, look_up, now, settings)
 }
 
-/// Records the subscription of an admitted member of either protocol, and reconciles it.
+/// Records the subscription of a classic or KIP-848 member whose request has been validated, and
+/// moves the member towards its target assignment.
 pub(super) fn advance(
     draft: &mut Draft<'_>,
     heartbeat: Heartbeat,
@@ -126,8 +128,9 @@ fn admit(
         let current = draft.table.current.get(&holder);
         let is_away = current.is_some_and(|current| current.epoch == STATIC_LEAVE_EPOCH);
         match heartbeat.epoch {
-            // A static classic member can be replaced at any time, because it never announces that
-            // it is leaving.
+            // A joining member may take over the instance id if its holder has left temporarily. If
+            // the holder is a classic member, it can be replaced at any time, because a static
+            // classic member never announces that it is leaving.
             JOIN_EPOCH if is_away || draft.table.classic(&holder).is_some() => {
                 take_over(draft, &holder, id);
                 return Ok(());
@@ -158,7 +161,8 @@ fn admit(
         // Accept epoch 0 from a known member: it was fenced and is rejoining. It uses the same
         // member id, because a client keeps its id for its lifetime.
         Ordering::Less if heartbeat.epoch == JOIN_EPOCH => Ok(()),
-        // The member missed the response with its new epoch.
+        // The member still uses its previous epoch, because it did not receive the response that
+        // carried the new one.
         Ordering::Less if is_behind() => Ok(()),
         Ordering::Less | Ordering::Greater => Err(ErrorCode::FencedMemberEpoch),
     }
@@ -220,7 +224,8 @@ fn updated(
     })
 }
 
-/// Resolves new regex subscriptions, or all of them if `all` is set. Deletes unused ones.
+/// Finds the topics that match each regex subscription. Only new regexes are matched, unless `all`
+/// is set. Also deletes the results of regexes that no member uses any more.
 fn look_up_expressions(
     draft: &mut Draft<'_>,
     topics: &dyn Topics,
@@ -284,7 +289,8 @@ pub(super) fn preferred(table: &Table, settings: &ConsumerSettings) -> Assignor 
         let wished = members.filter(|member| member.assignor.as_deref() == Some(assignor.name()));
         wished.count()
     };
-    // Ties go to the first configured assignor.
+    // If assignors tie, the first configured one wins. The list is reversed because `max_by_key`
+    // returns the last maximum.
     let offered = settings.assignors.iter().rev();
     let most = offered.max_by_key(|assignor| wishes(assignor));
     most.copied().unwrap_or(Assignor::Uniform)
@@ -378,7 +384,8 @@ pub(super) fn remove(draft: &mut Draft<'_>, ids: &[String], topics: &dyn Topics,
     for id in ids {
         evict(draft, id);
     }
-    // This cannot fail: the remaining regexes are already resolved.
+    // Ignoring the result is safe. Only a new regex can cause an error, and removing members adds
+    // none.
     let _ = look_up_expressions(draft, topics, false);
     bump_epoch(draft, topics, true);
     if draft.table.members.is_empty() {

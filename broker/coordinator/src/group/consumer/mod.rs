@@ -41,9 +41,10 @@ pub(crate) use table::Changes;
 
 /// The epoch with which a member joins.
 pub const JOIN_EPOCH: i32 = 0;
-/// The epoch with which a member leaves.
+/// The member epoch that a member sends in a heartbeat to leave the group.
 pub const LEAVE_EPOCH: i32 = -1;
-/// The epoch with which a static member leaves temporarily, keeping its assignment for one session.
+/// The member epoch that a static member sends to leave temporarily. Its partitions stay reserved
+/// for it until its session times out.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// Minimum interval between re-evaluations of regex subscriptions.
@@ -81,8 +82,8 @@ pub struct HeartbeatResponse {
 #[derive(Clone, Copy, Debug)]
 struct Timers {
     last: Monotonic,
-    /// The time at which the member was asked to revoke partitions or, if classic, to rejoin or
-    /// sync.
+    /// The time at which the member was asked to revoke partitions. For a classic member, the time
+    /// at which it was asked to send JoinGroup or SyncGroup.
     requested_at: Option<Monotonic>,
     /// The latest connection on which the member committed offsets.
     commit_connection: u64,
@@ -128,7 +129,9 @@ impl Heartbeat {
         }
     }
 
-    /// Whether this is a full heartbeat, whose response must include the assignment.
+    /// Whether this is a full heartbeat: one that joins the group, or that sets the rebalance
+    /// timeout, the subscription and the owned partitions. The response to it must include the
+    /// assignment.
     fn is_full(&self) -> bool {
         let says_topics = self.topics.is_some() || self.expression.is_some();
         self.epoch == JOIN_EPOCH
@@ -142,13 +145,15 @@ pub(crate) fn is_blank(name: &str) -> bool {
 }
 
 impl Consumer {
-    /// Applies a record from the log, or an undo record after a failed write.
+    /// Applies a record to the group's state. The record either comes from the log, or reverts an
+    /// earlier record whose write failed.
     pub(crate) fn replay(&mut self, record: ConsumerRecord, now: Monotonic) {
         self.table.put(record);
         self.update_timers(now);
     }
 
-    /// Restarts every member's session, after a period without heartbeats.
+    /// Restarts every member's session timeout. Called after a period in which members could not
+    /// send heartbeats.
     pub(crate) fn begin_sessions(&mut self, now: Monotonic) {
         self.timers.clear();
         self.update_timers(now);
@@ -313,9 +318,9 @@ impl Consumer {
         now: Now,
         settings: &ConsumerSettings,
     ) -> Result<(HeartbeatResponse, Changes), ErrorCode> {
-        // Periodically match the regex subscriptions against the topics again. No other request
-        // does this, because only here is `topics` filtered down to those that the client is
-        // authorized to describe.
+        // Periodically match the regex subscriptions against the topics again. Only
+        // ConsumerGroupHeartbeat does this, because only for that request is `topics` limited to
+        // the topics that the client is authorized to describe.
         let look_up = now.monotonic.since(self.looked_up) >= REGEX_REFRESH_INTERVAL;
         let decided = self.decide(now, |draft| match heartbeat.epoch {
             LEAVE_EPOCH | STATIC_LEAVE_EPOCH => leave(draft, heartbeat, topics, now),
@@ -404,7 +409,7 @@ impl Consumer {
         }
     }
 
-    /// Clears the group and returns its tombstones.
+    /// Clears the group's state, and returns the tombstones that delete its records from the log.
     pub(crate) fn forget(&mut self) -> Changes {
         self.timers.clear();
         let mut draft = Draft::new(&mut self.table);
@@ -461,16 +466,17 @@ impl Consumer {
         self.evict(&ids, |id| expired[id], topics, now)
     }
 
-    /// Returns the id of the newest connection on which the member has committed offsets, for the
-    /// caller to compare and update.
+    /// Returns a mutable reference to the id of the newest connection on which the member has
+    /// committed offsets. The caller uses it to recognize a late commit from an older connection.
     pub(crate) fn commit_connection(&mut self, member_id: &str) -> Option<&mut u64> {
         let timers = self.timers.get_mut(member_id)?;
         Some(&mut timers.commit_connection)
     }
 
-    /// Whether these offsets may be committed: by a member in its epoch, or by any client while the
-    /// group has no members. An older epoch is enough for partitions that the member has owned ever
-    /// since (KIP-1251), because a heartbeat may raise its epoch while a commit is in flight.
+    /// Checks whether these offsets may be committed. A member may commit with its current epoch,
+    /// and any client may commit while the group has no members. A member may also use an older
+    /// epoch for partitions that it has owned since that epoch (KIP-1251), because a heartbeat may
+    /// raise its epoch while a commit is in flight.
     pub(crate) fn may_commit(
         &self,
         who: &Committer,
@@ -542,7 +548,8 @@ impl Member<'_> {
 }
 
 impl MemberValue {
-    /// A classic member chooses its own session timeout.
+    /// Returns the member's session timeout: its own if it is a classic member, and otherwise the
+    /// configured one.
     pub(crate) fn session_timeout(&self, settings: &ConsumerSettings) -> Duration {
         match &self.classic {
             Some(classic) => from_millis(classic.session_timeout_ms),

@@ -1,7 +1,8 @@
-//! The in-memory state of a KIP-848 group, with one entry per record key.
+//! The in-memory state of a KIP-848 group. It holds the latest value for each key of the group's
+//! log records.
 //!
-//! Invariant: the state changes only by applying records, and each can be undone until it is in the
-//! log.
+//! Invariant: the state changes only by applying records, and each record can be undone until it
+//! has been written to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -26,7 +27,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Applies a record and returns its undo record.
+    /// Applies a record to the group's state, and returns the record that would restore the
+    /// previous value.
     pub fn put(&mut self, record: ConsumerRecord) -> ConsumerRecord {
         match record {
             ConsumerRecord::Epoch(value) => ConsumerRecord::Epoch(replace(&mut self.epoch, value)),
@@ -92,14 +94,16 @@ fn swap<V>(map: &mut BTreeMap<String, V>, key: &str, value: Option<V>) -> Option
     }
 }
 
-/// A change in progress, already applied to the table.
+/// A tentative change to a KIP-848 group. Its records are already applied to the in-memory state,
+/// but are not yet in the log and can still be undone.
 #[derive(Debug)]
 pub(crate) struct Draft<'a> {
     pub table: &'a mut Table,
     pub changes: Changes,
 }
 
-/// The records of a change, and the undo records to apply in reverse order.
+/// The records to write to the log for a change to a group, and the records that undo the change
+/// when applied in reverse order.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub records: Vec<ConsumerRecord>,

@@ -14,15 +14,15 @@ use std::io::{self, Read, Write};
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 
-/// Selects zlib's default level, which is 6.
+/// The compression level that tells zlib to use its default level, which is 6.
 pub(super) const DEFAULT_LEVEL: i32 = -1;
 
 /// The longest file name or comment accepted in a gzip header. franz-go reads at most 512 bytes,
 /// including the terminating zero.
 const MAX_HEADER_TEXT_BYTES: usize = 511;
 
-/// Checks that every client accepts the header's options. A malformed header is reported later,
-/// during decompression.
+/// Checks that librdkafka, the Java client and franz-go all accept the options in the gzip header.
+/// A malformed header is not reported here, but later during decompression.
 pub(super) fn check_client_compatibility(input: &[u8]) -> Result<(), &'static str> {
     let decoder = GzDecoder::new(input);
     let Some(header) = decoder.header() else {

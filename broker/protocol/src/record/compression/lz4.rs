@@ -41,7 +41,7 @@ pub(super) fn reader(input: &[u8]) -> Result<Decoder<&[u8]>, CompressionError> {
     Decoder::new(input).map_err(|error| CompressionError::from_io(Codec::Lz4, error))
 }
 
-/// Checks that every client accepts the frame's options.
+/// Checks that librdkafka, the Java client and franz-go all accept the options of the LZ4 frame.
 pub(super) fn check_client_compatibility(input: &[u8]) -> Result<(), &'static str> {
     let frame = Frame::of(input)?;
     if frame.has(HAS_DICTIONARY) {
@@ -109,8 +109,9 @@ impl Frame {
                 break;
             }
             let size = (head & !IS_UNCOMPRESSED) as usize;
-            // A block is empty if its size is 0, or if it is compressed and one byte long
-            // (`head == 1`), because a single LZ4 token byte cannot carry any data.
+            // Note whether this LZ4 block holds no data. That is so if its size is 0, or if it is
+            // compressed and one byte long (`head == 1`), because that byte is only the token that
+            // starts an LZ4 sequence.
             frame.has_empty_block |= size == 0 || head == 1;
             rest = rest.get(size + checksum..).ok_or(TRUNCATED)?;
         }

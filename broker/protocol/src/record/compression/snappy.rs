@@ -47,9 +47,9 @@ struct Blocks<'a> {
 
 impl<'a> Blocks<'a> {
     fn new(input: &'a [u8]) -> Result<Self, CompressionError> {
-        // The Xerial magic reliably tells framed input from a bare Snappy block. Read as a bare
-        // block, those bytes would be a back-reference to before the start of the data, which is
-        // invalid.
+        // Input that starts with the Xerial magic bytes must use Xerial framing. It cannot be a
+        // Snappy block without framing, because in such a block those bytes would encode a
+        // reference to data before the start of the output, which is invalid.
         let framed = input.starts_with(&MAGIC);
         let begin = if framed { HEADER } else { 0 };
         let rest = input

@@ -25,7 +25,7 @@ use crate::api::handlers::forward;
 
 /// The forwarding timeout, since CreateAcls and DeleteAcls have no timeout field.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a response waits for the local image to show the change.
+/// How long the response to an ACL change waits for this broker's metadata to include the change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the ACLs that match the filter, grouped by resource pattern.
@@ -170,8 +170,9 @@ pub async fn delete_acls(
     }
 }
 
-/// Forwards the valid items as one command, and waits until `is_applied` holds for each of them in
-/// the local image. Returns the controller's result or a failure for every item, in order.
+/// Forwards the valid ACLs or filters of a request to the controller as one command, and waits
+/// until `is_applied` finds each change in this broker's metadata. Returns the controller's result
+/// or an error for each ACL or filter, in request order.
 async fn change<T: Clone, R>(
     cx: &ClusterAccess<'_>,
     items: Vec<Result<T, Refusal>>,
@@ -193,8 +194,8 @@ async fn change<T: Clone, R>(
             all.all(|(item, result)| is_applied(image, item, result))
         };
         if !cx.metadata.wait_until(all_applied, APPLY_TIMEOUT).await {
-            // Report a timeout for every item. CreateAcls and DeleteAcls are idempotent, so the
-            // client can safely retry.
+            // Discard the results, so that every ACL or filter in the request is reported as timed
+            // out. CreateAcls and DeleteAcls are idempotent, so the client can safely retry.
             results.clear();
             let message = "the change is committed, but this broker does not enforce it yet";
             failure = Refusal::new(ErrorCode::RequestTimedOut, message).into();

@@ -71,7 +71,8 @@ fn partitions(request: AlterPartitionReassignmentsRequest) -> Vec<ReassignPartit
     partitions
 }
 
-/// Whether the image reflects the requested change. True if the partition no longer exists.
+/// Whether the cluster metadata in `image` shows that the reassignment was started or cancelled as
+/// requested. Also true if the partition no longer exists.
 fn shows(image: &MetadataImage, wanted: &ReassignPartition) -> bool {
     let topic = image.topic(&wanted.topic);
     let Some(partition) = topic.and_then(|topic| topic.partition(wanted.partition)) else {

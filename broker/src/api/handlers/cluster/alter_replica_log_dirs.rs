@@ -9,8 +9,8 @@ use kuorum_protocol::messages::alter_replica_log_dirs::{
 
 use crate::api::context::ClusterAccess;
 
-/// Passes the placements to the replica manager. The response has no message field, so reasons
-/// appear only in the broker's log.
+/// Tells the replica manager which log directory each partition should use. The response has no
+/// field for an error message, so the reason for an error appears only in the broker's log.
 pub async fn alter_replica_log_dirs(
     cx: &ClusterAccess<'_>,
     request: AlterReplicaLogDirsRequest,

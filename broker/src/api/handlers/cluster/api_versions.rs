@@ -16,7 +16,7 @@ const CLIENT_SOFTWARE_SINCE: i16 = 3;
 /// Before this version, clients cannot parse a feature whose minimum level is 0 (KAFKA-17492).
 const FEATURE_LEVEL_0_SINCE: i16 = 4;
 
-/// Answers from the API table.
+/// Builds the response from the table of APIs that this broker serves.
 pub async fn api_versions(
     cx: &Context,
     request: ApiVersionsRequest,
@@ -57,8 +57,8 @@ fn build_response(
                 max_version: feature.max_level,
             })
             .collect(),
-        // The metadata offset serves as the features epoch: it only grows, and every feature change
-        // advances it.
+        // Use the offset of the metadata log as the epoch of the finalized features. That works
+        // because the offset never decreases, and every feature change advances it.
         finalized_features_epoch: image.offset().max(0),
         finalized_features: finalized
             .map(|(name, level)| FinalizedFeatureKey {

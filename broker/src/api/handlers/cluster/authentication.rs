@@ -1,5 +1,8 @@
-//! SCRAM credentials (APIs 50 and 51), delegation tokens (38 to 41), which are not supported, and
-//! SASL (17 and 36) on connections that do not use it. The dispatcher handles real logins.
+//! Handlers for SCRAM credentials (APIs 50 and 51) and for delegation tokens (APIs 38 to 41).
+//! Delegation tokens are not supported.
+//!
+//! This module also rejects SASL requests (APIs 17 and 36) on connections that do not use SASL. The
+//! dispatcher handles real logins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,7 +42,8 @@ use crate::api::handlers::forward;
 /// The forwarding timeout, since AlterUserScramCredentials has no timeout field.
 const ALTER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The error for every token request. Kafka checks for a login before it checks whether tokens are
+/// Returns the error code for a delegation token request, which always fails. The code depends on
+/// whether the caller has logged in, because Kafka checks that before it checks whether tokens are
 /// enabled.
 fn token_error(cx: &Context) -> i16 {
     match cx.principal.is_anonymous() {
@@ -48,7 +52,8 @@ fn token_error(cx: &Context) -> i16 {
     }
 }
 
-/// Returns ILLEGAL_SASL_STATE and no mechanisms.
+/// Handles SaslHandshake on a connection that does not use SASL, by returning ILLEGAL_SASL_STATE
+/// and an empty list of mechanisms.
 pub async fn sasl_handshake(
     cx: &Context,
     _request: SaslHandshakeRequest,
@@ -78,7 +83,8 @@ pub async fn sasl_authenticate(
     }
 }
 
-/// Returns an error, with the owner and requester filled in.
+/// Handles CreateDelegationToken. It always returns an error, because delegation tokens are not
+/// supported. The response still names the token's owner and requester.
 pub async fn create_token(
     cx: &Context,
     request: CreateDelegationTokenRequest,
@@ -238,7 +244,8 @@ pub async fn alter_credentials(
     }
 }
 
-/// Returns an outcome for each user, or one for the whole request.
+/// Forwards SCRAM credential changes to the controller. Returns a result for each user, or a single
+/// error if the whole request failed.
 async fn forward_changes(
     cx: &ClusterAccess<'_>,
     changes: &[ScramChange],

@@ -69,7 +69,8 @@ pub async fn describe_client_quotas(
     }
 }
 
-/// Forwards the valid entries, waits for the local image, and returns a result for every entry.
+/// Forwards the valid quota changes to the controller, and waits until this broker's metadata
+/// includes them. Returns a result for every entry of the request.
 pub async fn alter_client_quotas(
     cx: &ClusterAccess<'_>,
     request: AlterClientQuotasRequest,

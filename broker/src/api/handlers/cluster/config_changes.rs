@@ -23,7 +23,7 @@ use crate::api::handlers::forward;
 /// The forwarding timeout. Config requests have no timeout field, so this is the default timeout of
 /// Kafka's clients.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the response waits for the local image to show the change.
+/// How long the response to a config change waits for this broker's metadata to include the change.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One resource of a request, with its requested change or validation error.

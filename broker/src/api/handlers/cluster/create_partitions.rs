@@ -18,7 +18,8 @@ use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 
-/// Forwards the request and waits for the local image. Returns a result for every topic.
+/// Forwards the request to the controller, and waits until this broker's metadata shows the new
+/// partitions. Returns a result for every topic.
 pub async fn create_partitions(
     cx: &Context,
     request: CreatePartitionsRequest,

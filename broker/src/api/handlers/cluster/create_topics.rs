@@ -20,7 +20,8 @@ use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 
-/// Forwards the request, waits for the local image, and returns a result for every topic.
+/// Forwards the request to the controller, and waits until this broker's metadata shows the new
+/// topics. Returns a result for every topic.
 pub async fn create_topics(
     cx: &Context,
     request: CreateTopicsRequest,

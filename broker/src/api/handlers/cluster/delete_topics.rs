@@ -17,7 +17,8 @@ use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
 
-/// Forwards the request and waits for the local image.
+/// Forwards the request to the controller, and waits until the topics are gone from this broker's
+/// metadata.
 pub async fn delete_topics(
     cx: &Context,
     mut request: DeleteTopicsRequest,
@@ -119,8 +120,9 @@ fn selected(request: &DeleteTopicsRequest, version: i16) -> Vec<TopicSelector> {
         .collect()
 }
 
-/// Checks Delete on the cluster or on the topic. Only a caller that may describe the topic learns
-/// that it does not exist, or which name its id has.
+/// Checks that the caller has the Delete permission on the cluster or on the topic. The error
+/// reveals that a topic does not exist, or the name that belongs to a topic id, only if the caller
+/// may describe the topic.
 fn authorize(
     cx: &Context,
     image: &MetadataImage,

@@ -10,7 +10,8 @@ use super::metadata::responder;
 use super::view;
 use crate::api::context::Context;
 
-/// `endpoint_type` of brokers; 2 would be controllers, which clients never see.
+/// The `endpoint_type` that selects brokers. The value 2 selects controllers, which are never shown
+/// to clients.
 const BROKERS: i8 = 1;
 
 /// Responds from the latest metadata image.

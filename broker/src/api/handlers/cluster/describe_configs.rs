@@ -1,8 +1,8 @@
 //! DescribeConfigs (API 32): the effective values and sources of a topic's, group's or broker's
 //! configs.
 //!
-//! Invariant: all known keys are returned by default, because AlterConfigs clients read, modify and
-//! write back the whole set.
+//! Invariant: unless the request names keys, all known keys are returned. Clients of the legacy
+//! AlterConfigs API depend on this, because they read the whole set, modify it and write it back.
 
 use std::collections::BTreeMap;
 

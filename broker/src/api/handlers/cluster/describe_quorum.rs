@@ -21,7 +21,7 @@ const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The forwarding timeout, since the request has none.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks the active controller.
+/// Requests the state of the quorum from the active controller.
 pub async fn describe_quorum(
     cx: &ClusterAccess<'_>,
     request: DescribeQuorumRequest,
@@ -84,7 +84,8 @@ fn described(quorum: &QuorumReply) -> PartitionDataResponse {
         replica_id: node_id(voter.id),
         replica_directory_id: voter.directory_id.0,
         log_end_offset: voter.log_end_offset,
-        // Voters do not fetch, so report when the voter was last known to be caught up.
+        // Unlike in Kafka, controller voters do not fetch from their leader. Report the time when
+        // the voter was last known to be caught up instead.
         last_fetch_timestamp: voter.caught_up_at.0,
         last_caught_up_timestamp: voter.caught_up_at.0,
     };

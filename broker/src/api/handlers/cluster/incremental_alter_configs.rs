@@ -28,8 +28,9 @@ pub async fn incremental_alter_configs(
         kind: resource.resource_type,
         name: &resource.resource_name,
         wanted: match resource.resource_type {
-            // Logger levels are local to this broker. `Err` keeps them from being forwarded to the
-            // controller, and `Outcome::ok()` lets them be applied below once they are authorized.
+            // Logger levels are local to this broker, so they must not be forwarded to the
+            // controller. Returning `Err` prevents the forwarding. It carries a successful outcome,
+            // so the code below applies the levels if the caller is authorized.
             resource_type::BROKER_LOGGER => Err(Outcome::ok()),
             _ => read(resource).and_then(|wanted| within_limits(cx, wanted)),
         },

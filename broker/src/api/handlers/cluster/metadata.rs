@@ -26,9 +26,10 @@ use crate::cluster::MetadataCache;
 /// How long to wait for auto-created topics before returning a retriable error.
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// How long after losing contact with a leader a request waits for a new one: the default
-/// `broker.disconnect.grace.ms` plus an election. A client that sees no leader may back off for
-/// most of a second.
+/// How long a Metadata request may wait for a new leader, counted from when this broker lost
+/// contact with the old one. It covers the default `broker.disconnect.grace.ms` plus an election.
+/// Waiting is faster than reporting no leader, after which a client may back off for most of a
+/// second.
 const NEW_LEADER_WAIT: Duration = Duration::from_millis(400);
 /// How often to check whether a lost leader is reachable again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
@@ -102,9 +103,9 @@ fn build_response(
     let mut response = query.build_response(&image, &cluster, version);
     authorize(cx, query, &mut response);
     if cx.authorizer.is_enforcing() && response.cluster_id.is_some() {
-        // The advertised controller is chosen among the leaders of the response's topics. Choose
-        // again now that unauthorized topics are hidden, or the choice could reveal that one
-        // exists.
+        // Choose the broker to advertise as the controller again, now that the topics that the
+        // caller may not describe are hidden. The choice prefers a leader of the response's topics,
+        // so the earlier choice could reveal that a hidden topic exists.
         let nodes = view::nodes_in_service(&image, cluster.listener);
         response.controller_id = controller_id(&nodes, &response.topics, &cluster.who);
     }
@@ -162,8 +163,8 @@ fn authorize(cx: &Context, query: &MetadataQuery, response: &mut MetadataRespons
     }
 }
 
-/// Waits until the requested partitions' lost leaders are replaced or reachable again, or
-/// `NEW_LEADER_WAIT` has passed.
+/// Waits until the unreachable leaders of the requested partitions are replaced or reachable again,
+/// or `NEW_LEADER_WAIT` has passed.
 pub(super) async fn wait_for_new_leaders(
     metadata: &MetadataCache,
     query: &MetadataQuery,
@@ -194,7 +195,8 @@ enum Wanted {
 enum Subject {
     Name(String),
     Id(TopicId),
-    /// A combination of name and id that is invalid in this version.
+    /// The request identifies a topic by a combination of name and id that its version does not
+    /// allow.
     Invalid {
         name: Option<String>,
         id: TopicId,
@@ -271,8 +273,8 @@ impl MetadataQuery {
         })
     }
 
-    /// Returns a leader of a requested partition that was lost so recently that an election may be
-    /// pending.
+    /// Returns a broker that leads a requested partition, and that became unreachable so recently
+    /// that an election may be pending.
     fn unreachable_leader(
         &self,
         image: &MetadataImage,
@@ -411,8 +413,9 @@ impl MetadataQuery {
 }
 
 /// Picks the broker to advertise as the controller, preferring one that leads a partition of
-/// `topics`. If that broker dies, librdkafka then notices: it refreshes its metadata when it cannot
-/// reach a leader that it uses, but not when it cannot reach the controller.
+/// `topics`. librdkafka refreshes its metadata when it cannot reach the leader of a partition that
+/// it uses, but not when it cannot reach the controller. If one broker is both, the client notices
+/// when its controller dies.
 fn controller_id(
     nodes: &[view::Node],
     topics: &[MetadataResponseTopic],

@@ -21,7 +21,7 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often to ask whether the new controller has become a voter.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Forwards the request, and waits until the controller has caught up and votes.
+/// Forwards the request, and waits until the new controller has caught up and become a voter.
 pub async fn add_raft_voter(
     cx: &ClusterAccess<'_>,
     request: AddRaftVoterRequest,
@@ -61,7 +61,8 @@ pub async fn remove_raft_voter(
 
 async fn add(cx: &ClusterAccess<'_>, request: &AddRaftVoterRequest) -> Result<(), ControllerError> {
     let id = voter_id(cx, request.cluster_id.as_deref(), request.voter_id)?;
-    // A controller has one listener, and Kafka's tool lists `controller.listener.names` in order.
+    // Use the first listener, because a controller has only one. Kafka's tool sends the listeners
+    // in the order of `controller.listener.names`.
     let Some(listener) = request.listeners.first() else {
         return Err(
             RpcError::new(ErrorCode::InvalidRequest, "the request names no listener").into(),
@@ -99,7 +100,8 @@ async fn add(cx: &ClusterAccess<'_>, request: &AddRaftVoterRequest) -> Result<()
     Err(RpcError::new(ErrorCode::RequestTimedOut, format!("controller {id} {why}")).into())
 }
 
-/// Checks the fields that both requests have.
+/// Checks the cluster id and the voter id of an AddRaftVoter or RemoveRaftVoter request, and
+/// returns the voter id.
 fn voter_id(cx: &ClusterAccess<'_>, cluster_id: Option<&str>, id: i32) -> Result<u64, RpcError> {
     let own = &cx.config.cluster_id;
     if cluster_id.is_some_and(|named| named != own) {

@@ -14,7 +14,8 @@ const UPGRADE: i8 = 1;
 /// The valid upgrade types: upgrade, safe downgrade and unsafe downgrade.
 const UPGRADE_TYPES: [i8; 3] = [UPGRADE, 2, 3];
 
-/// Forwards, and waits until this broker's metadata shows the levels.
+/// Forwards the request to the controller, and waits until this broker's metadata shows the new
+/// feature levels.
 pub async fn update_features(
     cx: &ClusterAccess<'_>,
     request: UpdateFeaturesRequest,

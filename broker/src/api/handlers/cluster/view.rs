@@ -47,22 +47,23 @@ pub fn nodes_in_service(image: &MetadataImage, listener: &str) -> Vec<Node> {
         .collect()
 }
 
-/// The responding broker's local knowledge.
+/// What the responding broker knows in addition to the metadata image.
 #[derive(Clone, Debug, Default)]
 pub struct Responder {
     /// The responding broker, unless it is fenced.
     pub me: Option<BrokerId>,
     /// Brokers that the responding broker has just lost contact with. They may not be fenced yet.
     pub lost: Vec<BrokerId>,
-    /// A random number for choosing among candidates.
+    /// A random number, used to choose which other broker to advertise as the controller.
     pub draw: u64,
 }
 
 /// Returns the broker to advertise as controller, or −1 if there is none. Any unfenced broker
 /// forwards admin requests.
 ///
-/// Clients stick to this id (librdkafka until the request times out), so it must be alive. The
-/// responding broker therefore names itself, unless it is fenced or shutting down.
+/// Clients keep using the advertised broker (librdkafka until its request times out), so that
+/// broker must be alive. The responding broker therefore names itself, unless it is fenced or
+/// shutting down.
 pub fn controller_id(nodes: &[Node], who: &Responder) -> i32 {
     let stays = |node: &&Node| !node.leaving;
     let is_me = |node: &&Node| who.me == Some(BrokerId(node.id));

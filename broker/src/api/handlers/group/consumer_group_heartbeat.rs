@@ -39,7 +39,8 @@ pub async fn consumer_group_heartbeat(
             member_id: Some(standing.member_id),
             member_epoch: standing.epoch,
             heartbeat_interval_ms: match standing.epoch < JOIN_EPOCH {
-                // The member has left, and sends no more heartbeats.
+                // Return a heartbeat interval of 0, because the member has left the group and sends
+                // no more heartbeats.
                 true => 0,
                 false => heartbeat_interval_ms(cx, &group),
             },

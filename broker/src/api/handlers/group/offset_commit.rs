@@ -100,9 +100,9 @@ pub async fn offset_commit(
     }
 }
 
-/// Given a partition's error code from [`check`], returns whether a group-level error, such as an
-/// unknown member, takes precedence over it. It does over OFFSET_METADATA_TOO_LARGE, because Kafka
-/// validates the member first.
+/// Returns whether an error for the whole group, such as an unknown member, takes precedence over
+/// `code`, the result of [`check`] for one partition. It takes precedence over success, and also
+/// over OFFSET_METADATA_TOO_LARGE, because Kafka validates the member before the offset's metadata.
 pub(super) fn reaches_group(code: i16) -> bool {
     code == 0 || code == ErrorCode::OffsetMetadataTooLarge.code()
 }

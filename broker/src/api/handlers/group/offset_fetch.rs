@@ -1,7 +1,8 @@
 //! OffsetFetch (API 9): returns committed offsets.
 //!
-//! Invariant: only a coordinator that has loaded the group reports a missing offset, because
-//! clients then reset their position.
+//! Invariant: a response says that a partition has no committed offset only if this broker is the
+//! coordinator and has finished loading the group. A wrong answer would make the client reset its
+//! position.
 
 use futures_util::future::join_all;
 use kuorum_coordinator::{CommittedOffset, FoundOffsets, OffsetsQuery, Response};

@@ -21,8 +21,8 @@ use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::coordinators::transactions::verifier::VerifyMode;
 
-/// From this version on clients leave it to the coordinator to add the offsets to the transaction
-/// (KIP-890).
+/// From this version on, clients do not send AddOffsetsToTxn first. The group coordinator adds the
+/// offsets to the transaction on their behalf (KIP-890).
 const IMPLICIT_ADD_SINCE: i16 = 5;
 /// From this version on clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_ERROR_SINCE: i16 = 4;
@@ -148,7 +148,8 @@ fn error_for_version(version: i16, error: ErrorCode) -> ErrorCode {
         ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_SINCE => {
             ErrorCode::InvalidTxnState
         }
-        // Make the client retry without rediscovering the coordinator.
+        // Older clients get COORDINATOR_LOAD_IN_PROGRESS instead, which makes them retry without
+        // looking up the coordinator again.
         ErrorCode::ConcurrentTransactions if version < IMPLICIT_ADD_SINCE => {
             error_for_version(version, ErrorCode::CoordinatorLoadInProgress)
         }

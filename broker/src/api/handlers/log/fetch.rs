@@ -32,7 +32,7 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// kafkajs (version 11) and kafka-go (version 10) do not.
 const SKIPS_EMPTY_BATCHES_SINCE: i16 = 12;
 
-/// A parked fetch waits no longer than this, whatever the client says.
+/// The longest time that a fetch waits for data, regardless of the client's `max_wait_ms`.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
 /// The `read_committed` isolation level.
@@ -46,8 +46,9 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         && let Err(error) = cx.authorize_node()
     {
         return match cx.authorizer.is_enabled() {
-            // A client sent a follower's fetch. If an authorizer is enabled, do as Kafka does: fail
-            // each partition, and leave the top-level error empty.
+            // The fetch claims to come from a follower, but the sender is not a broker. If an
+            // authorizer is enabled, do as Kafka does: fail each partition, and leave the top-level
+            // error empty.
             true => refused(
                 &request,
                 ErrorCode::None,
@@ -209,8 +210,9 @@ impl Limits {
     }
 }
 
-/// Reads until there is enough data, a result is urgent, or the wait expires. Returns `None` if a
-/// newer fetch from the same follower superseded this one.
+/// Reads the partitions until there is enough data, the wait expires, or a partition has a result
+/// that must be returned at once, such as an error. Returns `None` if the same follower has
+/// meanwhile sent a newer fetch, which replaces this one.
 async fn read_until(
     reading: &Reading<'_>,
     plan: &FetchPlan,
@@ -242,8 +244,8 @@ async fn read_until(
             share.settle(turn.bytes);
         }
         for ((at, wanted), read) in due.into_iter().zip(turn.reads) {
-            // Keep records only when responding now, so that a waiting fetch holds no memory for
-            // them.
+            // Keep the records that were read only if the response is sent now. If the fetch goes
+            // on waiting, drop them to free their memory, and read them again later.
             if turn.wait_until.is_none() || read.is_nothing(wanted) {
                 reads[at] = Some(read);
             }

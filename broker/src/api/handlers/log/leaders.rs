@@ -79,7 +79,8 @@ pub fn replica(
     index: PartitionIndex,
 ) -> Result<Arc<Hosted>, NotServed> {
     let partition = topic.partition(index).ok_or(NotServed::UnknownPartition)?;
-    // Treat a replica on a hung disk as absent, because it is about to lose leadership.
+    // Treat a replica on a hung disk as if this broker did not have it. A call into it could block,
+    // and it is about to lose leadership anyway.
     cx.replica(topic.with(topic.id), index)
         .filter(|hosted| !hosted.hangs())
         .ok_or(NotServed::NotHere(LeaderHint {
@@ -104,8 +105,8 @@ pub struct Endpoint {
 }
 
 impl Endpoints {
-    /// Adds the leader of a hint, as it is reached through `listener`. Returns the leader to name,
-    /// −1 when there is none.
+    /// Adds the endpoint on `listener` of the leader that `hint` names. Returns the leader id to
+    /// put in the response, or −1 if there is no leader.
     pub fn add(&mut self, image: &MetadataImage, listener: &str, hint: LeaderHint) -> BrokerId {
         let Some(leader) = hint.leader else {
             return BrokerId::NONE;

@@ -33,7 +33,8 @@ pub async fn list_offsets(
     let image = cx.metadata.image();
     let twice = named_twice(&request);
     let reader = match request.replica_id {
-        // Ignore a replica id from clients: kafka-python 3.0.0 to 3.0.11 sends one.
+        // Treat the sender as a replica only if it counts as one of the cluster's nodes. Clients
+        // can send a replica id too: kafka-python 3.0.0 to 3.0.11 does.
         0.. if cx.is_node => Reader::Replica {
             broker: BrokerId(request.replica_id),
             broker_epoch: BrokerEpoch::UNKNOWN,

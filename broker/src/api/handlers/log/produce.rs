@@ -1,8 +1,8 @@
 //! Produce (API 0): appends one batch per partition.
 //!
 //! Invariant: all appends finish before the connection's next request starts. Only the wait for
-//! replication or a flush overlaps with later requests. A response never acknowledges more than the
-//! appending leader epoch has retained.
+//! replication or a flush overlaps with later requests. A response acknowledges only records that
+//! the log has kept in the leader epoch in which they were appended.
 
 mod verification;
 
@@ -41,8 +41,8 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// TRANSACTION_ABORTABLE is known to clients from this version on.
 const ABORTABLE_ERROR_SINCE: i16 = 11;
 
-/// From this version on clients leave it to the leader to make a partition part of their
-/// transaction, and each transaction has an epoch of its own (KIP-890).
+/// From this version on, the leader adds a partition to the transaction on the client's behalf, and
+/// each transaction has its own producer epoch (KIP-890).
 const IMPLICIT_ADD_SINCE: i16 = 12;
 
 /// The client id that Kafka's own admin tools use. As in Kafka, only a client with this id may
@@ -143,9 +143,11 @@ enum State {
     Done(Result<Appended, PartitionError>),
     /// Appended, and waiting for replication.
     Waiting(Appended, Parked),
-    /// Appended with `acks=1`, and waiting until the deadline for the flush that makes it visible.
+    /// The batch was appended with `acks=1`. The response waits, until the given deadline at most,
+    /// for the flush that makes the batch visible to consumers.
     Flushing(Appended, Parked, Instant),
-    /// Rejected, and waiting for confirmation that this broker is still the leader.
+    /// The batch was rejected. The error is sent only after the controllers confirm that this
+    /// broker is still the leader.
     AwaitingConfirmation(ProduceError, Parked),
 }
 
@@ -176,14 +178,16 @@ struct AppendOptions {
 /// Where batches are decompressed and compressed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RunOn {
-    /// Inline on a shared request thread. Expensive batches are deferred.
+    /// Whether a line ends in an odd number of backslashes, which means that it continues on the
+    /// next line.
     RequestThread,
     /// In a context that may block.
     BlockingThread,
 }
 
-/// Validates a batch, recompresses it if the topic requires, and appends it. Defers the batch if it
-/// is too expensive for `run_on`.
+/// Validates a batch, recompresses it if the topic requires, and appends it. If `run_on` is a
+/// shared request thread and the batch would take too long there, leaves it to be appended later on
+/// a thread that may block.
 fn append_one(
     cx: &Context,
     image: &MetadataImage,
@@ -198,7 +202,8 @@ fn append_one(
     let hosted = leaders::replica(cx, topic, index).map_err(PartitionError::NotServed)?;
     let acks = options.acks.ok_or(PartitionError::Acks)?;
     let now = cx.clock.now();
-    // Check admission first, so that a non-leader skips validation.
+    // First check that the partition accepts writes, so that a broker that is not the leader does
+    // not spend time validating the batch.
     hosted
         .with(|partition, _| partition.admit(acks))
         .map_err(PartitionError::Partition)?;
@@ -236,7 +241,8 @@ fn append_one(
             return Ok(State::ToDo(records, guard));
         }
         let recompressed = recompress(&produced, &limits).map_err(PartitionError::Batch)?;
-        // Correct the max timestamp: one that is too high would keep the batch from expiring.
+        // Correct the batch header's max timestamp if it differs from the highest record timestamp.
+        // A value that is too high would keep retention from deleting the batch.
         let wrong = limits.timestamp_type == TimestampType::CreateTime
             && batch.max_timestamp() != produced.max_timestamp;
         let mended = wrong.then_some(produced.max_timestamp);
@@ -254,7 +260,8 @@ fn append_one(
     let flush_deadline = now.monotonic + pending_writes::MAX_WAIT;
     let mut awaits_flush = false;
     let appended = hosted.with(|partition, fx| {
-        // Check again: the lock was released, so the epoch may have changed.
+        // Check again that the partition accepts writes. Its lock was released during validation,
+        // so the leader epoch may have changed.
         partition.admit(acks)?;
         let appended = partition.append_verified(&mut batch, guard, now, fx);
         awaits_flush = (appended.as_ref()).is_ok_and(|it| partition.awaits_only_flush(it.until));
@@ -353,7 +360,8 @@ impl Progress {
         }
     }
 
-    /// Appends the pending batches that `run_on` allows.
+    /// Appends the request's remaining batches, except those that would take too long on the kind
+    /// of thread that `run_on` names.
     fn append(&mut self, cx: &Context, options: AppendOptions, run_on: RunOn) {
         let image = cx.metadata.image();
         let mut budget = match run_on {
@@ -477,8 +485,8 @@ impl State {
         match timeout_at(deadline, parked).await {
             Ok(Ok(Ok(()))) => done,
             Ok(Ok(Err(error))) => Err(PartitionError::Partition(error)),
-            // The partition was dropped along with its waiters, so it is unknown whether the batch
-            // survives.
+            // The replica was removed from this broker while the request waited, so it is unknown
+            // whether the other replicas have the batch.
             Ok(Err(_)) => Err(PartitionError::Partition(ProduceError::TimedOut)),
             Err(_) => Err(PartitionError::Partition(ProduceError::TimedOut)),
         }
@@ -565,7 +573,8 @@ impl PartitionError {
         }
     }
 
-    /// Kafka reports the log start offset with most errors that occur during the append.
+    /// Whether the response includes the log start offset with this error. Kafka includes it with
+    /// most errors that occur during the append.
     fn reports_log_start(&self) -> bool {
         let reached_the_log = match self {
             Self::Batch(invalid) => !matches!(
@@ -588,7 +597,7 @@ impl PartitionError {
             )
     }
 
-    /// Returns the current leader for errors that redirect the client.
+    /// Returns the current leader if this error redirects the client to another broker.
     fn hint(&self) -> Option<LeaderHint> {
         match self {
             Self::NotServed(NotServed::NotHere(hint))

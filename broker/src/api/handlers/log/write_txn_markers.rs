@@ -1,7 +1,7 @@
 //! WriteTxnMarkers (API 27): writes commit and abort markers for a transaction coordinator.
 //!
-//! Invariant: a marker is admitted and replicated like a produce with `acks=all`. A retried marker
-//! is written only once.
+//! Invariant: a marker is treated like a produce with `acks=all`. It needs enough in-sync replicas,
+//! and is acknowledged only once it is replicated. A retried marker is written only once.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ pub async fn write_txn_markers(
     request: WriteTxnMarkersRequest,
     _version: i16,
 ) -> Reply<WriteTxnMarkersResponse> {
-    // Alter on the cluster is accepted too, so that an operator can abort a hanging transaction.
+    // The Alter permission on the cluster is accepted too, so that an operator can abort a hanging
+    // transaction.
     let allowed = cx.authorize_unless(
         Operation::Alter,
         Operation::ClusterAction,
@@ -119,7 +120,8 @@ fn end_one(
         Err(elsewhere) => return ready(Err(elsewhere.into())).boxed(),
     };
     if *topic == CONSUMER_OFFSETS {
-        // Transactional offsets take effect only when the group coordinator sees the marker.
+        // A marker for `__consumer_offsets` is written through the group coordinator, which must
+        // see it to apply or discard the offsets that the transaction committed.
         let (cx, index, end) = (cx.clone(), topic.with(index), *end);
         return async move { cx.end_offsets_transaction(index, &end).await }.boxed();
     }

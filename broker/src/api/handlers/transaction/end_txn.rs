@@ -1,5 +1,5 @@
-//! EndTxn (API 26): commits or aborts a transaction. The response is sent once the outcome is
-//! committed, and the markers are written afterwards.
+//! EndTxn (API 26): commits or aborts a transaction. The response is sent once the decision is
+//! replicated in `__transaction_state`. The transaction markers are written afterwards.
 
 use kuorum_coordinator::transaction::{End, Producer, RAISES_EPOCHS, Request};
 use kuorum_protocol::error_code::ErrorCode;

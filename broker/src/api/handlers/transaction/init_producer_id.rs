@@ -43,7 +43,8 @@ pub async fn init_producer_id(
 async fn new(cx: &Context) -> Result<Producer, ErrorCode> {
     let id = cx.producer_ids()?.next().await.map_err(|error| {
         warn!(cause = %error, "a producer id could not be allocated");
-        // Clients retry on this code, but treat most others as fatal.
+        // Report the failure as COORDINATOR_LOAD_IN_PROGRESS, because clients retry InitProducerId
+        // after that error but treat most others as fatal.
         ErrorCode::CoordinatorLoadInProgress
     })?;
     let epoch = ProducerEpoch(0);

@@ -24,7 +24,8 @@ impl Block {
                 "the private key has OpenSSL's legacy encryption (DEK-Info); {CONVERT}"
             ));
         }
-        // Line breaks may have been written as escapes, to fit the text into one setting.
+        // Remove literal `\n` and `\r` escapes, which stand for line breaks when PEM text is
+        // written as a one-line setting.
         let body = Secret::new(body.replace("\\n", "").replace("\\r", ""));
         let digits = body
             .expose()
@@ -37,7 +38,8 @@ impl Block {
 }
 
 pub(super) fn blocks(bytes: &[u8]) -> Result<Vec<Block>, String> {
-    // PEM is ASCII, so this removes byte order marks and also decodes UTF-16.
+    // Keep only non-zero ASCII bytes. PEM text is all ASCII, so this removes byte order marks and
+    // also converts UTF-16 to plain text.
     let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
     let text = Secret::new(ascii.copied().map(char::from).collect::<String>());
     let block = |text: &str| {

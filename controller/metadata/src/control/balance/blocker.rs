@@ -9,11 +9,11 @@ use super::settings::RATE;
 use super::standings::STALLED_AFTER;
 use super::{HEALING_LIMIT, OVERFULL, TARGET_LIMIT};
 
-/// One obstacle, and the partitions of one broker that it holds back.
+/// An obstacle to moving replicas, with the broker and the partitions that it affects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
     pub obstacle: Obstacle,
-    /// The broker whose replicas are held back, or `None` if the obstacle concerns all brokers.
+    /// The broker whose replicas cannot move, or `None` if the obstacle applies to all brokers.
     pub broker: Option<BrokerId>,
     pub partitions: Vec<(TopicId, PartitionIndex)>,
 }
@@ -25,7 +25,8 @@ pub enum Obstacle {
         out: usize,
         total: usize,
     },
-    /// The broker or one of its log directories is out, but has this long to return.
+    /// The broker or one of its log directories is offline. Its replicas are replaced unless it
+    /// returns within this time.
     Waiting(Duration),
     Draining,
     NoLeader,

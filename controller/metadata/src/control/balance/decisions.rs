@@ -1,4 +1,5 @@
-//! Turns plans and decommission requests into records.
+//! Turns the balancer's planned replica moves, and requests to decommission a broker, into metadata
+//! records.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, Now};
@@ -12,7 +13,7 @@ use crate::image::{KUORUM_VERSION, MetadataImage, OPERATIONS_LEVEL};
 use crate::record::MetadataRecord;
 use crate::usage::Usage;
 
-/// How many partitions a refusal names.
+/// The maximum number of partitions listed in an error message.
 const MAX_NAMED: usize = 5;
 
 /// Carries out a plan that was made for the image `planned`. The response is the number of moves
@@ -85,7 +86,8 @@ pub fn decommission(
         let message = format!("broker {id} cannot be decommissioned: {why}");
         Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message))
     };
-    // This runs while other decisions wait, so it plans only what it must.
+    // Other controller decisions wait while this runs, so plan as little as possible: with
+    // `Mode::Off`, only decommission moves are planned.
     let settings = Settings {
         mode: Mode::Off,
         ..Settings::of(image)
@@ -121,9 +123,11 @@ pub fn decommission(
     })
 }
 
-/// Lets a broker keep and take replicas again. Moves that have started run to their end.
+/// Cancels a broker's decommission, so that it keeps its replicas and can get new ones. Moves that
+/// have already started continue.
 ///
 /// # Errors
+///
 /// If the broker is unknown.
 pub fn cancel_decommission(image: &MetadataImage, id: BrokerId) -> Result<Decision<()>, Refusal> {
     let record = MetadataRecord::BrokerDecommission {

@@ -1,6 +1,7 @@
-//! The goals of `balancer.mode=balance`: disks, racks, replica counts and preferred leaders.
+//! Plans the replica moves of `balancer.mode=balance`, which relieve overfull disks, spread
+//! replicas across racks, and even out replica counts and preferred leaders.
 //!
-//! These goals move one replica at a time, and only of partitions whose replicas are all in sync.
+//! Replicas are moved one at a time, and only in partitions whose replicas are all in sync.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -43,7 +44,8 @@ pub(super) fn relieve_disks(model: &mut Model<'_>) {
     }
 }
 
-/// Moves replicas that share a rack to racks where their partition has fewer.
+/// Where several replicas of a partition share a rack, moves them to racks that hold fewer replicas
+/// of that partition.
 pub(super) fn spread_over_racks(model: &mut Model<'_>) {
     let serving = serving(model);
     for position in 0..model.parts.len() {
@@ -79,7 +81,7 @@ pub(super) fn even_out_topics(model: &mut Model<'_>) {
     }
 }
 
-/// Evens out the number of replicas that each broker has in all.
+/// Evens out the total number of replicas per broker.
 pub(super) fn even_out_brokers(model: &mut Model<'_>) {
     let (parts, serving) = (0..model.parts.len(), serving(model));
     even_out(model, parts, &serving, |model, node| {
@@ -87,8 +89,8 @@ pub(super) fn even_out_brokers(model: &mut Model<'_>) {
     });
 }
 
-/// Evens out the preferred leaders by reordering replicas, which copies nothing. This waits for all
-/// other moves, since they change the preferred leaders too.
+/// Evens out the preferred leaders by reordering replica lists, which copies no data. This step
+/// waits until all other moves have finished, because they also change the preferred leaders.
 pub(super) fn even_out_leaders(model: &mut Model<'_>) {
     if model.copying > 0 {
         return;
@@ -111,10 +113,11 @@ pub(super) fn even_out_leaders(model: &mut Model<'_>) {
     }
 }
 
-/// Moves replicas of `parts` from the brokers with the highest `count` to those with the lowest.
+/// Moves replicas of the partitions `parts` from the brokers with the highest `count` to those with
+/// the lowest.
 ///
-/// This stops at the first move that has to wait. Going on with other brokers would make moves that
-/// a later plan has to repeat.
+/// Planning stops at the first move that cannot start yet. Continuing with other brokers would make
+/// moves that a later plan would have to redo.
 fn even_out(
     model: &mut Model<'_>,
     parts: Range<usize>,
@@ -173,7 +176,7 @@ fn is_movable(part: &Part<'_>) -> bool {
     is_whole && !image.is_reassigning() && !part.is_planned && part.size.is_some()
 }
 
-/// Those of `parts` that may move and have a replica on `source`.
+/// Returns the partitions in `parts` that may be moved and have a replica on the broker `source`.
 fn movable_from(
     model: &Model<'_>,
     parts: Range<usize>,
@@ -190,8 +193,8 @@ fn can_take(model: &Model<'_>, part: &Part<'_>, node: usize) -> bool {
     !part.replicas.contains(&node) && part.size.is_some_and(has_room)
 }
 
-/// Among the allowed brokers that can take the replica on `source`, returns the one that suits the
-/// later goals best.
+/// Chooses the broker to which the replica on `source` moves. Among the allowed brokers that can
+/// take the replica, picks the one that leaves the cluster best balanced in other respects.
 fn best_target(
     model: &Model<'_>,
     part: &Part<'_>,

@@ -1,5 +1,5 @@
-//! The first goal: replace the replicas on decommissioned brokers, lost brokers and lost log
-//! directories.
+//! The balancer's highest-priority goal: replacing the replicas on brokers that are being
+//! decommissioned, and on brokers and log directories that stay offline.
 
 use super::BalancerGoal;
 use super::blocker::Obstacle;
@@ -7,17 +7,17 @@ use super::model::{Model, Node, Part};
 use super::settings::Mode;
 use super::standings::Standing;
 
-/// What becomes of a replica.
+/// What the balancer does with a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Stays,
-    /// The replica is out, but is not replaced for this reason.
+    /// The replica is offline, but the given obstacle keeps it from being replaced.
     Awaited(Obstacle),
     Replaced,
 }
 
-/// Plans a move for every partition that has a replica to replace, those with the fewest replicas
-/// in sync first.
+/// Plans a move for every partition that has a replica to replace. Partitions with the fewest
+/// in-sync replicas come first.
 pub(super) fn replace_replicas(model: &mut Model<'_>) {
     let is_affected = |part: &usize| {
         let part = &model.parts[*part];
@@ -78,8 +78,9 @@ fn heal(model: &mut Model<'_>, part: usize) {
     if leaving.is_empty() {
         return;
     }
-    // A move finishes only when all its target replicas are in sync, so it must replace all dead
-    // replicas at once. Those on decommissioned brokers that still run can wait for a later move.
+    // A move finishes only when all its target replicas are in sync, so one move must replace all
+    // of the partition's dead replicas. Replicas on brokers that are being decommissioned but still
+    // run can wait for a later move.
     let (alive, dead): (Vec<usize>, Vec<usize>) = leaving
         .iter()
         .partition(|node| is_usable(&model.nodes[**node], &model.parts[part]));
@@ -98,7 +99,7 @@ fn heal(model: &mut Model<'_>, part: usize) {
     }
 }
 
-/// Returns the partition's replicas with others in the places of `leaving`.
+/// Returns the partition's replica list with each broker in `leaving` replaced by another broker.
 fn replace(model: &Model<'_>, part: usize, leaving: &[usize]) -> Result<Vec<usize>, Obstacle> {
     let part = &model.parts[part];
     if is_moved_by_operator(part) {
@@ -124,8 +125,9 @@ fn has_leader(part: &Part<'_>) -> bool {
     part.image.leader.is_some()
 }
 
-/// Chooses the broker for one new replica beside `kept`. The later goals decide among those that
-/// have room.
+/// Chooses the broker for one new replica of a partition whose other replicas are `kept`. Prefers a
+/// broker that still has the replica. Otherwise, among the brokers that have room, picks the best
+/// one by disk usage, rack, running moves and replica counts, in that order.
 fn choose(model: &Model<'_>, part: &Part<'_>, kept: &[usize]) -> Result<usize, Obstacle> {
     let nodes = model.nodes.iter().enumerate();
     let candidates = nodes.filter(|(position, node)| {
@@ -138,7 +140,8 @@ fn choose(model: &Model<'_>, part: &Part<'_>, kept: &[usize]) -> Result<usize, O
         return Err(Obstacle::NoLeader);
     }
     let size = part.size.ok_or(Obstacle::SizesUnknown)?;
-    // The source of a running move still has its replica, so going back to it copies nothing.
+    // A broker keeps its replica until a move away from it has finished. If such a broker is chosen
+    // as a target again, no data needs to be copied.
     let must_copy = |node: &Node<'_>| !part.image.replicas.contains(&node.broker.id);
     let best = candidates
         .clone()
@@ -160,7 +163,8 @@ fn choose(model: &Model<'_>, part: &Part<'_>, kept: &[usize]) -> Result<usize, O
     }
 }
 
-/// Reports a running move that will not finish by itself.
+/// Adds a blocker to the plan if this running replica move will not finish by itself, so that the
+/// operator is told about it.
 fn check_progress(model: &mut Model<'_>, position: usize) {
     let part = &model.parts[position];
     let obstacle = if !has_leader(part) {

@@ -32,28 +32,31 @@ use model::Model;
 
 /// How many of the balancer's moves may copy records to or from one broker at once.
 pub const MAX_MOVES_PER_BROKER: usize = 4;
-/// How many of the balancer's moves may copy records at once.
+/// The maximum number of replica moves started by the balancer that may be copying records at the
+/// same time, across the cluster.
 pub const MAX_MOVES: usize = 32;
 
-/// In percent: a disk that is fuller than this gives up replicas.
+/// The disk usage, in percent, above which the balancer moves replicas off a disk.
 const OVERFULL: u64 = 80;
-/// In percent: an overfull disk gives up replicas until it is no fuller than this.
+/// The disk usage, in percent, at which the balancer stops moving replicas off an overfull disk.
 const RELIEVED: u64 = 70;
-/// In percent: how full a move may make its target.
+/// The highest disk usage, in percent, that a balancing move may cause on the destination broker.
 const TARGET_LIMIT: u64 = 75;
-/// In percent: how full a move may make its target if it replaces a replica that must leave.
+/// The highest disk usage, in percent, that a move may cause on the destination broker when it
+/// replaces a lost or decommissioned replica.
 const HEALING_LIMIT: u64 = 90;
 
-/// What the balancer would do now, and what it cannot do.
+/// The replica moves that the balancer would start now, and the obstacles that prevent other moves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// The moves to start now.
     pub moves: Vec<Move>,
-    /// How many more moves were found that must wait for running ones. Evening out replica counts
-    /// is planned only a few moves ahead.
+    /// The number of further moves that must wait for running ones to finish. This is a lower
+    /// bound, because the balancing of replica counts is planned only a few moves ahead.
     pub queued: usize,
     pub blockers: Vec<Blocker>,
-    /// Decommissioned brokers that are empty and have been out for `balancer.replace.after.ms`.
+    /// The brokers to unregister: they are decommissioned, have no replicas, and have been offline
+    /// for `balancer.replace.after.ms`.
     pub unregister: Vec<BrokerId>,
 }
 
@@ -67,7 +70,8 @@ pub struct Move {
     pub replicas: Vec<BrokerId>,
 }
 
-/// Plans the next moves. A decommission is carried out in every mode.
+/// Plans the next replica moves. Moves off a broker that is being decommissioned are planned in
+/// every `balancer.mode`, including `off`.
 pub fn plan(
     image: &MetadataImage,
     standings: &Standings,

@@ -1,7 +1,9 @@
-//! The cluster as the planner sees it: as if all running and planned moves had finished.
+//! The balancer's model of the cluster, in which all running and planned replica moves are treated
+//! as finished.
 //!
-//! Brokers and partitions are known by their positions in [`Model::nodes`] and [`Model::parts`].
-//! This module enforces the limits on disk space, replicas and concurrent moves for every goal.
+//! Brokers and partitions are identified by their indexes in [`Model::nodes`] and [`Model::parts`].
+//! Whatever the reason for a move, this module enforces the limits on disk space, replicas per
+//! broker and concurrent moves.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -41,20 +43,21 @@ pub(super) struct Node<'a> {
     pub broker: &'a BrokerImage,
     pub standing: Standing,
     pub is_up: bool,
-    /// How much longer the broker must be out before it counts as lost.
+    /// How much longer the broker must stay offline before its replicas are replaced.
     pub broker_wait: Duration,
     pub directory_wait: Duration,
     pub pressure: Pressure,
-    /// The position of the first broker in the same rack.
+    /// Identifies the broker's rack, by the index of the first broker in that rack.
     rack: Option<usize>,
     pub has_reported: bool,
     is_degraded: bool,
     disk: Option<DiskUsage>,
-    /// The bytes that replicas have yet to copy to this broker, and that its report therefore lacks.
+    /// The bytes that new replicas still have to copy to this broker. They are not in its reported
+    /// disk usage yet.
     arriving_bytes: u64,
-    /// The reported bytes of replicas that are leaving this broker or have left.
+    /// The reported size of the replicas that are moving, or have moved, off this broker.
     leaving_bytes: u64,
-    /// The number of replicas, including those that are leaving.
+    /// The number of replicas on this broker, including those that are being moved off it.
     hosted: usize,
     pub replicas: usize,
     pub preferred: usize,
@@ -71,15 +74,16 @@ pub(super) struct Part<'a> {
     /// The target replicas, preferred leader first.
     pub replicas: Vec<usize>,
     pub size: Option<u64>,
-    /// The goal of the balancer's move that is running, if there is one.
+    /// If the balancer is currently moving a replica of this partition, the reason for that move.
     pub running: Option<BalancerGoal>,
-    /// Whether this plan has already given the partition other replicas.
+    /// Whether the current plan already reassigns this partition.
     pub is_planned: bool,
 }
 
 pub(super) struct Topic {
     pub parts: Range<usize>,
-    /// The number of the topic's replicas on each broker. Most plans need it for few topics.
+    /// The number of the topic's replicas on each broker. It is computed lazily, because most plans
+    /// need it for only a few topics.
     counts: OnceCell<Vec<u32>>,
 }
 
@@ -88,8 +92,9 @@ impl Node<'_> {
     pub(super) fn has_room(&self, size: u64, goal: BalancerGoal) -> bool {
         let percent = match (goal, self.pressure) {
             (BalancerGoal::Decommission | BalancerGoal::Heal, _) => HEALING_LIMIT,
-            // A replica that was healed away from a failed directory must not come back to another
-            // one: the broker would not start with both logs once the directory is repaired.
+            // Move no replicas to a broker that has a failed log directory. It might get back a
+            // replica whose old log is in that directory. Once the directory is repaired, the
+            // broker would have two logs of one partition and refuse to start.
             _ if self.is_degraded => return false,
             (_, Pressure::Normal) => TARGET_LIMIT,
             (_, Pressure::Relieved) => RELIEVED,
@@ -104,7 +109,8 @@ impl Node<'_> {
                 .is_none_or(|disk| !disk.plus(arriving).exceeds(percent))
     }
 
-    /// Whether the disk stays fuller than `percent` once its leaving replicas are gone.
+    /// Whether the disk will still be more than `percent` full after the replicas that are moving
+    /// away are deleted.
     pub(super) fn stays_above(&self, percent: u64) -> bool {
         self.disk
             .is_some_and(|disk| disk.minus(self.leaving_bytes).exceeds(percent))
@@ -186,7 +192,8 @@ impl<'a> Model<'a> {
             let node = &mut self.nodes[*node];
             node.replicas += 1;
             node.preferred += usize::from(rank == 0);
-            // This also counts moves that started or finished after the report was made.
+            // Add the bytes that this replica lacked in the broker's last size report. This also
+            // covers moves that started or finished after that report.
             let missing = sizes.missing(&[node.broker.id]).unwrap_or(0);
             node.arriving_bytes = node.arriving_bytes.saturating_add(missing);
         }
@@ -276,13 +283,15 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Whether no further move that copies records can start.
+    /// Whether no further move that copies records can start, because the limit on concurrent
+    /// replica moves has been reached or too many brokers are offline.
     pub(super) fn is_saturated(&self) -> bool {
         self.standings.mass_outage().is_some() || self.copying.max(self.moves.len()) >= MAX_MOVES
     }
 
-    /// Whether a move of the partition to `target` can start now. If it replaces a running move, it
-    /// takes over that move's share of the limits.
+    /// Whether a move of the partition to the replicas `target` can start now: it must stay within
+    /// the limits on concurrent moves, and no move starts while too many brokers are offline. If it
+    /// replaces a running move, it takes over that move's share of the limits.
     pub(super) fn can_start(&self, part: usize, target: &[usize]) -> bool {
         if self.standings.mass_outage().is_some() || self.moves.len() >= MAX_MOVES {
             return false;
@@ -293,8 +302,9 @@ impl<'a> Model<'a> {
         fits && after.iter().all(is_free)
     }
 
-    /// Moves the partition to `target` in the model. The move goes into the plan if it can start
-    /// now. Otherwise it is queued, and only reserves its space.
+    /// Reassigns the partition to the replicas `target` in the model. The move is added to the plan
+    /// if it can start now. Otherwise it is only counted as queued, but its disk space on the
+    /// target brokers is still reserved.
     pub(super) fn propose(&mut self, part: usize, target: Vec<usize>, goal: BalancerGoal) {
         if self.can_start(part, &target) {
             let (before, after) = (self.running_copiers(part), self.copiers(part, &target));
@@ -339,7 +349,7 @@ impl<'a> Model<'a> {
         part.is_planned = true;
     }
 
-    /// Notes that an obstacle holds back a broker, or one of its partitions.
+    /// Records that an obstacle blocks the moves of a broker, or of one of its partitions.
     pub(super) fn block(&mut self, broker: BrokerId, obstacle: Obstacle, part: Option<usize>) {
         let partitions = self.blockers.entry((Some(broker), obstacle)).or_default();
         partitions.extend(part.map(|part| (self.parts[part].topic_id, self.parts[part].index)));
@@ -349,7 +359,9 @@ impl<'a> Model<'a> {
         if let Some((out, total)) = self.standings.mass_outage()
             && (self.queued > 0 || !self.blockers.is_empty())
         {
-            // The clocks stand still, so the waits would promise a time that is not kept.
+            // While too many brokers are offline, the countdowns to replacing an offline broker's
+            // replicas are paused. Remove the `Waiting` blockers, because the remaining times that
+            // they report would be wrong.
             self.blockers
                 .retain(|(_, obstacle), _| !matches!(obstacle, Obstacle::Waiting(_)));
             self.blockers.insert(

@@ -13,11 +13,12 @@ pub const RATE: &str = "balancer.throttled.rate";
 /// The values of `balancer.mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Replicas move only for a decommission.
+    /// Moves replicas only off brokers that are being decommissioned.
     Off,
-    /// The replicas of lost brokers and log directories are replaced too.
+    /// Like `Off`, and also replaces the replicas of brokers and log directories that stay offline.
     Heal,
-    /// Disks, racks, replica counts and preferred leaders are evened out too.
+    /// Like `Heal`, and also balances disk usage, rack placement, replica counts and preferred
+    /// leaders.
     Balance,
 }
 
@@ -29,7 +30,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the settings in force. The balancer is off until every node can read its records.
+    /// Returns the current settings. The mode is `Off` until `kuorum.version` is high enough that
+    /// every node can read the balancer's metadata records.
     pub fn of(image: &MetadataImage) -> Self {
         let mode = match image.cluster_value(MODE).as_deref() {
             _ if image.feature(KUORUM_VERSION) < OPERATIONS_LEVEL => Mode::Off,
@@ -45,8 +47,9 @@ impl Settings {
     }
 }
 
-/// Returns a broker's replication throttle. `name` is the setting for the leader's or the
-/// follower's side. An operator's rate wins; without one, the balancer's applies during its moves.
+/// Returns a broker's replication throttle. `name` is the leader or the follower rate setting. A
+/// rate set by an operator takes precedence. Otherwise, `balancer.throttled.rate` applies while any
+/// balancer move is running.
 pub fn throttle(image: &MetadataImage, broker: BrokerId, name: &str) -> i64 {
     match image.broker_number(broker, name) {
         i64::MAX if image.balancer_moves().next().is_some() => image.cluster_number(RATE),

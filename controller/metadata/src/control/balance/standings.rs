@@ -1,7 +1,8 @@
-//! What the active controller remembers for the balancer: how long brokers have been out, which
-//! disks are giving up replicas, and whether moves make progress.
+//! The active controller's in-memory state for the balancer: how long brokers have been offline,
+//! which disks are overfull, and whether moves are making progress.
 //!
-//! Invariant: nothing here is persisted, so a new active controller starts every wait again.
+//! Invariant: nothing here is persisted, so all timers restart when another controller becomes
+//! active.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,31 +15,34 @@ use crate::control::election::Eligibility;
 use crate::image::{BrokerImage, MetadataImage};
 use crate::usage::Usage;
 
-/// A move counts as stalled if the bytes left to copy have not reached a new low for this long.
+/// A replica move counts as stalled if, for this long, the number of bytes left to copy has not
+/// dropped below its lowest earlier value.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 /// How the balancer treats a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// The broker may give and take replicas.
+    /// Replicas may be moved to and from the broker.
     Serving,
-    /// The broker is in maintenance. It keeps its replicas even if it is out, and gets no more.
+    /// The broker is drained for maintenance. It keeps its replicas even while it is offline, and
+    /// gets no new ones.
     Draining,
     /// The broker is not serving, but may still return.
     Out,
-    /// The broker has been out for `balancer.replace.after.ms`.
+    /// The broker has been offline for at least `balancer.replace.after.ms`.
     Lost,
     /// All replicas must leave the broker, whether it runs or not.
     Decommissioning,
 }
 
-/// The balancer's memory. Call [`Standings::observe`] regularly, and [`Standings::measure`] before
-/// planning.
+/// The state that the balancer keeps between plans. Call [`Standings::observe`] regularly, and
+/// [`Standings::measure`] before planning.
 #[derive(Clone, Debug, Default)]
 pub struct Standings {
     brokers: BTreeMap<BrokerId, BrokerHistory>,
     moves: BTreeMap<(TopicId, PartitionIndex), Progress>,
-    /// How many brokers are out and how many there are, if too many are out.
+    /// The number of offline brokers and the total number of brokers. Set only while a third or
+    /// more are offline.
     mass_outage: Option<(usize, usize)>,
     observed_at: Monotonic,
 }
@@ -47,24 +51,24 @@ pub struct Standings {
 struct BrokerHistory {
     /// Whether the broker is active and in contact with this controller.
     is_up: bool,
-    /// `None` while the broker is active.
+    /// How long the broker has been offline, or `None` while it is active.
     out_for: Option<Duration>,
     directories: Vec<DirectoryId>,
-    /// How long `directories` has been unchanged. A directory that is not among them has been
-    /// offline for at least this long.
+    /// How long the list `directories` has been unchanged. Any directory missing from that list has
+    /// been offline for at least this long.
     directories_for: Duration,
     pressure: Pressure,
 }
 
-/// Where a broker's disk is between the limit at which it gives up replicas and the one at which it
-/// stops doing so.
+/// Whether the balancer is moving replicas off a broker's disk, or has done so earlier. This must
+/// be remembered because it starts at one disk usage level and stops only at a lower one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Pressure {
     #[default]
     Normal,
     Overfull,
-    /// The disk was overfull before. It is not filled beyond [`RELIEVED`] again, because that would
-    /// bring back the replicas that it gave up.
+    /// The disk was overfull earlier. The balancer does not fill it beyond [`RELIEVED`] again,
+    /// because that would move back the replicas that were moved off it.
     Relieved,
 }
 
@@ -76,11 +80,11 @@ struct Progress {
 }
 
 impl Standings {
-    /// Advances the clocks of the brokers that are out.
+    /// Advances the timers that measure how long each broker has been offline.
     ///
-    /// The clocks stand still while a third or more of the brokers are out. Otherwise, when a
-    /// network or a rack came back, the brokers that were slowest to return would lose their
-    /// replicas at once.
+    /// The timers are paused while a third or more of the brokers are offline. Otherwise, after a
+    /// network or rack outage, the brokers that are slowest to return would have their replicas
+    /// replaced immediately.
     pub fn observe(&mut self, image: &MetadataImage, soft: &Heartbeats, now: Monotonic) {
         let is_up = |broker: &BrokerImage| {
             let eligibility = soft.eligibility(image, broker.id);
@@ -107,13 +111,14 @@ impl Standings {
         }
     }
 
-    /// Leaves the time since the last observation uncounted. Call this while the controller cannot
-    /// decide, because a broker that has returned cannot be unfenced then.
+    /// Keeps the time since the last observation from counting towards the brokers' offline timers.
+    /// Call this while the controller cannot commit changes, because it cannot unfence a returning
+    /// broker during that time.
     pub fn skip_to(&mut self, now: Monotonic) {
         self.observed_at = now;
     }
 
-    /// Notes which disks are overfull, and how far the balancer's moves have come.
+    /// Records which disks are overfull, and the progress of the balancer's moves.
     pub fn measure(&mut self, image: &MetadataImage, usage: &Usage, now: Monotonic) {
         for (id, history) in &mut self.brokers {
             let Some(Some(disk)) = usage.brokers.get(id) else {
@@ -160,19 +165,19 @@ impl Standings {
         }
     }
 
-    /// How long the broker has been out, as far as that counts towards replacing its replicas.
+    /// How long the broker has been offline, excluding any time during which its timer was paused.
     pub fn out_for(&self, broker: BrokerId) -> Option<Duration> {
         self.brokers.get(&broker)?.out_for
     }
 
-    /// How much longer the broker must be out before its replicas are replaced.
+    /// How much longer the broker must stay offline before its replicas are replaced.
     pub fn broker_wait(&self, broker: BrokerId, delay: Duration) -> Duration {
         self.out_for(broker)
             .map_or(delay, |out| remaining(delay, out))
     }
 
-    /// How much longer the broker's offline directories must stay so before their replicas are
-    /// replaced.
+    /// How much longer the broker's offline log directories must stay offline before their replicas
+    /// are replaced.
     pub fn directory_wait(&self, broker: BrokerId, delay: Duration) -> Duration {
         let history = self.brokers.get(&broker);
         history.map_or(delay, |history| remaining(delay, history.directories_for))
@@ -209,8 +214,9 @@ fn is_in_maintenance(broker: &BrokerImage) -> bool {
     broker.draining
 }
 
-/// Returns how many brokers are out and how many there are, if a third or more are out. A broker
-/// that is gone for good (it is out, and is empty or decommissioned) is not counted at all.
+/// Returns the number of offline brokers and the total number of brokers, if a third or more are
+/// offline. Neither number includes an offline broker that has no replicas or is decommissioned,
+/// because it is not expected to return.
 #[cfg_attr(feature = "mutations", without(BalancerIgnoresMassOutage => None))]
 fn mass_outage(
     image: &MetadataImage,

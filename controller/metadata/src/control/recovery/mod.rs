@@ -1,11 +1,13 @@
-//! Recovery of a cluster whose quorum is lost, from metadata that may be old or absent.
+//! Recovery of a cluster whose controller quorum is lost, from metadata that may be outdated or
+//! absent.
 //!
 //! [`begin`] builds the first image of a new quorum. While that image has a [`Recovery`], all
-//! brokers stay fenced and leave their logs alone. [`plan`] compares the image with those logs, and
-//! [`finish`] records the plan and lets the brokers serve.
+//! brokers stay fenced and do not modify their logs. [`plan`] compares the image with those logs,
+//! and [`finish`] records the plan and lets the brokers serve.
 //!
-//! Invariant: no log is unassigned or elected on the word of the old metadata, and a topic that
-//! recovery drops is never recorded as deleted. Epochs, producer ids and offsets are not reused.
+//! Invariant: the old metadata alone is never a reason to remove a replica or to elect a leader. A
+//! topic that the recovery drops is never recorded as deleted. Epochs, producer ids and offsets are
+//! not reused.
 
 mod partitions;
 mod topics;
@@ -29,16 +31,18 @@ use crate::record::{
 };
 use crate::rpc::inventory::{Inventory, StrayReport};
 
-/// How far each number jumps past the highest one known. Higher ones may have been used after the
-/// backup was taken, without leaving a trace in any log.
+/// The margin that a recovery adds to the highest known epoch. Higher epochs may have been used
+/// after the backup was taken without appearing in any log.
 const EPOCH_JUMP: i32 = 1_000;
 const PRODUCER_ID_JUMP: i64 = 1 << 32;
 const OFFSET_JUMP: i64 = 1 << 30;
-/// A higher leader epoch in a log is taken for corruption, since the epoch field has no checksum.
+/// A leader epoch above this value in a log is treated as corruption, which can go undetected
+/// because the batch checksum does not cover that field.
 const MAX_EPOCH: i64 = 1 << 30;
 
-/// Builds the first image of the quorum `quorum_id` from `source`, which is empty if only the
-/// brokers' logs are left. `users` are added to those of the source.
+/// Builds the first metadata image of the new quorum `quorum_id` from the old metadata in `source`,
+/// which is empty if only the brokers' logs are left. The SCRAM credentials in `users` are added to
+/// those in `source`.
 pub fn begin(
     source: &MetadataImage,
     recovery: Recovery,
@@ -48,12 +52,15 @@ pub fn begin(
 ) -> MetadataImage {
     let mut records = source.to_records();
     if recovery.source == RecoverySource::Controller {
-        // The end of a surviving controller's log may never have been committed, so a deletion in
-        // it must not delete logs. If brokers still have such a topic, it is adopted again.
+        // The last entries of a surviving controller's log may never have been committed. So ignore
+        // the topic deletions in the restored metadata, which would otherwise make brokers delete
+        // those topics' logs. If brokers still have such a topic, the recovery adds it back.
         records.retain(|record| !matches!(record, MetadataRecord::RemoveTopic { .. }));
     }
     records.iter_mut().for_each(revoke_roles);
-    // Levels may have been raised since, and every node has to run this release to be recovered.
+    // Use this release's feature levels, not those in the restored metadata. The levels may have
+    // been raised after that metadata was saved, and a recovery requires this release on every node
+    // anyway.
     records.extend(features::initial_levels(&ControllerFeatures::new()));
     records.extend(features::keep_balancer_off(source, &records));
     records.extend(users.iter().cloned().map(MetadataRecord::ScramCredential));
@@ -72,7 +79,8 @@ pub fn begin(
     MetadataImage::from_records(source.offset().saturating_add(OFFSET_JUMP), &records)
 }
 
-/// Removes from a snapshot record whatever would let the cluster act before it is recovered.
+/// Strips from a record of the restored metadata any state, such as partition leadership, that
+/// would let brokers serve before the recovery has finished.
 fn revoke_roles(record: &mut MetadataRecord) {
     match record {
         MetadataRecord::RegisterBroker(broker) => {
@@ -83,8 +91,8 @@ fn revoke_roles(record: &mut MetadataRecord) {
             partition.leader = None;
             partition.isr.clear();
             partition.elr.clear();
-            // A move that was under way keeps its target. The plan adds back every replica that
-            // still has a log.
+            // If the partition was being reassigned, keep only its target replicas. The recovery
+            // plan later adds back every replica that still has a log.
             let removing = std::mem::take(&mut partition.removing_replicas);
             partition.replicas.retain(|id| !removing.contains(id));
             partition.directories = vec![Default::default(); partition.replicas.len()];
@@ -100,7 +108,7 @@ fn predecessors_record(ids: &BTreeSet<QuorumId>) -> MetadataRecord {
     MetadataRecord::quorum_setting(QUORUM_PREDECESSORS, list(ids))
 }
 
-/// Refuses while a recovery is pending.
+/// Returns an error while a cluster recovery is pending.
 pub fn check_not_pending(image: &MetadataImage) -> Result<(), Refusal> {
     match image.recovery() {
         None => Ok(()),
@@ -129,16 +137,19 @@ pub fn check_command(image: &MetadataImage, command: &Command) -> Result<(), Ref
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
     pub inventories: BTreeMap<BrokerId, Inventory>,
-    /// Brokers that still run under the lost quorum, and may be absent from the metadata.
+    /// Brokers that have not been restarted since the old controller quorum was lost. They may be
+    /// absent from the restored metadata.
     pub not_restarted: Vec<BrokerId>,
 }
 
-/// The operator's answers to the questions that recovery does not decide itself.
+/// The choices that a cluster recovery leaves to the operator: which of several topics with the
+/// same name to keep, and which brokers to proceed without.
 #[derive(Clone, Debug, Default)]
 pub struct Choices {
-    /// The topics that keep their name, where several had the same one.
+    /// If several topics had the same name, the id of the topic to keep for each such name.
     pub topic_ids: Vec<TopicId>,
-    /// The brokers whose logs, or some of them, the cluster is recovered without.
+    /// The brokers that the recovery should proceed without, even though their logs could not be
+    /// listed.
     pub without_brokers: Vec<BrokerId>,
 }
 
@@ -148,36 +159,39 @@ pub struct Plan {
     pub recovery: Recovery,
     pub brokers: Vec<BrokerPlan>,
     pub topics: Vec<TopicPlan>,
-    /// The strays that must be put back into use before leaders can be chosen.
+    /// The stray logs (unused logs kept on disk) that each broker must put back into use before
+    /// leaders can be chosen.
     pub restore: BTreeMap<BrokerId, Vec<StrayReport>>,
     /// The new leader epoch of every partition.
     pub leader_epoch: LeaderEpoch,
     pub next_producer_id: ProducerId,
     pub predecessors: BTreeSet<QuorumId>,
     pub warnings: Vec<String>,
-    /// What must be resolved first. Each names its remedy.
+    /// The problems that must be resolved before the plan can be carried out. Each message says how
+    /// to fix the problem.
     pub blockers: Vec<String>,
 }
 
-/// A broker's part in a recovery.
+/// The state of one broker in a recovery plan.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BrokerPlan {
     pub id: BrokerId,
     pub logs: usize,
     pub strays: usize,
-    /// Why some or all of its logs are unknown, if they are.
+    /// Why some or all of the broker's logs could not be listed, or `None` if all were listed.
     pub missing: Option<&'static str>,
 }
 
 impl Plan {
-    /// A fingerprint, with which the operator confirms exactly the plan that was shown.
+    /// Returns a fingerprint of the plan. The operator passes it back as confirmation, which
+    /// ensures that the plan carried out is the one that was shown.
     pub fn id(&self) -> String {
         let mut hasher = DefaultHasher::new();
         self.hash(&mut hasher);
         format!("{:016x}", hasher.finish())
     }
 
-    /// Refuses if anything is in the way.
+    /// Returns an error if the plan has any blockers.
     pub fn check(&self) -> Result<(), Refusal> {
         match self.blockers.is_empty() {
             true => Ok(()),
@@ -186,7 +200,8 @@ impl Plan {
     }
 }
 
-/// Compares the metadata with the brokers' logs.
+/// Plans a cluster recovery by comparing the restored metadata with the logs that the brokers
+/// report.
 pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result<Plan, Refusal> {
     let recovery = image.recovery().ok_or_else(|| {
         refusal(
@@ -194,7 +209,8 @@ pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result
              recover` (docs/recovery.md)",
         )
     })?;
-    // A broker that restarted since it answered may have other logs now.
+    // Ignore the log inventory of a broker that has restarted since reporting it, because its logs
+    // may have changed.
     let is_current = |id: BrokerId, inventory: &Inventory| {
         let broker = image.broker(id);
         broker.is_some_and(|broker| broker.incarnation_id == inventory.incarnation_id)
@@ -243,8 +259,8 @@ pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result
     }
     let producers = logs().filter_map(|log| log.highest_producer_id);
     let producers = producers.chain(image.producer_ids().map(|ids| ids.next));
-    // A client may write with any producer id. One this high was never allocated, and jumping past
-    // it would leave no ids.
+    // Ignore implausibly high producer ids, since a client can write any id to a log. The
+    // controller never allocated them, and continuing above them would leave no ids to allocate.
     let producer = producers.map(|id| id.0).filter(|id| *id < i64::MAX / 2);
     let next_producer_id = jump(producer.max(), PRODUCER_ID_JUMP, &predecessors);
 
@@ -263,8 +279,9 @@ pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result
     })
 }
 
-/// Returns a number well above `highest`. It also grows with each recovery, so that recovering
-/// twice from one backup does not give the same number twice.
+/// Returns a value well above `highest`, the highest epoch or id known to have been used. The
+/// result also grows with each recovery, so that recovering twice from one backup does not reuse a
+/// value.
 #[cfg_attr(feature = "mutations", without(RecoveryReusesNumbers => highest.unwrap_or(0)))]
 fn jump(highest: Option<i64>, step: i64, predecessors: &BTreeSet<QuorumId>) -> i64 {
     (highest.unwrap_or(0) + step).max(step * predecessors.len() as i64)
@@ -363,7 +380,8 @@ pub fn finish(
             list(plan.restore.keys())
         )));
     }
-    // Topics are dropped first, because an adopted topic may take the name of a dropped one.
+    // Write the records for dropped topics first, because a topic that is added from the brokers'
+    // logs may take the name of a dropped one.
     let (dropped, others): (Vec<_>, Vec<_>) =
         (plan.topics.iter()).partition(|topic| topic.action == Action::Drop);
     let mut records = Vec::new();

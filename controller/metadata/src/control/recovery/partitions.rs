@@ -14,11 +14,12 @@ use crate::image::MetadataImage;
 use crate::record::{LeaderRecoveryState, MetadataRecord, PartitionChange, PartitionRecord};
 use crate::rpc::inventory::{LogReport, StrayReport};
 
-/// The copies of one partition, at most one per broker.
+/// The logs of one partition that were found on the brokers, at most one per broker.
 #[derive(Debug, Default)]
 pub(super) struct Copies<'a> {
     pub logs: BTreeMap<BrokerId, &'a LogReport>,
-    /// The strays to restore, which are used only if no log of the partition was in use.
+    /// The stray logs (unused logs kept on disk) to restore. They are used only if no broker has an
+    /// active log of the partition.
     pub strays: BTreeMap<BrokerId, &'a StrayReport>,
 }
 
@@ -30,17 +31,18 @@ pub struct PartitionPlan {
     directories: Vec<DirectoryId>,
     /// The replicas that are known to have no log.
     unfilled: Vec<BrokerId>,
-    /// The only replica in sync, which will lead. With `None`, the partition stays offline until an
-    /// unclean election.
+    /// The replica that will lead after the recovery, as the only member of the ISR. With `None`,
+    /// the partition stays offline until an unclean election.
     pub leader: Option<BrokerId>,
     /// The end of the leader's log, if it is known.
     pub end_offset: Option<Offset>,
-    /// What the operator should know about it.
+    /// Notes for the operator about this partition.
     pub differences: Vec<String>,
 }
 
-/// Plans a partition. `recorded` are its replicas in the old metadata, if it is there. `fallback`
-/// are the replicas that it gets if it has neither those nor a log.
+/// Plans the recovery of one partition. `recorded` holds its replicas according to the old
+/// metadata, if any. `fallback` holds the replicas to assign if it has neither recorded replicas
+/// nor a log.
 pub(super) fn plan(
     index: PartitionIndex,
     recorded: &[BrokerId],
@@ -99,8 +101,9 @@ pub(super) fn plan(
     }
 }
 
-/// Returns the brokers that have a log, and as many others of the recorded replicas as it takes to
-/// keep the replication factor. Missing brokers come first among those, as they may have a log.
+/// Returns the partition's replicas after the recovery: the brokers that have its log, plus enough
+/// of the replicas `recorded` in the old metadata to keep the replication factor. Of the latter,
+/// brokers that did not report all their logs are added first, because they may have the log too.
 fn replicas(recorded: &[BrokerId], holders: &[BrokerId], missing: &[BrokerId]) -> Vec<BrokerId> {
     let mut others = recorded.to_vec();
     others.retain(|id| !holders.contains(id));
@@ -112,10 +115,11 @@ fn replicas(recorded: &[BrokerId], holders: &[BrokerId], missing: &[BrokerId]) -
     replicas
 }
 
-/// Picks the log with the highest last epoch, and among those the longest. Ties go to the first.
+/// Picks the log with the highest last leader epoch, and among those the longest. Ties go to the
+/// first.
 ///
-/// A log that retention has emptied has no epoch. If it ends later than that choice, it wins,
-/// because a log starts only at offsets that were committed.
+/// A log that retention has emptied has no epoch. It is still preferred if its end offset is higher
+/// than that of the picked log, because retention deletes only committed records.
 #[cfg_attr(feature = "mutations", without(RecoveryElectsFirstReplica => logs.first().copied()))]
 fn most_complete<'a>(logs: &[(BrokerId, &'a LogReport)]) -> Option<(BrokerId, &'a LogReport)> {
     let logs = || logs.iter().copied();
@@ -125,7 +129,8 @@ fn most_complete<'a>(logs: &[(BrokerId, &'a LogReport)]) -> Option<(BrokerId, &'
     candidates.min_by_key(|(_, log)| Reverse(log.end_offset))
 }
 
-/// Describes the signs that the leader lacks records.
+/// Returns warnings for the operator if there are signs that the log of the chosen leader lacks
+/// records.
 fn doubts(leader: BrokerId, best: &LogReport, logs: &[(BrokerId, &LogReport)]) -> Vec<String> {
     let mut doubts = Vec::new();
     let ties = |log: &LogReport| !log.damaged && log.end_offset == best.end_offset;
@@ -149,8 +154,9 @@ fn doubts(leader: BrokerId, best: &LogReport, logs: &[(BrokerId, &LogReport)]) -
 impl PartitionPlan {
     /// Builds the record that creates or changes the partition.
     ///
-    /// The election always counts as unclean, since a broker that nobody remembers may return with
-    /// more records. Replicas therefore salvage whatever they truncate.
+    /// The election always counts as unclean, because a broker that the recovery does not know
+    /// about may return with more records. Replicas therefore save a copy of any records that they
+    /// truncate.
     pub(super) fn record(
         &self,
         image: &MetadataImage,

@@ -1,7 +1,7 @@
 //! Decides which topics a recovered cluster has, and with which settings.
 //!
-//! Invariant: logs belong together by topic id, never by name. If several topics had one name, the
-//! operator chooses, and the logs of the others are kept as strays.
+//! Invariant: logs are grouped by topic id, never by name. If several topics had the same name, the
+//! operator chooses one, and the logs of the others stay on disk unused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,28 +15,30 @@ use crate::image::{MetadataImage, is_internal_topic};
 use crate::record::{CLUSTER_METADATA, ConfigResource, MetadataRecord, Recovery};
 use crate::rpc::inventory::{Inventory, LogReport, StrayReport};
 
-/// The settings that the plan shows, because they decide what is deleted and what is acknowledged.
+/// The topic settings that the recovery plan shows to the operator, because they determine when
+/// records are deleted and when writes are acknowledged.
 const SHOWN_SETTINGS: [&str; 4] = [
     "cleanup.policy",
     "retention.ms",
     "retention.bytes",
     "min.insync.replicas",
 ];
-/// The most partitions without a log that are made up to fill the gaps in a topic's numbering.
+/// The maximum number of empty partitions that a recovery creates to fill gaps in a topic's
+/// partition numbers.
 const MAX_GAPS: usize = 10_000;
 
 /// What a recovery does with a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Action {
-    /// It is in the metadata, and stays.
+    /// The topic is in the restored metadata and stays there.
     Keep,
-    /// Only the brokers have it. It is added to the metadata.
+    /// Only the brokers have the topic, so it is added to the metadata.
     Adopt,
-    /// It leaves the metadata, if it is there. Its logs, if any, are kept as strays.
+    /// The topic is left out of the metadata. Any logs of it stay on disk unused, as strays.
     Drop,
-    /// The metadata records its deletion, so the logs that are left of it are deleted.
+    /// The metadata records the topic's deletion, so its remaining logs are deleted.
     Delete,
-    /// Several topics had its name, and the operator has not chosen one.
+    /// Several topics had this name, and the operator has not chosen one yet.
     Undecided,
 }
 
@@ -52,7 +54,7 @@ pub struct TopicPlan {
     overrides: BTreeMap<String, String>,
     /// The values that the most important settings will have.
     pub settings: BTreeMap<String, String>,
-    /// What the operator should know about it, apart from its partitions.
+    /// Notes for the operator about this topic, excluding those about single partitions.
     pub differences: Vec<String>,
 }
 
@@ -63,7 +65,7 @@ pub(super) struct Planned {
     pub blockers: Vec<String>,
 }
 
-/// The copies of one topic's partitions.
+/// The logs that were found on the brokers for each partition of one topic.
 type Found<'a> = BTreeMap<PartitionIndex, Copies<'a>>;
 
 /// Plans every topic that the metadata or a broker has, in the order of their names.
@@ -77,7 +79,9 @@ pub(super) fn plan(
     let mut planned = Planned::default();
     let mut names: BTreeMap<TopicId, &str> = BTreeMap::new();
     for (name, topics) in by_name(image, inventories) {
-        // A topic without logs was deleted after the backup, unless a missing broker has them.
+        // If the backup has a topic of which no broker reported a log, the topic must have been
+        // deleted after the backup was taken, unless its logs are on a broker that did not report
+        // all its logs.
         let may_exist = |id: &TopicId| {
             (!topics[id].is_empty() || !missing.is_empty()) && !image.was_deleted(*id)
         };
@@ -212,7 +216,8 @@ impl TopicPlan {
         }
     }
 
-    /// Plans the partitions from 0 to the highest that is known. The error is a blocker.
+    /// Plans every partition from 0 to the highest known index. An error is a message for the
+    /// operator that blocks the recovery.
     fn plan_partitions(
         &mut self,
         image: &MetadataImage,
@@ -255,7 +260,8 @@ impl TopicPlan {
         Ok(())
     }
 
-    /// Notes where an adopted topic may have had more partitions or replicas than were found.
+    /// For a topic rebuilt from the brokers' logs alone, adds a note if the cluster defaults
+    /// suggest that it had more partitions or replicas than were found.
     fn compare_with_defaults(&mut self, image: &MetadataImage, missing: &[BrokerId]) {
         let key = partitions_key(&self.name);
         let is_default = self.partitions.len() as i64 == image.cluster_number(key);
@@ -282,7 +288,8 @@ impl TopicPlan {
         if self.action == Action::Adopt && is_internal_topic(&self.name) {
             self.overrides = internal_configs(image, &self.name);
         } else if self.action == Action::Adopt {
-            // Its real settings are unknown, so it gets those that delete and compact nothing.
+            // The topic's original settings are unknown, so use settings under which no records are
+            // deleted or compacted.
             let policy = ("cleanup.policy".to_owned(), "delete".to_owned());
             self.overrides = [
                 policy,
@@ -299,7 +306,8 @@ impl TopicPlan {
                 ));
             }
         }
-        // An adopted topic does not inherit the settings of a dropped topic of the same name.
+        // A topic rebuilt from the brokers' logs must not inherit the settings of an older topic
+        // with the same name that the recovery drops.
         let name = match self.action {
             Action::Adopt => "",
             _ => &self.name,
@@ -311,8 +319,9 @@ impl TopicPlan {
         }
     }
 
-    /// Returns the retention limits of the old metadata under which a segment is due for deletion.
-    /// The age of a stray is unknown until it is opened, so it counts as exceeding them.
+    /// Returns the retention limits in the old metadata that would delete a segment now. The age of
+    /// a stray (unused) log is unknown until it is opened, so such a log is assumed to exceed the
+    /// limits.
     fn limits_exceeded(
         &self,
         image: &MetadataImage,

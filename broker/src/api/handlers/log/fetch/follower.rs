@@ -6,8 +6,9 @@ use super::turn::{Read, Reading};
 use crate::api::fetch_session::Wanted;
 use crate::api::follower_session::{FollowerSession, PendingFetch};
 
-/// Reads the changed partitions until there is enough data, a result is urgent, or the wait
-/// expires. Returns nothing if a newer fetch superseded this one.
+/// Reads the partitions that have changed until there is enough data, the wait expires, or a
+/// partition has a result that must be returned at once, such as an error. Returns nothing if the
+/// follower has meanwhile sent a newer fetch, which replaces this one.
 pub(super) async fn read_until(
     reading: &Reading<'_>,
     session: &FollowerSession,
@@ -30,10 +31,10 @@ pub(super) async fn read_until(
             let is_idle = read.is_nothing(wanted) && !reading.is_urgent(&read, wanted);
             match read {
                 Read::Found(outcome) if is_idle => {
-                    // There are no records, but queue a result for the next response in two cases.
-                    // The follower has yet to learn the high watermark, or it is outside the ISR:
-                    // it can rejoin only by fetching the partition again, which it does only after
-                    // a result.
+                    // There are no records, but queue a result for the next response if the
+                    // follower has yet to learn the high watermark, or is outside the ISR. A
+                    // follower can rejoin the ISR only by fetching the partition again, and it does
+                    // that only after it receives a result.
                     if !outcome.is_in_sync || outcome.high_watermark.0 > wanted.high_watermark {
                         session.note(pending, outcome);
                     }
@@ -44,8 +45,8 @@ pub(super) async fn read_until(
         let Some(until) = turn.wait_until else {
             return session.close(answers);
         };
-        // Drop the records, so that a waiting fetch holds no memory for them. They are read again
-        // afterwards.
+        // The fetch goes on waiting, so drop the records that were read, to free their memory. They
+        // are read again after the wait.
         let unsettled: Vec<_> = answers.into_iter().map(|(pending, _)| pending).collect();
         let goes_on = reading.wait(until).await;
         read_again(&unsettled);

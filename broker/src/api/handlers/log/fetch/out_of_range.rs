@@ -1,7 +1,8 @@
-//! Consumer fetches beyond the log end.
+//! Handles consumer fetches at an offset beyond the log end.
 //!
-//! Invariant: only a confirmed leader returns OFFSET_OUT_OF_RANGE for them. A deposed leader lacks
-//! its successor's records, and its error would make the consumer skip or reread records.
+//! Invariant: the broker returns OFFSET_OUT_OF_RANGE for them only after the controllers confirm
+//! that it is still the leader. A deposed leader lacks its successor's records, so the offset may
+//! be valid, and the error would make the consumer skip or reread records.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::api::context::Context;
 use crate::api::fetch_session::Wanted;
 use kuorum_partition::{LeaderHint, ReadError};
 
-/// Timeout of the confirmation. It is short because the fetch's other partitions wait too.
+/// How long to wait for the controllers to confirm this broker's leadership. The timeout is short
+/// because the fetch's other partitions wait too.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Before a fetch beyond the log end fails with OFFSET_OUT_OF_RANGE, asks the controllers to

@@ -156,7 +156,7 @@ impl FetchError {
         }
     }
 
-    /// Returns the current leader for errors that redirect the client (KIP-951).
+    /// Returns the current leader if this error redirects the client to another broker (KIP-951).
     fn hint(&self) -> Option<LeaderHint> {
         match self {
             Self::NotServed(NotServed::NotHere(hint))
@@ -212,7 +212,8 @@ impl FetchError {
     }
 }
 
-/// Returns a response without records, with one error at the top level and one for all partitions.
+/// Returns a response without records, with `error` at the top level and `partition_error` for
+/// every partition.
 pub(super) fn refused(
     request: &FetchRequest,
     error: ErrorCode,

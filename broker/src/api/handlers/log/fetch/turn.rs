@@ -1,7 +1,9 @@
-//! One pass of a fetch: reads its partitions and decides whether to respond or wait.
+//! One pass of a fetch over its partitions: reads them, and decides whether to respond or to wait
+//! for more data and make another pass.
 //!
-//! Invariant: wake-ups are registered before reading, so no change is missed. Disk reads run on
-//! their log directory's threads and do not block reads from memory.
+//! Invariant: the fetch registers for notification of a partition's changes before it reads the
+//! partition, so no change is missed. Reads from disk run on their log directory's threads, and do
+//! not block reads from memory.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,23 +25,26 @@ use crate::replicas::hosted::Hosted;
 use crate::replicas::parked_fetch::ParkedFetch;
 use kuorum_partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
 
-/// How long to retry before rejecting a follower that may have learned of a new partition or leader
-/// epoch before this broker.
+/// How long to retry a follower's fetch that names a partition or leader epoch unknown to this
+/// broker. The follower may have received the new metadata first.
 const METADATA_LAG_WAIT: Duration = Duration::from_millis(100);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A generous bound on the time from a broker's session expiry until new leaders are known.
 const ELECTION_TIME: Duration = Duration::from_secs(2);
 
-/// Maximum read attempts per pass for a log that is being truncated concurrently.
+/// How many times in a row a fetch tries to read a partition whose log is truncated during each
+/// attempt.
 const MAX_READ_ATTEMPTS: usize = 3;
 
-/// How long results from memory wait for pending disk reads.
+/// How long a response that already has data from memory waits for the disk reads of other
+/// partitions.
 const DISK_READ_LINGER: Duration = Duration::from_millis(5);
 
-/// An extra wait for responses that hold only an empty batch. kafka-go rewinds to offset 1 on such
-/// a response, unless it arrives after the client's own deadline, which slightly exceeds
-/// `max_wait_ms` because that is rounded down.
+/// An extra delay, beyond `max_wait_ms`, for a Fetch response that holds only an empty batch. It
+/// works around a bug in kafka-go, which rewinds to offset 1 on such a response unless it arrives
+/// after the client's own deadline. That deadline is slightly later than `max_wait_ms`, because the
+/// client rounds down when it computes `max_wait_ms` from it.
 const EMPTY_BATCH_DELAY: Duration = Duration::from_millis(5);
 
 /// The result of reading one partition.
@@ -56,9 +61,10 @@ struct OnDisk {
     planned: PlannedRead<AnyDir>,
 }
 
-/// The first attempt to read a partition in a pass.
+/// The result of trying to read a partition without waiting for the disk.
 enum FirstRead {
-    /// The outcome, and how long a throttled follower must wait for more.
+    /// The read is complete. Holds its result and, for a follower that is over its replication
+    /// quota, how long the follower must wait before it gets more records.
     Now(ReadOutcome, Option<Duration>),
     /// The records must still be read from disk.
     Later(OnDisk),
@@ -76,11 +82,13 @@ pub(super) struct Pass {
     /// The results, in the order in which the partitions were read.
     pub(super) reads: Vec<Read>,
     pub(super) bytes: usize,
-    /// The latest time for the next pass, or `None` to respond now.
+    /// How long the fetch may wait before it reads its partitions again, as a deadline. `None`
+    /// means that it must respond now.
     pub(super) wait_until: Option<Instant>,
 }
 
-/// The state of a fetch across its passes.
+/// The state that a fetch keeps while it alternates between reading its partitions and waiting for
+/// more data.
 pub(super) struct Reading<'a> {
     pub(super) cx: &'a Context,
     pub(super) requester: &'a Requester,
@@ -279,8 +287,9 @@ fn read_one(
     let budget = if wait.is_some() { 0 } else { budget };
     let is_near = requester.nearby.contains(&cx.membership.id);
     // Serve a consumer from this follower only if the leader has responded within `timeout`,
-    // because a follower that is cut off would stall the consumer for ever. The timeout is long
-    // enough for a frozen leader to be replaced, so that consumers are not sent to it meanwhile.
+    // because a follower that is cut off from its leader would stall the consumer for ever. The
+    // timeout is long enough for the controllers to replace a frozen leader, so that consumers are
+    // not redirected to the frozen leader meanwhile.
     let timeout = cx.config.session_timeout + cx.config.replica_fetch_wait_max + ELECTION_TIME;
     let hears_leader = || {
         let partition = image.partition(hosted.topic_id, hosted.index);
@@ -333,7 +342,8 @@ fn read_one(
     }
 }
 
-/// Charges the bytes read to a throttled follower's quota.
+/// Counts the bytes that were read against the replication quota, if the reader is a throttled
+/// follower.
 fn charge(cx: &Context, hosted: &Arc<Hosted>, requester: &Requester, outcome: &ReadOutcome) {
     if let Reader::Replica { broker, .. } = requester.reader
         && let Some(limit) = hosted.serving_limit(broker)
@@ -388,7 +398,7 @@ impl Read {
     }
 
     /// Whether the follower's log start offset is behind the leader's. A DeleteRecords request may
-    /// be waiting for it.
+    /// be waiting for the follower to advance its log start.
     fn has_deleted_more(&self, wanted: &Wanted) -> bool {
         match self {
             Self::Found(outcome) => (0..outcome.log_start.0).contains(&wanted.log_start_offset),

@@ -35,7 +35,8 @@ pub(super) fn to_verify(
     options: AppendOptions,
 ) -> Option<(VerificationGuard, Producer)> {
     let batch = BatchView::parse(records).ok()?;
-    // Validation rejects a control batch, so it must not add a partition to a transaction.
+    // Skip control batches and corrupt batches too. Validation will reject them, so they must not
+    // cause the partition to be added to a transaction.
     if !batch.is_transactional() || batch.is_control() || !batch.crc_is_valid() {
         return None;
     }
@@ -54,7 +55,8 @@ pub(super) fn to_verify(
 /// Maps a coordinator's error to the one for this Produce version.
 pub(super) fn error_for_version(error: ErrorCode, options: AppendOptions) -> ErrorCode {
     match error {
-        // Producers know how to handle INVALID_PRODUCER_EPOCH.
+        // Return INVALID_PRODUCER_EPOCH instead, because that is the error that producers handle in
+        // a Produce response.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
         ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable => {
             match options.version >= ABORTABLE_ERROR_SINCE {
@@ -63,7 +65,8 @@ pub(super) fn error_for_version(error: ErrorCode, options: AppendOptions) -> Err
             }
         }
         ErrorCode::ConcurrentTransactions if options.version >= IMPLICIT_ADD_SINCE => error,
-        // All clients retry NOT_ENOUGH_REPLICAS without looking for another leader.
+        // Report these temporary errors as NOT_ENOUGH_REPLICAS, because every client retries after
+        // that error without looking for another leader.
         ErrorCode::ConcurrentTransactions
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
