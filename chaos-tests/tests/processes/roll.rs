@@ -29,7 +29,7 @@ fn kuorum(cluster: &LocalCluster, words: &[&str]) -> Result<(i32, String)> {
         .env("BIN_DIR", binaries);
     let output = tokio::task::block_in_place(|| command.output())?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-    println!("kuorum {}\n{text}", words.join(" "));
+    eprintln!("kuorum {}\n{text}", words.join(" "));
     Ok((output.status.code().unwrap_or(-1), text))
 }
 

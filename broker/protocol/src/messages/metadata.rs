@@ -137,7 +137,11 @@ mod tests {
         ];
         for (version, body, read) in rows {
             let request = decode_request(version, Bytes::from_static(body));
-            assert_eq!(request.is_ok(), read, "version {version}, {body:?}: {request:?}");
+            assert_eq!(
+                request.is_ok(),
+                read,
+                "version {version}, {body:?}: {request:?}"
+            );
         }
     }
 }

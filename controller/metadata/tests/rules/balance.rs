@@ -393,7 +393,7 @@ fn rows() {
                 it.standings = Standings::default();
                 [1, 3, 4, 5, 6, 7]
                     .into_iter()
-                    .for_each(|id| drop(it.world.beat(id)));
+                    .for_each(|id| _ = it.world.beat(id));
                 it.pass(DELAY - 1);
             },
             "1,2,3",
@@ -532,7 +532,7 @@ fn rows() {
                 it.topic("b", "1,6,7", 1, 1);
                 [2, 6, 7].into_iter().for_each(|id| it.world.fence(id));
                 it.pass(2 * DELAY);
-                [6, 7].into_iter().for_each(|id| drop(it.world.beat(id)));
+                [6, 7].into_iter().for_each(|id| _ = it.world.beat(id));
                 it.pass(DELAY - 1);
             },
             "1,2,3",
