@@ -44,7 +44,8 @@ use crate::replicas::ReplicaServices;
 use crate::tls::Certificates;
 use crate::{api, http};
 
-/// Flush threads per log directory. They are I/O-bound, so the CPU count is irrelevant.
+/// The number of threads per log directory that flush logs to disk. They mostly wait for I/O, so
+/// the number does not depend on the CPU count.
 const FLUSH_THREADS: usize = 8;
 
 /// A running broker.
@@ -60,7 +61,8 @@ pub struct Broker {
     listeners: Vec<JoinHandle<()>>,
     /// Owns all of the broker's tasks. Its shutdown signal starts the controlled shutdown.
     supervisor: Supervisor,
-    /// Held so that their threads stop when the broker is dropped.
+    /// The runtimes that send heartbeats and follow the metadata log. They are kept here only so
+    /// that their threads run until the broker is dropped.
     _control_runtimes: [ControlRuntime; 2],
 }
 
@@ -260,7 +262,8 @@ impl Broker {
     /// Waits until this broker is unfenced, and lists itself in the metadata that it gives clients.
     pub async fn ready(&self) {
         let (membership, metadata) = (&self.services.membership, &self.services.metadata);
-        // Neither wait can fail, because the senders live as long as the services.
+        // Ignore the results of both waits below. A wait on a watch channel fails only if its
+        // sender is dropped, and these senders live as long as `self.services`.
         let _ = membership
             .subscribe()
             .wait_for(|phase| phase.unfenced)
@@ -340,8 +343,8 @@ fn real_dirs(values: &config_def::BrokerConfig) -> impl Iterator<Item = RealDir>
     values.log_dirs.iter().map(RealDir::new)
 }
 
-/// Returns the cluster id of the first readable directory. The others are checked against it when
-/// they are opened.
+/// Returns the cluster id from the `meta.properties` file of the first readable log directory. The
+/// other directories are checked against that id later, when they are opened.
 fn cluster_id(dirs: &[AnyDir]) -> Result<String, StartError> {
     let mut failure = None;
     for dir in dirs {

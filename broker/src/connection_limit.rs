@@ -11,7 +11,8 @@ pub(crate) struct ConnectionLimit {
 }
 
 impl ConnectionLimit {
-    /// The lower of `max.connections` and this listener's share of the file descriptors.
+    /// Creates a listener's connection limit. It is the lower of `max.connections` and `share`, the
+    /// number of file descriptors that this listener may use.
     pub(crate) fn new(max_connections: usize, share: usize) -> Self {
         if max_connections < share {
             Self {

@@ -14,7 +14,8 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 /// Kafka's name for the root logger, which sets the default level.
 pub const ROOT: &str = "root";
 
-/// The listed loggers: crates, and their modules that log. Levels can also be set for submodules.
+/// The loggers that are listed when an operator describes a broker's log levels: each crate, and
+/// each of its modules that logs. Levels can also be set for submodules of these.
 const LISTED: &[&str] = &[
     "kuorum_broker",
     "kuorum_broker::api",

@@ -114,8 +114,9 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
     tokio::select! {
         () = signals.recv() => {}
         why = broker.failed() => match why {
-            // Exit without a controlled shutdown. Other brokers take over this broker's partitions,
-            // and a restart rebuilds its in-memory state.
+            // An essential task has ended, so exit at once, without a controlled shutdown. Other
+            // brokers take over this broker's partitions, and a restart rebuilds its in-memory
+            // state.
             Failure::Task(_) => bail!(why),
             Failure::ForeignCluster(_) => failure = Some(why),
         }

@@ -399,7 +399,8 @@ pub(crate) fn follower_fetch(fetch_offset: i64) -> FetchRequest {
     request
 }
 
-/// Builds an empty change of partition 0, for the caller to fill in.
+/// Builds a `PartitionChange` metadata record for partition 0 of `topic` that changes nothing. The
+/// caller sets the fields to change.
 pub(crate) fn change(topic: &str) -> PartitionChange {
     PartitionChange {
         topic_id: topic_id(topic),

@@ -6,7 +6,8 @@ use kuorum_metadata::config_def::BrokerConfig;
 use kuorum_security::TlsOptions;
 use kuorum_transport::tls::{Acceptor, Connector, Stores, TlsError};
 
-/// Everything that TLS needs. The default is plaintext everywhere.
+/// The broker's TLS configuration for its listeners and for its connections to other nodes. The
+/// default value uses no TLS at all.
 #[derive(Clone, Debug, Default)]
 pub struct Certificates {
     acceptors: BTreeMap<String, Acceptor>,
@@ -19,7 +20,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Reads the stores that `config` names. This blocks.
+    /// Loads the TLS key stores and trust stores that `config` names. This blocks on file I/O.
     pub fn load(config: &BrokerConfig) -> Result<Self, TlsError> {
         let mut acceptors = BTreeMap::new();
         for listener in config.listeners.iter().chain([&config.http]) {
@@ -47,7 +48,8 @@ impl Certificates {
         Ok(certificates)
     }
 
-    /// Checks that other brokers will accept this one, assuming that their settings are the same.
+    /// Checks that other brokers would accept this broker's certificate on the inter-broker
+    /// listener, assuming that they have the same TLS settings.
     fn check_inter_broker(&self, config: &BrokerConfig) -> Result<(), TlsError> {
         for listener in config.listeners.iter().filter(|it| it.inter_broker) {
             let Some(acceptor) = self.acceptors.get(&listener.name) else {

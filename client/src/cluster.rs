@@ -28,8 +28,8 @@ use crate::security::Dialer;
 /// timeout doubles with each further pass.
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// After a broker fails to respond, it is moved to the end of the list of brokers to try for this
-/// long.
+/// How long a broker that failed to respond stays at the end of the list of brokers that the client
+/// tries.
 const FAILURE_PENALTY: Duration = Duration::from_secs(10);
 
 /// Upper bound for timeouts, because adding `Duration::MAX` to an `Instant` would panic.
@@ -128,7 +128,8 @@ impl Link {
         config: &ClientConfig,
         deadline: Instant,
     ) -> Result<Self, ClientError> {
-        // Boxed so that logins do not enlarge the future of every request.
+        // Box the dial future, which includes the TLS handshake and SASL login. Otherwise its size
+        // would be added to the future of every request that might open a connection.
         let connection = Box::pin(dialer.dial(address, &config.client_id, deadline)).await?;
         connection.limit_responses(config.receive_message_max_bytes);
         let request = ApiVersionsRequest {
@@ -423,7 +424,9 @@ fn merge_topic(name: String, topic: MetadataResponseTopic, known: Option<&TopicV
     let error = Some(ErrorCode::from(topic.error_code)).filter(|code| *code != ErrorCode::None);
     let id = TopicId(topic.topic_id);
     let known = known.filter(|known| known.id == id);
-    // Partitions are indexed by number, so any that the broker omitted count as leaderless.
+    // The cache stores partitions in a vector indexed by partition number, so size it by the
+    // highest number in the response. Any partition that the broker omitted gets an entry without a
+    // leader.
     let count = topic
         .partitions
         .iter()
@@ -514,7 +517,8 @@ impl Cluster {
         Self::over(Arc::new(SystemNetwork), config, auto_create, clock)
     }
 
-    /// Like `new`, but with a custom network. SASL works over it; TLS does not.
+    /// Like `new`, but opens connections through `network` instead of the operating system's
+    /// sockets. SASL works over such a network; TLS does not.
     pub fn over(
         network: Arc<dyn Dialing>,
         config: ClientConfig,

@@ -484,7 +484,9 @@ impl ClientConfig {
 
 const BOOTSTRAP: &str = "bootstrap.servers";
 
-/// Builds the error for a name that is neither a shared setting nor one of `own`.
+/// Builds the error for an unknown setting name, and suggests a known name with a similar spelling.
+/// `own` lists the settings specific to the producer or consumer, which are searched in addition to
+/// those that all clients share.
 fn unknown(name: &str, own: &[&'static str]) -> ConfigError {
     let names = ClientConfig::NAMES
         .iter()

@@ -73,14 +73,16 @@ pub struct Consumer {
     links: HashMap<i32, Link>,
     /// Brokers with a fetch in flight.
     busy: BTreeSet<i32>,
-    /// In-flight requests. They run as tasks so that they progress between polls and never block a
-    /// shared connection until the next poll.
+    /// The tasks that run the in-flight requests. As separate tasks, they make progress between
+    /// calls to `poll`, so a response that the application has not polled for yet never holds up a
+    /// shared connection.
     tasks: JoinSet<Event>,
     generation: u64,
     metadata_in_flight: bool,
     next_metadata: Instant,
-    /// Numbers the fetch responses in order of arrival, so that records from the oldest are
-    /// delivered first. Holds the last number assigned, see [`Assigned::turn`].
+    /// The arrival number of the most recent fetch response. Responses are numbered in order of
+    /// arrival so that records from the oldest one are returned to the application first. See
+    /// [`Assigned::turn`].
     last_turn: u64,
     failed: Option<ConsumeError>,
     /// For each partition, the latest reset of its position (for example by `auto.offset.reset`)

@@ -234,7 +234,8 @@ mod tests {
         }
     }
 
-    /// The scripted responses of two mock brokers, in order.
+    /// The test script that two mock brokers share: the responses that they give, in order, and a
+    /// record of which broker was asked.
     #[derive(Debug, Default)]
     struct Scenario {
         ports: Vec<u16>,

@@ -130,8 +130,8 @@ impl ClientError {
         }
     }
 
-    /// Sets an `Unreachable` error's wait to the total time since `begin`, not just the last
-    /// attempt.
+    /// If this is an `Unreachable` error, sets the waiting time that it reports to the total time
+    /// since `begin`, so that the time covers all attempts and not just the last one.
     pub(crate) fn after(self, begin: Instant) -> Self {
         match self {
             Self::Unreachable { waited, last } if !waited.is_zero() => Self::Unreachable {

@@ -46,7 +46,9 @@ use crate::error::{ClientError, ConsumeError};
 /// Timeout for leaving the group when a consumer is dropped without being closed.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a waiting poll wakes up to reset the `max.poll.interval.ms` timer.
+/// How often `poll` wakes up while it waits for records. Each wake-up resets the
+/// `max.poll.interval.ms` timer, so that a long wait inside `poll` does not make the member leave
+/// the group.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum length of a topic name.
@@ -137,7 +139,8 @@ pub struct GroupConsumer {
     next_commit: Monotonic,
     /// The subscribed topics.
     topics: BTreeSet<String>,
-    /// The metadata version that `check_access` last checked.
+    /// The version of the cached metadata in which `check_access` last looked for subscribed topics
+    /// that this client may not read.
     checked_view: Option<u64>,
     /// Whether a subscribed topic was unauthorized or missing in the metadata that was last
     /// checked, so that the metadata must be refreshed.
@@ -468,7 +471,9 @@ impl GroupConsumer {
         }
     }
 
-    /// Remembers each partition's first offset in `records`, which are grouped by partition.
+    /// Saves in `unfinished` the first offset of each partition in `records`, so that automatic
+    /// commits do not go past records that the application may still be processing. `records` must
+    /// be grouped by partition.
     fn note_unfinished(&mut self, records: &[ConsumerRecord]) {
         let is_same = |one: &ConsumerRecord, two: &ConsumerRecord| {
             one.partition == two.partition && Arc::ptr_eq(&one.topic, &two.topic)
@@ -809,7 +814,8 @@ fn is_topic_name(name: &str) -> bool {
         && !matches!(name, "." | "..")
 }
 
-/// Converts offsets to positions for a commit, with unknown leader epochs.
+/// Converts offsets given by the application into the `Position` values that a commit needs, by
+/// adding the topic id. The leader epochs are set to unknown.
 fn at_offsets(reader: &Consumer, offsets: BTreeMap<TopicPartition, i64>) -> Positions {
     let positions = offsets.into_iter().map(|(partition, offset)| {
         let position = Position {

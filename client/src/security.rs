@@ -64,8 +64,9 @@ pub(crate) struct Dialer {
     network: Arc<dyn Dialing>,
     settings: SecuritySettings,
     clock: Clock,
-    /// The TLS and SASL state. It is set up at the first connection, because reading the key and
-    /// trust stores blocks.
+    /// The network layer configured with TLS and SASL, and the OAuth token cache. They are created
+    /// at the first connection rather than in the constructor, because reading the key and trust
+    /// stores blocks.
     secured: OnceCell<Secured>,
 }
 
@@ -108,9 +109,9 @@ impl Dialer {
         let dial = || secured.network.dial(address, Some(client_id), deadline);
         let mut result = dial().await;
         if self.is_cut_handshake(&result) && self.speaks_plaintext(address, deadline).await {
-            // The TLS handshake was cut off and the listener answers in plaintext. Try TLS once
-            // more before reporting a mismatch: the listener may accept both, and may just have
-            // been restarting.
+            // The broker closed the connection during the TLS handshake, but it answers a plaintext
+            // request. Try TLS once more before reporting that `security.protocol` is wrong: the
+            // listener may accept both TLS and plaintext, and may just have been restarting.
             result = dial().await;
             if self.is_cut_handshake(&result) {
                 return Err(ClientError::Authentication(format!(

@@ -1,7 +1,8 @@
-//! Runs the balancer's planner and starts its moves. The task runs on every controller, and does
-//! nothing on standbys.
+//! The task that runs the balancer: it plans replica moves between brokers and starts them. It runs
+//! on every controller, but does nothing on standbys.
 //!
-//! The planner works on a copy of the image, so that it does not hold up heartbeats.
+//! Planning uses a copy of the metadata image, so that it does not delay the handling of broker
+//! heartbeats.
 
 use std::time::Duration;
 
@@ -17,10 +18,11 @@ use crate::broker_client::BrokerClient;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to plan while there is nothing to do.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
-/// How often to plan while moves run, wait or are blocked.
+/// How often the balancer plans again while replica moves are running, waiting to start or blocked.
 const BUSY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The planner's inputs. A change in any of them triggers a new plan immediately.
+/// The inputs from which the balancer plans replica moves. If any of them changes, it plans again
+/// immediately.
 #[derive(PartialEq)]
 struct Trigger {
     settings: Settings,

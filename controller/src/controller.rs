@@ -262,7 +262,8 @@ impl Controller {
         &self.quorum
     }
 
-    /// Returns the handle to the active controller role.
+    /// Returns the handle to the component that makes metadata changes while this controller is the
+    /// active one.
     pub fn active(&self) -> &Active {
         &self.active
     }

@@ -18,7 +18,9 @@ use parking_lot::Mutex;
 /// `__transaction_state` topic clients are assumed to be still waiting for it.
 const WAITING: Duration = Duration::from_secs(5 * 60);
 
-/// Each coordinator topic, with its health code and the functionality that fails without it.
+/// For `__consumer_offsets` and `__transaction_state`: the topic's name, the health problem code
+/// used if there are too few brokers to create it, and a description of what clients cannot do
+/// without it.
 const TOPICS: [(&str, &str, &str); 2] = [
     (
         CONSUMER_OFFSETS,

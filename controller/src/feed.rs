@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::quorum::{Next, Quorum};
 
-/// Maximum time that the metadata stream to a broker stays silent. After that, an `Idle` line is
-/// sent.
+/// Maximum time that the metadata stream to a broker stays silent. If there are no new log entries
+/// for this long, the controller sends an `Idle` line as a keep-alive.
 const IDLE: Duration = Duration::from_secs(1);
 /// Bytes to send before yielding to other tasks.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -41,8 +41,9 @@ pub fn lines(
             applied.mark_unchanged();
             match quorum.published().next(next, CHUNK_BYTES) {
                 Next::Image(image, end) => {
-                    // `end` is exclusive, while the `offset` of a `Snapshot` line is the last
-                    // offset that it covers.
+                    // Send the whole metadata image. Subtract one from `end`, because it is
+                    // exclusive, whereas a `Snapshot` line's `offset` is the last metadata log
+                    // offset that the image includes.
                     yield Ok(line(&FeedLine::Snapshot {
                         offset: end - 1,
                         records: image.to_records(),

@@ -40,9 +40,12 @@ pub fn parse<'a>(
     Ok(users)
 }
 
-/// Replaces the stored users. Returns `false`, and stores nothing, if the controller has run before.
+/// Writes the initial SCRAM users to a file in the metadata directory, replacing any that were
+/// stored earlier. Returns `false`, and writes nothing, if a controller has already run in this
+/// directory.
 ///
 /// # Errors
+///
 /// If the directory cannot be written.
 pub fn store(directory: &MetadataDir, users: &[UserCredential]) -> io::Result<bool> {
     if quorum::has_state(&directory.dir)? {

@@ -110,8 +110,8 @@ fn recover_quorum(path: &Path, source: &recover::Recover) -> Result<()> {
 fn run(path: &Path) -> Result<()> {
     let config = load(path)?;
     let is_json = config.log_format == LogFormat::Json;
-    // openraft logs every failed request to a peer. Its fatal errors are reported by `Failure`
-    // instead.
+    // Turn off openraft's logging, because it logs every failed request to a peer. Its fatal errors
+    // are not lost, because the controller reports them itself, through `Failure`.
     drop(logging::start("info,openraft=off", is_json).context("cannot start logging")?);
     descriptors::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()

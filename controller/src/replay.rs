@@ -227,7 +227,9 @@ impl Replays {
         }
     }
 
-    /// Records that a replay is stopped until it is requested again.
+    /// Marks a replay of salvaged records (copying them to a target topic) as stopped in the
+    /// metadata, so that it resumes only if it is requested again. `replayed` is the number of
+    /// records written so far.
     pub async fn give_up(&self, name: &str, target: TopicId, replayed: u64, why: &str) {
         tracing::warn!(item = name, %target, replayed, why, "replay stopped");
         if let Err(error) = self.active.stop_replay(name, target, replayed).await {
@@ -257,7 +259,8 @@ impl Drop for RunningGuard {
 
 struct ReplayTask {
     replays: Replays,
-    /// The name the replay is stored under in the metadata.
+    /// The name that identifies this replay in the metadata: the id of the salvaged records that it
+    /// writes to the target topic.
     name: String,
     held: LocatedItem,
     target: TopicId,
@@ -532,8 +535,9 @@ impl ReplayTask {
             None => code.name().to_owned(),
         };
         Err(match code {
-            // An out-of-order sequence can mean that another task is replaying the same records. A
-            // retry is safe, because it first reads the current progress from the leader.
+            // An out-of-order sequence number can mean that another task is writing the same
+            // salvaged records to the target partition. Retrying is safe, because each attempt
+            // first asks the partition's leader how many of them it already has.
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownTopicId => {
                 StepError::Retriable(words)
             }

@@ -15,7 +15,8 @@ use crate::quorum::Quorum;
 /// was paused, so the maximum must stay below that threshold.
 const MIN_INTERVAL: Duration = Duration::from_millis(25);
 const MAX_INTERVAL: Duration = Duration::from_millis(200);
-/// Delay between batches of preferred leader elections, when one batch is not enough.
+/// The delay before the next batch of preferred leader elections, if more partitions need one than
+/// fit in a single batch.
 const NEXT_BATCH: Duration = Duration::from_secs(1);
 /// How often the active controller polls brokers for partition offsets.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);

@@ -1,4 +1,5 @@
-//! The controller's certificates: acceptors for its listeners, and connectors to other nodes.
+//! The controller's TLS setup: acceptors for connections to its listeners, and connectors for its
+//! connections to other nodes.
 
 use kuorum_metadata::config_def::{ControllerConfig, ListenerConfig};
 use kuorum_metadata::rpc::security::{CertificateReport, SecurityReport};
@@ -21,9 +22,10 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Reads the stores that `config` names. This blocks.
+    /// Reads the TLS key stores and trust stores that `config` names, with blocking file I/O.
     ///
     /// # Errors
+    ///
     /// If a store is invalid, or other nodes could not accept this node's certificate.
     pub fn load(config: &ControllerConfig) -> Result<Self, TlsError> {
         let acceptor = |listener: &ListenerConfig| {

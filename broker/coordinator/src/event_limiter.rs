@@ -13,7 +13,8 @@ use kuorum_protocol::Timestamp;
 const EVENTS: usize = 10;
 const HOUR_MS: i64 = 60 * 60 * 1_000;
 
-/// Timestamps of the last [`EVENTS`] recorded events.
+/// Limits how many cluster events one group or transactional id reports. Holds the timestamps of
+/// the last [`EVENTS`] events that it let through.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EventLimiter(VecDeque<Timestamp>);
 

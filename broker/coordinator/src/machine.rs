@@ -59,7 +59,8 @@ impl<T, A, E> Default for Effects<T, A, E> {
 pub type EffectsOf<M> =
     Effects<<M as Machine>::Token, <M as Machine>::Response, <M as Machine>::Event>;
 
-/// The coordinator state of one partition, while this broker leads it.
+/// A group or transaction coordinator, as a state machine for one partition of `__consumer_offsets`
+/// or `__transaction_state`. It exists while this broker leads that partition.
 pub trait Machine: Sized {
     /// Identifies a pending request.
     type Token;
@@ -108,7 +109,9 @@ pub trait Machine: Sized {
     /// Handles expired timers. Must be called at least every [`MAX_TICK_INTERVAL`].
     fn tick(&mut self, now: Now, fx: &mut EffectsOf<Self>);
 
-    /// Called when this broker loses leadership. The outcome of pending requests is then unknown.
+    /// Called when this broker stops leading the coordinator's partition. Writes that are still
+    /// pending may or may not be committed, so the outcome of the requests that wait for them is
+    /// unknown.
     fn resign(self, fx: &mut EffectsOf<Self>);
 
     /// Returns the number of groups or transactional ids.

@@ -44,7 +44,8 @@ pub struct Overview {
 pub enum Stuck {
     /// The group has members and lag, but has not committed for this long.
     NoProgress(Duration),
-    /// The group rebalanced repeatedly within this time.
+    /// The group is rebalancing too often. Holds the length of the period in which its most recent
+    /// rebalances occurred.
     Rebalances(Duration),
 }
 

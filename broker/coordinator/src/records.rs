@@ -41,7 +41,8 @@ pub struct CommittedOffset {
 }
 
 impl CommittedOffset {
-    /// Whether the offset may belong to `topic`, and not to a deleted topic of the same name.
+    /// Whether this offset may have been committed for the topic with id `topic`, rather than for a
+    /// deleted topic of the same name. True if the offset was stored without a topic id.
     pub fn is_of(&self, topic: TopicId) -> bool {
         self.topic_id.is_none_or(|id| id == topic)
     }

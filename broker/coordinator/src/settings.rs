@@ -43,11 +43,13 @@ pub struct ConsumerSettings {
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
-    /// Whether the cluster's feature level allows storing classic members in a KIP-848 group.
+    /// Whether the cluster's feature level allows a KIP-848 group to have members that use the
+    /// classic protocol.
     pub mixed_groups: bool,
 }
 
-/// The directions in which a group with members may change its protocol.
+/// Whether a group that has members may be converted from the classic protocol to KIP-848, from
+/// KIP-848 to classic, or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MigrationPolicy {
     #[default]

@@ -58,7 +58,8 @@ pub struct MemberDescription {
     pub instance_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    /// The member's own protocol, which differs from the group's during a migration.
+    /// The protocol that this member uses, classic or KIP-848. It can differ from the group's while
+    /// the group migrates from one to the other.
     pub kind: Kind,
     /// The member's session timeout.
     pub session_timeout: Duration,
@@ -80,7 +81,8 @@ struct Pending<T> {
     then: Then<T>,
 }
 
-/// The groups of one partition, while this broker leads it. `T` identifies a pending request.
+/// The group coordinator's state for one partition of `__consumer_offsets`, kept while this broker
+/// leads that partition. `T` identifies a request that awaits its response.
 #[derive(Clone, Debug)]
 pub struct Shard<T> {
     settings: Settings,
@@ -122,8 +124,9 @@ impl<T> Shard<T> {
         self.configs = configs;
     }
 
-    /// Applies a record whose write has just committed. Membership records do not overwrite the
-    /// group's members, because the state in memory is already at least as new.
+    /// Updates the in-memory state for a log record whose write has just committed. Offset records
+    /// take effect here. Membership records do not overwrite the group's members, because
+    /// membership is changed in memory before it is written, and may have changed again since.
     #[cfg_attr(feature = "mutations", without(StagedOffsetsCount => let producer = None))]
     fn apply(&mut self, entry: Entry, producer: Option<ProducerId>, now: Now) {
         let id = entry.group().to_owned();
@@ -196,7 +199,8 @@ impl<T> Shard<T> {
         gap > PAUSE_THRESHOLD
     }
 
-    /// Runs `act` on a group, then processes the resulting responses, writes and timers.
+    /// Runs the closure `act` on the group `id`, adds the responses and log writes that it produces
+    /// to `fx`, and reschedules the group's timer. Returns `None` if the group does not exist.
     fn act<R>(
         &mut self,
         id: &str,

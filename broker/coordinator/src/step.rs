@@ -19,7 +19,7 @@ pub type Outcome = Result<Response, ErrorCode>;
 pub enum Response {
     /// The member is part of a new generation.
     Joined(Joined),
-    /// The member is to join again under this id (KIP-394).
+    /// The new member must send JoinGroup again with this member id (MEMBER_ID_REQUIRED, KIP-394).
     MemberIdRequired(String),
     /// The member's assignment.
     Synced(Synced),

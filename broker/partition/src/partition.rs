@@ -68,10 +68,11 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     high_watermark: Offset,
     /// Produces that wait for the high watermark.
     waiters: Waiters<Offset, T>,
-    /// Produce requests that were rejected for a gap in their sequence numbers. Their error is held
-    /// back until the controllers confirm that this replica is still the leader, because a deposed
-    /// leader may simply lack the earlier batches. An ISR proposal is sent to get that
-    /// confirmation, and its number is the key here.
+    /// Produce requests that were rejected for a gap in their sequence numbers, and whose error
+    /// response is delayed. A deposed leader may see a gap only because it lacks the earlier
+    /// batches, so the controllers must first confirm that this replica still leads. The replica
+    /// asks for that by sending an ISR proposal, and each request here waits under that proposal's
+    /// number.
     held_errors: Waiters<u64, T>,
     /// Pending transaction verifications in the current leader epoch.
     verifications: Verifications,
@@ -288,17 +289,17 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn become_leader(&mut self, assignment: &Assignment, now: Now, fx: &mut Effects<T>) {
         self.leave_role(assignment, fx);
         if !self.led_by_this_process(assignment.leader_epoch) {
-            // The log already has this epoch, so this broker led in it before it restarted, and
-            // must not resume it. Stay leaderless: the controllers start a new epoch in response to
-            // this process's registration.
+            // The log already contains this leader epoch, so this broker led in it before it
+            // restarted, and must not lead in it again. Stay without a role until the controllers
+            // start a new epoch, which they do when the restarted broker registers.
             self.role = Role::Leaderless;
             return;
         }
         self.begin_epoch(assignment, now, fx);
     }
 
-    /// Starts a leader epoch at the log end, keeping the high watermark that this replica already
-    /// knew.
+    /// Starts leading in the leader epoch of `assignment`, which begins at the current log end. The
+    /// high watermark starts from the value that this replica already knew.
     #[cfg_attr(feature = "mutations", without(
         LatestBeforeEpochStart => before self.high_watermark = self.log.start_offset()
     ))]
@@ -365,7 +366,8 @@ impl<D: Dir, T> Partition<D, T> {
             self.after(step, fx);
         }
         fx.fetcher_ready |= matches!(self.role, Role::Follower(_));
-        // The new durability setting may require flushing records that are only in the page cache.
+        // If the topic now acknowledges only flushed records, those that are still only in the page
+        // cache must be flushed.
         self.request_flush(now, fx);
     }
 
@@ -439,8 +441,8 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Fails all waiting produces, because a produce may only be acknowledged in the epoch that
-    /// appended it.
+    /// Fails all produce requests that are waiting for replication. A request may be acknowledged
+    /// only during the leader epoch in which its batch was appended.
     #[cfg_attr(feature = "mutations", without(AckOutlivesEpoch => {}))]
     fn fail_waiters(&mut self, fx: &mut Effects<T>) {
         let hint = self.leader_hint();

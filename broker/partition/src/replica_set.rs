@@ -43,8 +43,9 @@ pub trait Shell: Debug + Send + Sync {
     /// Returns the current time.
     fn now(&self) -> Now;
 
-    /// Wraps a replica whose log is in `directory`. `new` is the partition's metadata if the
-    /// replica was just created.
+    /// Wraps a replica in the value that the broker or the simulation keeps for it. `directory` is
+    /// the log directory that holds its log. `new` is the partition's metadata if the replica was
+    /// just created.
     fn host(
         &self,
         replica: Partition<Self::Dir, Self::Token>,
@@ -55,14 +56,16 @@ pub trait Shell: Debug + Send + Sync {
     /// Unwraps a replica that is no longer in use.
     fn into_partition(hosted: Self::Hosted) -> Partition<Self::Dir, Self::Token>;
 
-    /// Runs `act` on a replica, then carries out its effects.
+    /// Runs `act` on a replica while holding its lock, then carries out the side effects that the
+    /// replica requested, such as a flush.
     fn with<R>(
         &self,
         hosted: &Arc<Self::Hosted>,
         act: impl FnOnce(&mut Partition<Self::Dir, Self::Token>, &mut Effects<Self::Token>) -> R,
     ) -> R;
 
-    /// Called after an assignment from the image has been applied to the replica.
+    /// Called after the replica has been given its partition's leader and replicas from the cluster
+    /// metadata.
     fn on_assigned(&self, _: &Arc<Self::Hosted>, _: &MetadataImage, _: &PartitionImage) {}
 
     /// Called when the replica is being deleted. Once this returns, its log must not be flushed

@@ -49,7 +49,8 @@ fn durability(configured: config_def::Durability) -> Durability {
 fn log_config(config: &TopicConfig) -> LogConfig {
     LogConfig {
         segment_bytes: u64::try_from(config.segment_bytes).unwrap_or(0),
-        // The active segment is never compacted, so roll it within the maximum compaction lag.
+        // For a compacted topic, roll the active segment at least every `max.compaction.lag.ms`,
+        // because records in the active segment are never compacted.
         segment_ms: match config.cleanup_policy.compact {
             true => config.segment_ms.min(config.max_compaction_lag_ms),
             false => config.segment_ms,

@@ -172,8 +172,9 @@ impl ApiKey {
             | Self::DeleteTopics
             | Self::OffsetForLeaderEpoch
             | Self::DescribeConfigs => 2,
-            // The remaining APIs with keys up to DeleteGroups had only version 0 before KIP-219, so
-            // their clients throttle themselves from version 1. APIs added later always do.
+            // Every other API with a key up to that of DeleteGroups had only version 0 before
+            // KIP-219, so its clients pause for the throttle time from version 1 on. For APIs with
+            // higher keys, which were added later, clients do so in every version.
             api if api <= Self::DeleteGroups => 1,
             _ => 0,
         };

@@ -63,7 +63,8 @@ number! {
     BrokerId(i32)
 }
 number! {
-    /// The incarnation of a broker: the metadata log offset of its registration (KIP-631).
+    /// Distinguishes one registration of a broker from its earlier ones, such as those before a
+    /// restart. It is the offset of the registration's record in the metadata log (KIP-631).
     BrokerEpoch(i64)
 }
 number! {
@@ -79,8 +80,8 @@ number! {
     PartitionEpoch(i32)
 }
 number! {
-    /// Identifies the active controller that made a decision. Increases whenever a controller
-    /// becomes active.
+    /// The epoch of the active controller. It increases whenever a controller becomes active, so
+    /// messages from a former active controller can be recognized.
     ControllerEpoch(i32)
 }
 number! {

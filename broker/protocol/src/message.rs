@@ -64,7 +64,8 @@ pub trait RequestMessage: Message {
 
 /// A value that a message can contain.
 pub trait Field: Sized {
-    /// The minimum encoded size, in bytes. Used to bound array counts.
+    /// The minimum encoded size of a value, in bytes. The decoder uses it to reject an array whose
+    /// declared length could not fit in the remaining input.
     const MIN_SIZE: usize = 1;
 
     /// Encodes the value.

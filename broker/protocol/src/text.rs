@@ -17,7 +17,8 @@ pub enum TextError {
         "the text is in {0}, and UTF-8 is needed: save it as UTF-8, or convert it with iconv -f {0} -t UTF-8"
     )]
     Encoding(&'static str),
-    /// This line is not valid UTF-8. It uses a legacy encoding that cannot be identified.
+    /// The line with this number is not valid UTF-8. The text probably uses a legacy encoding such
+    /// as Latin-1, but which one cannot be determined.
     #[error("line {0} is not in UTF-8: save the text as UTF-8")]
     NotUtf8(usize),
 }
@@ -90,8 +91,8 @@ fn detect_other_encoding(text: &[u8]) -> Option<&'static str> {
     };
     let zeros = |at: usize| line.iter().skip(at).step_by(2).all(|byte| *byte == 0);
     match line.len() {
-        // Require at least two UTF-16 characters (four bytes). One letter and one zero byte could
-        // just as well be a binary 16-bit number.
+        // Without a byte order mark, assume UTF-16 only if the line has at least two characters
+        // (four bytes). One letter and one zero byte could just as well be a binary 16-bit number.
         4.. if letters(0) && zeros(1) => Some("UTF-16LE"),
         4.. if zeros(0) && letters(1) => Some("UTF-16BE"),
         _ => None,

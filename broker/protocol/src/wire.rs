@@ -272,8 +272,9 @@ impl Decoder {
         let text = match std::str::from_utf8(&self.bytes[..length]) {
             Ok(text) => text.to_owned(),
             Err(_) if self.lossy_utf8 => {
-                // Count twice the string's length against the memory budget in addition, because
-                // each invalid byte can grow into a three-byte replacement character.
+                // The string's length has already been deducted from the memory budget. Deduct
+                // twice as much again, because each invalid byte can grow into a three-byte
+                // replacement character.
                 self.charge(2 * length)?;
                 String::from_utf8_lossy(&self.bytes[..length]).into_owned()
             }

@@ -20,13 +20,14 @@ pub struct Assignment {
     /// The replicas in assignment order.
     pub replicas: Vec<BrokerId>,
     /// The replicas that an ongoing reassignment will remove once the new replicas have caught up.
-    /// The minimum ISR is capped at the replication factor, and these replicas do not count toward
-    /// that factor.
+    /// They are not counted in the replication factor, at which `min.insync.replicas` is capped.
     pub removing: BTreeSet<BrokerId>,
     pub isr: BTreeSet<BrokerId>,
-    /// Eligible leader replicas: outside the ISR, but electable (KIP-966).
+    /// The eligible leader replicas (ELR, KIP-966). They have left the ISR but still have all
+    /// committed records, so the controller may elect one as leader.
     pub elr: BTreeSet<BrokerId>,
-    /// Whether the leader was elected uncleanly and has not yet reported recovery (KIP-704).
+    /// Whether the leader was chosen in an unclean election, and has not yet told the controller
+    /// that it has recovered and its log is ready for use (KIP-704).
     pub recovering: bool,
     /// The leader epoch of the last unclean election, if there ever was one.
     pub last_unclean_epoch: Option<LeaderEpoch>,

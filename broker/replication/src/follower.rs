@@ -59,7 +59,8 @@ pub enum FollowerStep {
         log_start: Offset,
         ticket: Ticket,
     },
-    /// Send nothing: there is no leader, a flush is pending, or a backoff has not expired.
+    /// The follower sends no request for now, because there is no leader, its fetched records are
+    /// not flushed yet, or it is backing off after an error.
     Nothing,
 }
 
@@ -67,7 +68,8 @@ pub enum FollowerStep {
 #[must_use]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TruncationAction {
-    /// No truncation: the response is stale, or another request is needed first.
+    /// Leave the log as it is, for example because the leader's response is stale, or because
+    /// another request is needed to find where the logs diverge.
     None,
     /// Truncate the log and its leader epoch entries to this offset. Do so even if the log already
     /// ends there, because an epoch entry may still need to be removed.
@@ -142,10 +144,10 @@ impl Follower {
     /// Returns the initial phase. In a new leader epoch the follower checks for divergence before
     /// it fetches.
     #[cfg_attr(feature = "mutations", without(
-        // These bugs, which mutation tests inject on purpose, skip the truncation phase.
-        // `DivergenceIsProgress` makes the leader mishandle a fetch from a diverged log. It must
-        // skip the phase too, or the follower would repair its log before it ever sent such a
-        // fetch.
+        // Mutation tests inject the bugs named here on purpose. With each of them, the follower
+        // starts fetching without first checking for divergence. `DivergenceIsProgress` is a bug in
+        // how the leader handles a fetch from a diverged log, and is listed because the follower
+        // would otherwise repair its log first and never send such a fetch.
         NoTruncation | NoTruncatingPhase | DivergenceIsProgress => Phase::Fetching
     ))]
     fn first_phase() -> Phase {
@@ -244,7 +246,9 @@ impl Follower {
         durability == Durability::Flushed && log.flushed_end < log.log_end
     }
 
-    /// Returns the epoch to send in a fetch so that the leader can detect divergence (KIP-595).
+    /// Returns the newest leader epoch in the local log, which the follower sends in a fetch so
+    /// that the leader can detect divergence (KIP-595). Returns `None` while the follower is still
+    /// looking for where to truncate.
     #[cfg_attr(feature = "mutations", without(NoTruncation | StaleAnswersAppended => None))]
     fn last_fetched_epoch(&self, log: &LogView) -> Option<LeaderEpoch> {
         match self.phase {
@@ -297,8 +301,9 @@ impl Follower {
         own_end_of: impl Fn(LeaderEpoch) -> Option<(LeaderEpoch, Offset)>,
     ) -> TruncationAction {
         let Some((epoch, leader_end)) = response else {
-            // The leader knows no epoch at or below the requested one, so epochs cannot show where
-            // the logs diverge. Only records below the high watermark are known to match.
+            // The leader's log has no leader epoch at or below the one that the follower asked
+            // about, so epochs cannot show where the logs diverge. Truncate to the high watermark,
+            // because only the records below it are known to match.
             self.phase = Phase::Fetching;
             return TruncationAction::To(log.high_watermark.max(log.log_start));
         };
@@ -355,8 +360,8 @@ impl Follower {
                 self.phase = Phase::Fetching;
                 TruncationAction::Restart(start)
             }
-            // The local log is longer than the leader's, or the cause is unknown. Check for
-            // divergence again.
+            // The fetch offset is out of range, either because the local log is longer than the
+            // leader's or for an unknown reason. Ask the leader again where the two logs diverge.
             FetchFailure::OutOfRange { .. } => {
                 self.generation += 1;
                 self.restart_truncation();

@@ -25,8 +25,8 @@ pub enum Isr {
     Expanding { isr: Replicas, joining: BrokerId },
     /// Some members have been proposed for removal.
     Shrinking { isr: Replicas, leaving: Replicas },
-    /// The leader is reporting recovery from an unclean election (KIP-704). Membership does not
-    /// change.
+    /// The leader has proposed the unchanged ISR, to tell the controller that it has recovered
+    /// after an unclean election (KIP-704).
     Recovering { isr: Replicas },
     /// The leader has proposed the unchanged ISR, to check that it is still the leader. If the
     /// controller accepts, this broker was the leader when it sent the proposal.
@@ -200,7 +200,8 @@ pub(crate) struct IsrState {
     /// The sequence number of the newest ISR proposal that the controller accepted. Acceptance
     /// proves that this broker was still the leader when it sent that proposal.
     pub(crate) accepted: Option<u64>,
-    /// The end of the backoff after a rejected proposal.
+    /// The earliest time at which the leader may propose another ISR change after the controller
+    /// has rejected one.
     not_before: Monotonic,
 }
 
@@ -342,10 +343,10 @@ impl IsrState {
                     request.awaiting = Awaiting::Metadata;
                     return false;
                 }
-                // A response with an unchanged partition epoch counts as success too: the
-                // controller already had the proposed state (KAFKA-12751). Every proposal tells the
-                // controller that the leader has recovered, so any accepted one clears
-                // `recovering`.
+                // The controller accepted the proposal. That holds even if the partition epoch is
+                // unchanged, which means that it already had the proposed ISR (KAFKA-12751). Every
+                // proposal also reports that the leader has recovered from any unclean election, so
+                // that report is no longer due.
                 self.recovering = false;
                 self.accepted = Some(number);
                 self.settle(isr, elr, partition_epoch);

@@ -83,8 +83,9 @@ pub struct Leader {
     ends: LogEnds,
     high_watermark: Offset,
     next_lag_check: Monotonic,
-    /// The sequence number of the ISR proposal that the controller must accept to confirm that this
-    /// broker is still the leader. Acceptance of a later proposal confirms it too.
+    /// Set when this broker needs the controller to confirm that it is still the leader. The
+    /// confirmation is obtained when the controller accepts the ISR proposal with this sequence
+    /// number, or a later one.
     to_confirm: Option<u64>,
     next_confirm: Monotonic,
 }
@@ -159,8 +160,9 @@ impl Leader {
         self.high_watermark
     }
 
-    /// Returns whether the high watermark has reached the start of this epoch. Until then it may be
-    /// behind the previous leader's.
+    /// Returns whether the high watermark has reached the offset at which this leader's epoch
+    /// starts. Until then, it may be lower than the high watermark that the previous leader
+    /// reported to clients.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(LatestBeforeEpochStart => true))]
     pub fn knows_high_watermark(&self) -> bool {
@@ -488,9 +490,9 @@ impl Leader {
         Some(self.propose(Isr::Expanding { isr, joining }))
     }
 
-    /// Returns whether a follower may join the ISR. Since its last restart, and in this leader
-    /// epoch, it must have reported a log end at or past both the high watermark *and* the start
-    /// offset of this epoch (KAFKA-7128).
+    /// Returns whether a follower may join the ISR. Its log end must have reached both the high
+    /// watermark *and* the offset at which the current leader epoch starts (KAFKA-7128). Only a log
+    /// end that it reported in this leader epoch, and since its last restart, counts.
     fn may_join(&self, broker: BrokerId) -> bool {
         let Some(progress) = self.followers.get(&broker) else {
             return false;
@@ -507,8 +509,9 @@ impl Leader {
         end >= self.high_watermark && end >= self.epoch_start
     }
 
-    /// Returns whether the controller would accept the follower into the ISR: it is registered, not
-    /// fenced and not shutting down, and the registered incarnation is the one that fetched.
+    /// Returns whether the controller would accept the follower into the ISR. Its broker must be
+    /// registered, neither fenced nor shutting down, and must not have restarted since its last
+    /// fetch. Its log directory must be online.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
         self.registrations.get(&broker).is_some_and(|registration| {
             is_in_service(registration) && is_same_incarnation(registration, progress)
@@ -573,10 +576,11 @@ impl Leader {
 
     /// Returns whether the partition has eligible leader replicas (KIP-966), which the controller
     /// may elect although they are outside the ISR. The high watermark must then not advance,
-    /// because they would lack the newly committed records. Usually the ISR is below
-    /// `min.insync.replicas` in that case, which already stops the high watermark. This check is
-    /// needed when that setting has changed and the controller knows the new value before this
-    /// broker does.
+    /// because those replicas would lack the newly committed records.
+    ///
+    /// Such replicas exist only while the controller sees the ISR as smaller than
+    /// `min.insync.replicas`, which normally stops the high watermark anyway. This check matters
+    /// when that setting has changed and this broker does not know the new value yet.
     #[cfg_attr(feature = "mutations", without(
         HighWatermarkIgnoresElr | HighWatermarkIgnoresMinIsr => false
     ))]

@@ -86,8 +86,8 @@ impl AuditRecord {
     }
 }
 
-/// Merges repeated audit entries. The first occurrence of an entry is written at once, and its
-/// repeats are only counted until the next flush.
+/// Deduplicates audit log events. The first occurrence of an event is written at once. Its repeats
+/// are only counted, and the count is written at the next flush.
 #[derive(Debug)]
 pub struct Folder {
     capacity: usize,

@@ -1,4 +1,6 @@
-//! SCRAM's keys (RFC 5802). A password is used as its UTF-8 bytes, without SASLprep, as in Kafka.
+//! Derives and stores the keys that SCRAM authentication uses in place of a password (RFC 5802). As
+//! in Kafka, a password is used as its UTF-8 bytes, without the Unicode normalization (SASLprep)
+//! that the RFC specifies.
 
 use std::fmt;
 use std::num::NonZeroU32;

@@ -92,7 +92,8 @@ impl Key {
 }
 
 impl KeySet {
-    /// Reads a JWKS document, skipping keys of other kinds and uses.
+    /// Parses a JSON Web Key Set (JWKS). Keys of an unsupported type, or that are not meant for
+    /// verifying signatures, are skipped.
     pub fn parse(document: &[u8]) -> Result<Self, JwksError> {
         if document.len() > MAX_JWKS_LEN {
             return Err(JwksError::TooLarge);
@@ -118,8 +119,9 @@ impl KeySet {
         now: i64,
     ) -> Result<Login, TokenError> {
         self.verify_signature(token)?;
-        // The claims are checked here, because the library's own checks would read the system
-        // clock. The signature was verified above.
+        // Decode the token's claims without validation and check them below, because the
+        // jsonwebtoken crate's own checks would read the system clock. This is safe, because the
+        // signature was verified above.
         let claims: Value =
             dangerous::insecure_decode_claims(token).map_err(|_| TokenError::Malformed)?;
         if claims["iss"].as_str() != Some(&options.issuer) {
@@ -147,8 +149,9 @@ impl KeySet {
         let subject = claims[&options.subject_claim]
             .as_str()
             .filter(|s| !s.trim().is_empty());
-        // If the token has expired but is still accepted because of the allowed clock skew, add the
-        // skew to its expiry. Otherwise the session would be over before it began.
+        // The session ends when the token expires. But a token that has just expired is still
+        // accepted, to allow for clock skew. Extend its expiry by that allowance, or the session
+        // would end immediately.
         let expires_ms = if expiry > now {
             expiry
         } else {
@@ -198,7 +201,8 @@ pub(crate) fn time_claim(claims: &Value, name: &str) -> Option<i64> {
         .map(|seconds| (seconds * 1000.0) as i64)
 }
 
-/// Decides when to reload a key set. The caller keeps the last good set when a load fails.
+/// Decides when to reload the public keys of a token issuer. If a reload fails, the caller keeps
+/// using the keys that it loaded last.
 #[derive(Debug, Clone)]
 pub struct RefreshPolicy {
     interval_ms: i64,

@@ -128,7 +128,9 @@ pub struct SaslServerOptions {
     pub plain_users: BTreeMap<String, Secret>,
     /// Present if OAUTHBEARER is enabled.
     pub oauth: Option<OAuthOptions>,
-    /// `connections.max.reauth.ms`. With 0, only a token's expiry ends a session.
+    /// How long a SASL session lasts before the client must authenticate again
+    /// (`connections.max.reauth.ms`). If this is 0, a session expires only when its bearer token
+    /// does.
     pub max_reauth_ms: i64,
 }
 

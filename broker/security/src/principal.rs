@@ -166,7 +166,8 @@ impl Rule {
         let (pattern, body) = split_at_slash(body).ok_or(SYNTAX)?;
         let (replacement, body) = split_at_slash(body).ok_or(SYNTAX)?;
         let case = body.chars().next().filter(|c| matches!(c, 'L' | 'U'));
-        // Skip any other text before the next comma, as Kafka does.
+        // The next rule starts after the next comma. Ignore any extra text between the end of this
+        // rule and that comma, as Kafka does.
         *rest = body.split_once(',').map_or("", |(_, after)| after);
 
         // Compile the pattern without Unicode support, so that `\w`, `\d` and `(?i)` apply only to

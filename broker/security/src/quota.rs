@@ -113,8 +113,9 @@ impl Rate {
         quota * ((WINDOWS - 1) * WINDOW_MS / 1000) as f64
     }
 
-    /// Returns the total usage and the time that it spans. The span is padded to ten whole windows,
-    /// so that a first request does not count as a huge rate.
+    /// Returns the total usage in the unexpired samples, and the milliseconds that they span. A
+    /// short span is padded to at least ten sampling windows, so that a client's first request does
+    /// not count as a huge rate.
     fn measure(&self, now: i64) -> (f64, i64) {
         let current = || self.samples.iter().filter(|sample| sample.is_current(now));
         let elapsed = current()

@@ -51,9 +51,10 @@ impl<T: Zeroize + AsRef<[u8]>> PartialEq for Secret<T> {
 
 impl<T: Zeroize + AsRef<[u8]>> Eq for Secret<T> {}
 
-/// Bytes from the operating system's generator, even in a simulation.
+/// Returns random bytes from the operating system's secure generator, even in simulation tests.
 ///
 /// # Panics
+///
 /// If the operating system has no generator, since nothing can be authenticated safely then.
 pub fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];

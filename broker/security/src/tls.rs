@@ -52,7 +52,8 @@ pub struct TlsOptions {
     pub crl_file: Option<PathBuf>,
     /// Empty means every supported version.
     pub protocols: Vec<TlsVersion>,
-    /// IANA or OpenSSL names, as given. Empty means every supported suite.
+    /// The allowed cipher suites, by their IANA or OpenSSL names as written in the config. An empty
+    /// list allows every supported suite.
     pub cipher_suites: Vec<String>,
     /// Whether a client checks that the server's certificate names the host it dialled.
     pub verify_host_name: bool,

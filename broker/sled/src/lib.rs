@@ -31,8 +31,9 @@ pub type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 pub struct Database {
     /// Reads take this lock too, because sled may split and merge pages during a read.
     state: Mutex<State>,
-    /// sled's log file. It is opened once, because the kernel reports a failed write only on
-    /// descriptors that were open at the time.
+    /// sled's log file, used for syncing. It is kept open instead of being reopened for each sync,
+    /// because the kernel reports a failed write only on file descriptors that were open when it
+    /// failed.
     log: File,
 }
 

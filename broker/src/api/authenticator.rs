@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use crate::config::BrokerConfig;
 use crate::metrics::Metrics;
 
-/// One listener's settings, in the form that its connections share.
+/// One listener's config and SASL options, shared by all connections to that listener.
 #[derive(Debug)]
 pub(crate) struct Listener {
     pub config: ListenerConfig,

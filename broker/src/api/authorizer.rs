@@ -101,12 +101,14 @@ impl Authorizer {
         self.mode.is_some()
     }
 
-    /// Whether requests that the ACLs do not allow are denied, rather than only recorded.
+    /// Whether requests that the ACLs do not allow are actually denied. This is false in audit
+    /// mode, in which they are only logged.
     pub fn is_enforcing(&self) -> bool {
         self.mode == Some(AuthorizerMode::Enforce)
     }
 
-    /// Whether the operation may proceed. Nothing is recorded.
+    /// Whether `principal` may perform `operation` on `resource`. This is always true if ACLs are
+    /// not being enforced. A denial is neither written to the audit log nor counted in the metrics.
     pub fn allows(
         &self,
         principal: &Principal,
@@ -118,7 +120,8 @@ impl Authorizer {
             || self.with_acls(|acls| acls.allows(principal.as_str(), address, operation, resource))
     }
 
-    /// Evaluates the current ACLs, regardless of the mode.
+    /// Calls `evaluate` with the ACLs of the latest metadata image, whether or not this broker is
+    /// configured to enforce them.
     pub(super) fn with_acls<R>(&self, evaluate: impl FnOnce(acls::Authorizer<'_>) -> R) -> R {
         evaluate(acls::Authorizer::new(&self.options, &self.metadata.image()))
     }

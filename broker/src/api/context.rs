@@ -44,8 +44,8 @@ pub struct Context {
     pub client_host: Arc<str>,
     /// The connection's sequence number. Later connections have higher numbers.
     pub connection: u64,
-    /// The records produced on this connection that its own reads may not see yet, because the
-    /// leader has not flushed them.
+    /// Tracks the records that were produced on this connection but that the partition leader has
+    /// not flushed yet. Until they are flushed, a read on the same connection may not see them.
     pub pending_writes: Arc<PendingWrites>,
     /// Counts this request against the caller's quotas, if any is set.
     pub meter: Option<Arc<Meter>>,

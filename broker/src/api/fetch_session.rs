@@ -79,7 +79,8 @@ pub struct SessionRequest {
     pub epoch: i32,
     /// Topics are named by id (version 13 and later).
     pub by_id: bool,
-    /// Whether the request is from a follower, which may evict a consumer's session.
+    /// Whether the request is from a follower. If the session cache is full, a follower's new
+    /// session may evict a consumer's session.
     pub privileged: bool,
 }
 
@@ -135,7 +136,8 @@ struct Session {
     privileged: bool,
     last_used: Monotonic,
     partitions: HashMap<PartitionKey, CachedPartition>,
-    /// The fetch order: partitions by ascending position.
+    /// The order in which the session's partitions are read, lowest key first. A partition is moved
+    /// to the end by giving it `next_position` as its key.
     order: BTreeMap<u64, PartitionKey>,
     next_position: u64,
 }
@@ -175,7 +177,8 @@ impl FetchSessions {
         let mut state = self.state.lock();
         match ask.epoch {
             FINAL_EPOCH => {
-                // Close the named session, and send a full response.
+                // This epoch means that the client wants no session. Close the session whose id is
+                // in the request, if it exists, and send a full response.
                 state.sessions.remove(&ask.id);
                 Ok(FetchPlan {
                     wanted: named,
@@ -210,9 +213,9 @@ impl FetchSessions {
         plan.session_id()
     }
 
-    /// Updates the session with `findings`, given in plan order, and returns whether to include
-    /// each partition in the response. Partitions that returned records move to the end of the
-    /// fetch order.
+    /// Updates the fetch session with the results of a fetch. `findings` has one result for each
+    /// partition of `plan`, in the same order. Returns, for each partition, whether the response
+    /// must include it. Partitions that returned records move to the end of the fetch order.
     pub fn finish(&self, plan: &FetchPlan, findings: &[FetchSummary]) -> Vec<bool> {
         assert_eq!(
             plan.wanted.len(),

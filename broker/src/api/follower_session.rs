@@ -25,8 +25,8 @@ use kuorum_partition::ReadOutcome;
 pub struct FollowerSessions(Mutex<HashMap<BrokerId, Arc<FollowerSession>>>);
 
 impl FollowerSessions {
-    /// Returns a follower's session `id`, creating it if it is new. Returns `None` if a later
-    /// session has replaced it.
+    /// Returns the fetch session `id` of the follower `broker`, creating it if it is new. Returns
+    /// `None` if the follower has already replaced that session with a newer one.
     pub fn find(
         &self,
         broker: BrokerId,
@@ -141,8 +141,9 @@ impl FollowerSession {
         }
     }
 
-    /// Closes the pending fetches in `answers`, and those whose results `note` has stored. Returns
-    /// the entries for the response, omitting those that another request has already answered.
+    /// Removes from the session the pending fetches in `answers`, and those for which `note` has
+    /// stored a result without records. Returns each one's partition and result for the response. A
+    /// fetch that a concurrent request has already answered is left out.
     pub fn close<A: From<ReadOutcome>>(&self, answers: Vec<(PendingFetch, A)>) -> Vec<(Wanted, A)> {
         let mut state = self.state.lock();
         let notes = std::mem::take(&mut state.notes).into_values();

@@ -18,7 +18,8 @@ pub(crate) enum Identity {
     Node(Principal),
     /// A client that needs no further login.
     Client(Principal),
-    /// A plaintext peer on a listener that nodes share with clients. See [`is_node_client_id`].
+    /// A plaintext peer on a listener that both clients and the cluster's own brokers and
+    /// controllers use. The client id of each request tells which it is; see [`is_node_client_id`].
     NodeOrClient,
     /// A client that must log in with SASL.
     NeedsSasl,

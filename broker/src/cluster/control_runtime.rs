@@ -15,7 +15,8 @@ use crate::cluster::ControllerClient;
 pub struct ControlRuntime {
     handle: Handle,
     /// This runtime's own HTTP client. A pooled connection is driven by the runtime that opened it,
-    /// so a shared client would stall whenever the other runtime does.
+    /// so with a shared client, this runtime's requests would stall whenever the runtime that
+    /// serves Kafka requests stalls.
     http: Client,
     _thread: Option<DropGuard>,
 }

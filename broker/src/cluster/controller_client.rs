@@ -108,7 +108,8 @@ struct Shared {
 pub struct ForeignCluster {
     /// The cluster id that the directories were formatted with.
     pub cluster_id: String,
-    /// The mismatching controllers, as in `controller-1 at 127.0.0.1:9122, …`.
+    /// The controllers that reported a different cluster id, formatted as `controller-1 at
+    /// 127.0.0.1:9122, …`.
     pub controllers: String,
     /// The error message from one of those controllers.
     pub answer: String,
@@ -173,8 +174,9 @@ impl ControllerClient {
         }
     }
 
-    /// Adopts a set of controller voters, unless the set is outdated or belongs to a different
-    /// quorum than this broker's logs do.
+    /// Updates the known controller addresses from `voters`, the voting members of the controller
+    /// quorum. Does nothing if a newer list is already known, or if `voters` is from a different
+    /// quorum than the one that this broker's logs belong to.
     pub fn learn(&self, voters: &VoterSet) {
         let own = *self.shared.quorum_id.lock();
         if own.is_none() || own == voters.quorum_id {
@@ -238,7 +240,8 @@ impl ControllerClient {
         self.call(&path, command, patience).await
     }
 
-    /// As [`Self::command`], for a client that has a `controller_mutation_rate`.
+    /// Like [`Self::command`], for a client that has a `controller_mutation_rate` quota, which the
+    /// controller enforces.
     pub async fn metered_command(
         &self,
         command: &MeteredCommand,
@@ -541,7 +544,7 @@ impl ControllerClient {
         self.shared.known.lock().position(id)
     }
 
-    /// Records whether the responding controller belongs to this broker's cluster.
+    /// Notes whether the responding controller belongs to this broker's cluster.
     fn greet(&self, peer: &ControllerPeer, refusal: Option<&RpcError>) {
         let strange = refusal.filter(|refusal| is_stranger(refusal));
         let strange = strange.map(|refusal| (peer.id, refusal.message.clone()));
@@ -570,7 +573,7 @@ impl ControllerClient {
         })
     }
 
-    /// Records that `peer` answered as the active controller.
+    /// Notes that `peer` answered as the active controller.
     fn reached(&self, peer: &ControllerPeer) {
         self.greet(peer, None);
         self.shared.known.lock().reached = Some(peer.clone());
@@ -598,8 +601,9 @@ impl ControllerClient {
         });
     }
 
-    /// Adopts the voter set and the leader hint in a NOT_CONTROLLER error. If there is no hint,
-    /// stops treating the sender as the active controller.
+    /// Handles a NOT_CONTROLLER error from the controller `from`, and ignores other errors. Takes
+    /// the list of voters and the id of the active controller from the error, if it has them. If it
+    /// names no other controller as active, this only stops treating `from` as the active one.
     fn heed(&self, from: u64, refusal: &RpcError) {
         if refusal.code != i16::from(ErrorCode::NotController) {
             return;

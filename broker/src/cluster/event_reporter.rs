@@ -46,7 +46,8 @@ struct Queue {
     /// How many replica events were dropped since the last completed request, because the queue was
     /// full.
     dropped: u64,
-    /// Records deleted by retention. Unlike replica events, these have no sequence numbers.
+    /// Events that each report that retention has deleted records from a log. Unlike the events
+    /// about replicas, these have no sequence numbers.
     deletions: VecDeque<DeletedRecords>,
     /// Consumer group rebalances. Unlike replica events, these have no sequence numbers.
     rebalances: VecDeque<GroupRebalance>,
@@ -217,7 +218,9 @@ pub async fn run(
                 };
                 match told {
                     Ok(()) => Ok(request),
-                    // Drop the request: retrying would always fail and block the events behind it.
+                    // The controllers rejected the request as invalid, so drop its events.
+                    // Resending them would always fail, and would block the events that are queued
+                    // after them.
                     Err(error) if error.is(ErrorCode::InvalidRequest) => {
                         let events = count(&request);
                         warn!(cause = %error, events, "the controllers rejected this broker's events");

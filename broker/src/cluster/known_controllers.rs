@@ -8,7 +8,8 @@ use kuorum_metadata::rpc::{ControllerPeer, VoterSet};
 /// An address at which a controller may run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// `None` for a bootstrap server, which has to be asked for its id.
+    /// The controller's id. It is `None` for a bootstrap server, whose address is configured
+    /// without an id, so that the broker has to ask the server for it.
     pub id: Option<u64>,
     pub address: String,
 }
@@ -55,7 +56,9 @@ impl KnownControllers {
         &self.candidates
     }
 
-    /// Adopts `set`, unless a newer set of the same quorum is known.
+    /// Updates the controller addresses to try from `set`, the voting members of the controller
+    /// quorum. Does nothing if an equally new or newer list of that quorum's voters is already
+    /// known.
     pub fn learn(&mut self, set: &VoterSet) {
         let is_known =
             |known: &VoterSet| known.quorum_id == set.quorum_id && known.offset >= set.offset;

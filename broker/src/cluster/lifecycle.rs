@@ -187,7 +187,7 @@ pub struct Lifecycle {
 
 /// Why the heartbeat loop of a registration ended.
 enum Ended {
-    /// The controllers do not know this registration any more.
+    /// The controllers no longer know this broker's registration.
     Forgotten,
     /// The controlled shutdown completed or timed out.
     Left,
@@ -314,8 +314,9 @@ impl Lifecycle {
         }
     }
 
-    /// Whether this broker still leads partitions, and none of them has another replica in service
-    /// that might catch up and take over.
+    /// Whether this broker still leads partitions, but could hand over none of them, because no
+    /// other replica of any of them is on an active broker. Waiting for a follower to catch up is
+    /// then pointless.
     fn has_no_successors(&self) -> bool {
         let image = self.cache.image();
         let me = self.membership.id;

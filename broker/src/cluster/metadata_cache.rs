@@ -11,7 +11,8 @@ use arc_swap::ArcSwap;
 use kuorum_metadata::image::{BrokerImage, MetadataImage};
 use tokio::sync::watch;
 
-/// The published image and the offset of the metadata log up to which it is complete.
+/// Holds the metadata image that request handlers see, and the offset of the last metadata log
+/// entry that the image reflects.
 #[derive(Debug)]
 pub struct MetadataCache {
     image: ArcSwap<MetadataImage>,
@@ -70,7 +71,8 @@ impl MetadataCache {
         });
     }
 
-    /// Records that a controller has reported the end of the metadata log.
+    /// Notes that this broker has caught up: it has applied the metadata log up to the end offset
+    /// that a controller reported. Wakes the tasks that are waiting for this.
     pub fn mark_caught_up(&self) {
         self.caught_up
             .send_if_modified(|known| !std::mem::replace(known, true));

@@ -47,7 +47,8 @@ impl UnusedIds {
         Some(ProducerId(id))
     }
 
-    /// Adds a block. Empty blocks are ignored, so that the first block always has an id.
+    /// Adds a block of producer ids. An empty block is ignored, so that the block at the front of
+    /// the queue always has an id to give out.
     fn add(&mut self, block: Range<i64>) {
         self.0.extend(Some(block).filter(|block| !block.is_empty()));
     }
@@ -104,7 +105,8 @@ impl ProducerIds {
     pub async fn prefetch(self: Arc<Self>, stop: CancellationToken) {
         let mut phase = self.membership.subscribe();
         let work = async {
-            // The wait cannot fail, because the membership lives as long as `self`.
+            // This wait would fail only if the watch channel's sender were dropped, and
+            // `self.membership` keeps that sender alive.
             while phase.wait_for(|phase| phase.epoch.is_some()).await.is_ok() {
                 // Do not hold the lock during the request, so that the remaining ids stay
                 // available.

@@ -38,8 +38,9 @@ pub fn check_limits<'a>(
     })
 }
 
-/// Sets or unsets one value. Keys without effect are ignored, and a non-numeric value unsets the
-/// key.
+/// Sets or unsets the group config `name` in `overrides`. Only the session timeout and the
+/// heartbeat interval have an effect; other configs are ignored. A value that is not a number
+/// unsets the config.
 fn set(overrides: &mut GroupOverrides, name: &str, value: Option<&str>) {
     let millis = value.and_then(|value| value.trim().parse().ok());
     match name {

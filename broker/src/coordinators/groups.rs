@@ -1,4 +1,5 @@
-//! The group coordinator's implementation of `Coordinated`.
+//! Connects the group coordinator to the hosting code that it shares with the transaction
+//! coordinator, by implementing `Coordinated`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::replicas::hosted::Hosted;
 /// `offsets.commit.timeout.ms`: how long a group's write may wait to be replicated.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Consumer groups, which live in `__consumer_offsets`.
+/// The group coordinator, with its settings. It stores the state of consumer groups in
+/// `__consumer_offsets`.
 #[derive(Debug)]
 pub struct Groups {
     pub settings: Settings,
@@ -90,8 +92,9 @@ impl Coordinated for Groups {
     }
 }
 
-/// Maps a group coordinator error to the equivalent partition error. The result goes to the
-/// transaction coordinator, which treats `__consumer_offsets` like any other partition.
+/// Converts an error from the group coordinator to the error that a partition leader would return
+/// in the same situation. The error is sent to the transaction coordinator, which writes its
+/// markers to `__consumer_offsets` as to any other partition and expects the same errors.
 fn as_partition(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator => {

@@ -36,7 +36,8 @@ const MAX_PENDING_WRITES: usize = 10_000;
 /// stops leading the partition.
 const NO_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// An appended write, and the channel that signals when it is committed.
+/// A coordinator's write that has been appended to the log and is waiting to be replicated, with
+/// the channel that signals when it is committed.
 #[derive(Debug)]
 pub(super) struct Waiting {
     what: WriteKind,
@@ -72,8 +73,9 @@ pub(super) struct LedShard<C: Coordinated> {
     metadata: Arc<MetadataCache>,
     state: Mutex<State<C::Shard>>,
     appended: mpsc::Sender<Waiting>,
-    /// The producers whose transactions are being verified with the transaction coordinator, by
-    /// verification number. To avoid deadlock, never lock `state` while holding this lock.
+    /// The producers for which the transaction coordinator is currently being asked whether their
+    /// transaction is open. The key is a unique number for each such check. To avoid deadlock,
+    /// never lock `state` while holding this lock.
     verifying: Mutex<BTreeMap<u64, Producer>>,
     ended: CancellationToken,
 }
@@ -181,7 +183,9 @@ impl<C: Coordinated> LedShard<C> {
                 committed = committed => committed,
             };
             match committed {
-                // The write is committed even if the ISR has since shrunk below the minimum.
+                // NOT_ENOUGH_REPLICAS_AFTER_APPEND counts as success too. It means that the write
+                // is committed, although the ISR has shrunk below its minimum size since the
+                // append.
                 Ok(Ok(()) | Err(ProduceError::NotEnoughReplicasAfterAppend)) => {
                     let _ = self.act(|shard, now, fx| match &what {
                         WriteKind::Write(number) => shard.written(*number, Ok(()), now, fx),
@@ -264,7 +268,9 @@ impl<C: Coordinated> LedShard<C> {
         end: &TransactionEnd,
         token: oneshot::Sender<()>,
     ) -> Result<(), ErrorCode> {
-        // Hold the lock throughout, so that the shard sees the marker in log order.
+        // Hold the lock on the coordinator's state until the marker is appended. The state machine
+        // then learns of the marker and of its own writes in the order in which they are in the
+        // log.
         let state = self.state.lock();
         match &*state {
             State::Loading => return Err(ErrorCode::CoordinatorLoadInProgress),
@@ -304,7 +310,8 @@ impl<C: Coordinated> LedShard<C> {
         appended.map_err(as_coordinator)
     }
 
-    /// Runs `append` on the partition, unless this broker no longer leads it in the shard's epoch.
+    /// Calls `append` to write to the partition's log, unless this broker no longer leads the
+    /// partition in the leader epoch for which this coordinator state was loaded.
     fn append(
         &self,
         now: Now,

@@ -44,7 +44,9 @@ pub(super) async fn load<C: Coordinated>(
                 tokio::task::yield_now().await;
             }
             Ok(Read::End) => return Some(shard),
-            // The partition may learn of its new epoch slightly after the coordinator does.
+            // Wait and try again if the remaining records are not committed yet, or if the leader
+            // epoch is unknown. The local replica may learn of its new leader epoch slightly later
+            // than the coordinator does.
             Ok(Read::NotCommitted) | Err(ReadError::UnknownLeaderEpoch) => {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

@@ -111,7 +111,8 @@ impl<C: Coordinated> Coordinators<C> {
         }
     }
 
-    /// Returns the kind of coordinator, with its settings.
+    /// Returns the part that is specific to the group coordinator or the transaction coordinator,
+    /// which includes its settings.
     pub fn what(&self) -> &C {
         &self.what
     }
@@ -286,7 +287,8 @@ impl<C: Coordinated> Coordinators<C> {
         answer.unwrap_or(Err(ErrorCode::NotCoordinator))
     }
 
-    /// Calls `look` on every loaded shard and returns their partitions.
+    /// Calls `look` on the coordinator's state (shard) for each partition of its internal topic
+    /// that has finished loading. Returns the indexes of those partitions, sorted.
     pub fn for_each_loaded(&self, mut look: impl FnMut(&C::Shard)) -> Vec<PartitionIndex> {
         let shards = self.shards.read().clone();
         let mut looked = Vec::with_capacity(shards.len());
@@ -299,10 +301,12 @@ impl<C: Coordinated> Coordinators<C> {
         looked
     }
 
-    /// Calls `look` on every shard.
+    /// Calls `look` on the coordinator's state (shard) for each partition of its internal topic
+    /// that this broker leads.
     ///
     /// # Errors
-    /// COORDINATOR_LOAD_IN_PROGRESS if any shard is loading.
+    ///
+    /// COORDINATOR_LOAD_IN_PROGRESS if any of them is still loading.
     pub fn for_each(&self, mut look: impl FnMut(&C::Shard)) -> Result<(), ErrorCode> {
         for shard in self.all() {
             match shard.act(|shard, _, _| look(shard)) {

@@ -75,8 +75,8 @@ impl Coordinated for Transactions {
                     coordinator: (hosted.index, epoch),
                     markers,
                 };
-                // The receiver is gone only during shutdown. The next coordinator then sends the
-                // markers.
+                // Ignore a send error. The task that writes transaction markers is gone only during
+                // shutdown, and the broker that takes over as coordinator then writes them.
                 let _ = self.decided.send(decided);
             }
             Event::Fenced(fenced) => report_fenced_producer(fenced, hosted, now),

@@ -48,8 +48,8 @@ const MAX_FALLBACK_AGE: Duration = Duration::from_secs(120);
 #[derive(Debug)]
 pub struct Survey {
     at: Monotonic,
-    /// The partitions of `__consumer_offsets` that the survey covers. Those still loading are
-    /// omitted.
+    /// The partitions of `__consumer_offsets` whose groups are in this snapshot. Partitions that
+    /// the coordinator is still loading are omitted.
     pub partitions: Vec<PartitionIndex>,
     pub groups: BTreeMap<String, Report>,
     /// Leaders that did not answer.

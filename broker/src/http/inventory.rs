@@ -30,9 +30,10 @@ async fn restore(
     if !has_cluster_id(&services, &headers) {
         return wrong_cluster();
     }
-    // Respond only after the broker has registered and before it first applies cluster metadata to
-    // its replicas. Before registration, some logs may not be open yet. Once metadata is applied
-    // (`is_settled`), the replicas are leaders or followers and their logs may change.
+    // Respond only while a cluster recovery is pending, this broker is registered, and it has not
+    // yet applied cluster metadata to its replicas (`is_settled`). Before registration, some logs
+    // may not be open yet. Once metadata is applied, the replicas are leaders or followers and
+    // their logs may change.
     let has_roles = services.replicas.log_dirs().is_settled();
     let is_pending = services.metadata.image().recovery().is_some();
     if services.membership.epoch().is_none() || has_roles || !is_pending {

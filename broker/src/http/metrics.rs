@@ -105,8 +105,8 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
     );
     let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("kuorum_build", "Build information", build);
-    // Chaos tests compare this metric between processes. It is too expensive for production
-    // scrapes.
+    // Chaos tests compare this hash between processes, to check that they have the same metadata.
+    // Production builds omit it, because it is too expensive to compute at every scrape.
     #[cfg(feature = "chaos")]
     registry.register(
         "kuorum_metadata_digest",

@@ -184,7 +184,8 @@ async fn audit(State(services): WeakServices) -> Response {
     }
 }
 
-/// The open listeners and the state of the certificates, for the controllers' health check.
+/// Reports how this broker's listeners are secured and the state of its TLS certificates, for the
+/// controllers' health check.
 async fn security(State(services): WeakServices) -> Response {
     match services.upgrade() {
         Some(services) => Json(security_report(&services)).into_response(),
@@ -220,7 +221,8 @@ async fn strays(State(services): WeakServices) -> Response {
     Json(strays.collect::<Vec<_>>()).into_response()
 }
 
-/// The partitions this broker leads, of one topic or of all.
+/// Responds with the state of the partitions that this broker leads, optionally only for the topic
+/// in the query.
 async fn partitions(
     State(services): WeakServices,
     Query(query): Query<PartitionsQuery>,
@@ -314,7 +316,8 @@ async fn partitions(
     Json(reports).into_response()
 }
 
-/// The leader epochs of one partition that this broker leads; 404 if it does not.
+/// Responds with the leader epoch history of one partition, or with 404 if this broker does not
+/// lead that partition.
 async fn epochs(State(services): WeakServices, Query(query): Query<EpochsQuery>) -> Response {
     let Some(services) = services.upgrade() else {
         return shutting_down();

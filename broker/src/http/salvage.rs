@@ -226,9 +226,9 @@ async fn segment(
     bytes.await
 }
 
-/// Responds with a salvaged item's records, from index `query.from` on, encoded as a batch that an
-/// idempotent producer can send. That index is also the batch's base sequence. The body is empty if
-/// the index is past the item's last record.
+/// Responds with records from a salvaged item (a saved copy of truncated records), starting at
+/// record number `query.from`. They are encoded as a batch that an idempotent producer can send,
+/// with `query.from` as its base sequence. The body is empty if the item has no such record.
 async fn batch(
     State(services): WeakServices,
     Path(id): Path<String>,

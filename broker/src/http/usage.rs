@@ -47,7 +47,8 @@ async fn usage(State(services): WeakServices) -> Response {
     Json(UsageReport { disk, ..report }).into_response()
 }
 
-/// Adds up the file systems that hold these directories, each once.
+/// Returns the total used and available space of the file systems that hold these directories. A
+/// file system that holds several of them is counted once.
 fn disk_usage(paths: &[PathBuf]) -> Option<DiskUsage> {
     let mut devices = BTreeSet::new();
     let mut sum = DiskUsage::default();

@@ -28,8 +28,8 @@ const MAX_REPORTED: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct Activity {
     feed: Mutex<Feed>,
-    /// Notified when this broker takes over as a partition's leader, and at the first traffic of an
-    /// interval.
+    /// Notified when this broker becomes a partition's leader, and when the first client traffic of
+    /// a new time interval is counted.
     pub changed: Notify,
 }
 
@@ -47,7 +47,8 @@ impl Activity {
         }
     }
 
-    /// Records that a replica became the leader, or made its first write as the leader.
+    /// Adds a history entry saying that a replica on this broker has become its partition's leader,
+    /// or has made its first write as the new leader.
     pub fn took_over(&self, clock: &Clock, takeover: Takeover) {
         {
             let mut feed = self.feed.lock();

@@ -69,7 +69,7 @@ impl Listeners {
         *self.certificates.lock() = stores;
     }
 
-    /// Records that a listener has started accepting connections.
+    /// Notes that a listener has started accepting connections.
     pub(crate) fn opened(&self, name: &str, limit: ConnectionLimit) {
         self.limits.lock().push((name.to_owned(), limit));
         self.connections(name).set(0);

@@ -35,7 +35,7 @@ impl Default for Throttles {
 }
 
 impl Throttles {
-    /// Records that a request or connection exceeded the quota `key` and was throttled for `time`.
+    /// Notes that a request or connection exceeded the quota `key` and was throttled for `time`.
     pub fn record(&self, key: QuotaKey, time: Duration) {
         self.add(key, 1, time);
     }

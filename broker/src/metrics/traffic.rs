@@ -38,7 +38,8 @@ impl Traffic {
 }
 
 impl Topics {
-    /// Returns a topic's counters, creating them if needed. Replicas keep them alive.
+    /// Returns a topic's traffic counters, creating them if needed. This table holds only a weak
+    /// reference, so the counters live as long as one of the topic's replicas holds them.
     pub fn of(&self, topic: TopicId) -> Arc<Traffic> {
         let mut topics = self.0.lock();
         if let Some(known) = topics.get(&topic).and_then(Weak::upgrade) {

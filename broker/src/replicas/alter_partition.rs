@@ -146,7 +146,8 @@ async fn send_proposals(
     }
 }
 
-/// Describes why the leader proposed a change, based on whether the ISR grows or shrinks.
+/// Returns the reason for a leader's ISR proposal, as text. It is inferred from `grows`, which
+/// compares the size of the proposed ISR with that of the old one.
 fn cause(grows: Ordering) -> &'static str {
     match grows {
         Ordering::Greater => "a follower has caught up",

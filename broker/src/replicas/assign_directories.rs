@@ -25,9 +25,10 @@ use crate::replicas::replica_manager::ReplicaManager;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// New logs are synced and reported once no replica has been added for this long, or after
-/// `MAX_LINGER` at the latest. Topics are often created in bulk, and syncing meanwhile would keep
-/// the disk busy. The delay is safe, because no acknowledged data depends on these syncs.
+/// The logs of new replicas are synced to disk, and their log directories reported to the
+/// controllers, once no replica has been added for this long, or after `MAX_LINGER` at the latest.
+/// Topics are often created in bulk, and syncing meanwhile would keep the disk busy. The delay is
+/// safe, because no acknowledged data depends on these syncs.
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_LINGER: Duration = Duration::from_secs(10);
 /// Maximum number of assignments per request. Logs are synced and reported in batches of this size.

@@ -14,7 +14,8 @@ pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// s, and counts as hung. A sync of one or two seconds is merely slow.
 const CHECKS_PER_OPERATION: u32 = 11;
 
-/// The disk counts as hung after this many checks (5 s) with hung operations.
+/// The whole disk counts as hung once this many periodic checks (5 s) have found hung operations on
+/// it.
 const CHECKS_UNTIL_HUNG: u32 = 20;
 
 /// The hang detector for one log directory's disk.
@@ -30,8 +31,8 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// Runs one check, given the in-flight operations and the total number completed. Returns
-    /// whether the disk is hung.
+    /// Runs one periodic check of the disk, and returns whether it is hung. `under_way` has the ids
+    /// of the disk operations in flight, and `completed` is the number that have completed so far.
     pub fn check(&mut self, under_way: &[u64], completed: u64) -> bool {
         let hung = |seen: &u32| *seen >= CHECKS_PER_OPERATION;
         let ended = |number: &u64| !under_way.contains(number);
@@ -50,8 +51,9 @@ impl DiskWatch {
         } else if in_time > 0 {
             self.hung_checks = 0;
         } else if self.hung_checks > 0 && !under_way.is_empty() {
-            // An earlier operation hung, and none has completed in time since. Keep counting toward
-            // declaring the disk hung, because the operation now in flight may hang too.
+            // A disk operation was recently found to be hung, and no operation has completed at
+            // normal speed since. Count this check as another hung one, because the operation that
+            // is now in flight may hang too.
             self.hung_checks += 1;
         } else {
             // The disk is idle, or no operation has hung recently. Gradually reduce the count of

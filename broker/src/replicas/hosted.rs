@@ -58,8 +58,9 @@ pub struct Hosted {
     pub(super) fetcher: Mutex<Option<Arc<Notify>>>,
     pub(super) flush: OnceLock<FlushHandle>,
     pub(super) background_flush: OnceLock<FlushHandle>,
-    /// Held during a flush. A flush accesses files by path, so deleting this replica waits on this
-    /// lock before a new log may reuse the path.
+    /// Held while the log is being flushed. A flush accesses files by path, so the code that
+    /// deletes this replica first waits for this lock. Otherwise a running flush could touch the
+    /// files of a new log created at the same path.
     pub(super) flushing: Mutex<()>,
     /// Set once the partition is being deleted, after which it is no longer flushed.
     pub(super) removed: AtomicBool,
@@ -67,7 +68,8 @@ pub struct Hosted {
     pub(super) at_rest: AtomicBool,
     /// Whether replication from this leader to its out-of-sync followers is throttled.
     pub(super) served_throttled: AtomicBool,
-    /// Whether this replica is not in sync, and fetching it is throttled.
+    /// Whether a replication throttle applies to this follower's fetches from its leader. That is
+    /// never the case while it is in sync.
     pub(super) fetched_throttled: AtomicBool,
     /// Whether a reassignment is adding this replica.
     pub(super) arriving: AtomicBool,
@@ -224,7 +226,8 @@ impl Hosted {
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
     ) -> R {
         let mut effects = Effects::default();
-        // Another thread may hold the lock during a write that blocks on the disk.
+        // Treat taking the lock as possibly blocking, because another thread may hold it during a
+        // write that waits for the disk.
         let result = run_briefly_blocking(|| self.step(&mut self.state.lock(), &mut effects, act));
         self.carry_out(effects);
         result
@@ -351,8 +354,8 @@ impl Hosted {
         self.with(|partition, effects| partition.finish_flush(job, result, now, effects));
     }
 
-    /// Syncs a new log so that its existence survives a power failure, and returns whether it now
-    /// does. Blocks.
+    /// Flushes a newly created log if necessary, so that it would still exist after a power
+    /// failure. Returns whether that is now guaranteed. Blocks on disk I/O.
     pub(super) fn sync_new_log(self: &Arc<Self>) -> bool {
         let lasts = || self.state.lock().log().is_named();
         if !lasts() {

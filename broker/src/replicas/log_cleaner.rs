@@ -43,7 +43,8 @@ pub struct LogCleaner {
     pub clock: Clock,
     pub metadata: Arc<MetadataCache>,
     pub replicas: Arc<ReplicaManager>,
-    /// The settings from the broker's config file. Dynamic configs override them.
+    /// The log cleaner's settings from the broker's config file. Dynamic broker configs override
+    /// them.
     pub file: Settings,
 }
 
@@ -106,7 +107,8 @@ impl LogCleaner {
                 continue;
             };
             match self.compact(&hosted, round, settings, stop) {
-                // If the log was truncated meanwhile, the next pass tries again.
+                // `compact` returns `false` if the log was truncated during compaction. That needs
+                // no handling, because the cleaner's next pass tries again.
                 Ok(_) => {}
                 Err(CompactionError::Io(error)) if error.kind() == io::ErrorKind::Interrupted => {
                     return;

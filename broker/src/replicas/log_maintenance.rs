@@ -37,7 +37,8 @@ pub async fn run(
     intervals: Intervals,
     stop: CancellationToken,
 ) {
-    // The three loops are independent, so that a slow disk cannot delay produce timeouts.
+    // Timer ticks, checkpoints and retention run in three independent loops. A slow disk in the
+    // other two then cannot delay the ticks, which expire produce requests.
     let ticks = async {
         let mut tick = every(TICK);
         while next(&mut tick, &stop).await {

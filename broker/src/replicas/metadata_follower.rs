@@ -54,7 +54,8 @@ struct Progress {
     image: MetadataImage,
     /// The last offset applied to `image`.
     offset: i64,
-    /// Whether a controller has reported the end of the metadata log.
+    /// Whether this broker has received the whole metadata log at least once. A controller signals
+    /// that with a `FeedLine::Idle` line when it has nothing more to send.
     caught_up: bool,
     /// Changes not yet passed to the replica manager. `None` means it must process the whole image.
     pending: Option<MetadataDelta>,
@@ -113,8 +114,9 @@ impl MetadataFollower {
             match left {
                 FeedEnd::Stopping => return,
                 FeedEnd::Switching => {
-                    // Round `turn` up to an even number, because `pick` picks the active
-                    // controller on even turns.
+                    // `turn` counts the connection attempts, and `ControllerClient::pick` chooses
+                    // the active controller on even ones. Round it up to an even number, so that
+                    // the next attempt goes to the active controller.
                     turn += turn % 2;
                     continue;
                 }
@@ -196,11 +198,11 @@ impl MetadataFollower {
             Ok(stream) => stream,
             Err(ControllerError::Refused(refusal)) if is_other_quorum(&refusal) => {
                 // The controller refused the request because its quorum id differs from this
-                // broker's. Its quorum may be the legitimate replacement created by a cluster
-                // recovery, but only its metadata can show that. So send a zero quorum id from now
-                // on, which lets the next attempt read that metadata. Do not do this if the broker
-                // has already accepted metadata, because its replicas keep their leader and
-                // follower roles until it restarts.
+                // broker's. That quorum may still be the legitimate replacement that a cluster
+                // recovery created, but only its metadata can show that. So send a zero quorum id
+                // from now on, which lets the next attempt read that metadata. Do not do this if
+                // the broker has already accepted metadata from its own quorum. Its replicas then
+                // keep the leader and follower roles from that quorum until the broker restarts.
                 if !progress.accepted {
                     self.controllers.set_quorum_id(Some(QuorumId::ZERO));
                 }
@@ -242,7 +244,9 @@ impl MetadataFollower {
                         Ok(Some(Ok(chunk))) => chunk,
                     };
                     buffer.extend_from_slice(&chunk);
-                    // Do not search the whole buffer again for each chunk of a long line.
+                    // If the new chunk has no newline, no line is complete yet. Skip the parsing,
+                    // which would otherwise search the whole buffer again for each chunk of a long
+                    // line.
                     if !chunk.contains(&b'\n') && buffer.len() <= MAX_LINE_BYTES {
                         continue;
                     }
@@ -313,7 +317,9 @@ impl MetadataFollower {
         log_dirs.quorum_id().map_or_else(unrecorded, Owner::Quorum)
     }
 
-    /// Applies pending changes to the replicas, then publishes the image to requests.
+    /// Applies the pending metadata changes to this broker's replicas, and then makes the new
+    /// metadata image visible to request handlers. Does nothing until the image is known to come
+    /// from this broker's own controller quorum.
     async fn publish(&self, progress: &mut Progress) {
         if !progress.accepted {
             return;

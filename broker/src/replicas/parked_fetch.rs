@@ -6,7 +6,8 @@
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The wakeup state of a waiting fetch. Partitions are identified by their index in the fetch plan.
+/// Notes which partitions of a waiting Fetch request have changed, and wakes that request. Each
+/// partition is identified by its index in the fetch's list of partitions.
 #[derive(Debug, Default)]
 pub struct ParkedFetch {
     changed: Mutex<Vec<usize>>,
@@ -20,7 +21,8 @@ impl ParkedFetch {
         self.woken.notify_one();
     }
 
-    /// Waits for the first change since [`take_changed`](Self::take_changed).
+    /// Waits until one of the fetch's partitions has changed since the last call to
+    /// [`take_changed`](Self::take_changed).
     pub async fn woken(&self) {
         while self.changed.lock().is_empty() {
             self.woken.notified().await;

@@ -81,8 +81,8 @@ pub struct FetchLimits {
     pub wait_max: Duration,
     /// `replica.fetch.min.bytes`: how much data completes a waiting fetch.
     pub min_bytes: i32,
-    /// `replica.fetch.backoff.ms`: the maximum backoff after a failed fetch. The initial one is
-    /// shorter.
+    /// `replica.fetch.backoff.ms`: the longest wait before a failed fetch is retried. The wait
+    /// after the first failure is shorter.
     pub backoff: Duration,
     /// `replica.fetch.max.bytes`, for one partition.
     pub partition_max_bytes: usize,
@@ -202,8 +202,9 @@ impl Fetchers {
         }
     }
 
-    /// Makes `hosted` follow `leader` in `epoch`. In a new epoch it is fetched immediately, even if
-    /// a request from the previous epoch is still in flight.
+    /// Starts fetching the replica `hosted` from `leader` in leader epoch `epoch`. If the epoch is
+    /// new, the replica is fetched at once, even if a request from the previous epoch is still in
+    /// flight.
     pub fn follow(&self, hosted: &Arc<Hosted>, leader: BrokerId, epoch: LeaderEpoch) {
         let mut state = self.state.lock();
         let before = state.following.insert(hosted.key(), leader);
@@ -234,7 +235,8 @@ impl Fetchers {
         }
     }
 
-    /// Releases all partitions. The fetcher tasks must have ended.
+    /// Drops the fetchers' references to all replicas, so that their logs can be closed. The
+    /// fetcher tasks must already have ended.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.following.clear();
@@ -243,10 +245,11 @@ impl Fetchers {
         }
     }
 
-    /// Returns the leaders that have just become unreachable, and since when.
+    /// Returns the leaders that this broker has just lost contact with, and since when.
     ///
-    /// Clients refresh their metadata before a controller can fence such a leader. If they were
-    /// given the same leader again, some would wait a second before the next refresh.
+    /// Responses to clients do not name these brokers as leaders. When a leader dies, its clients
+    /// refresh their metadata before the controllers have fenced it. If they were given the dead
+    /// leader again, some would wait a second before their next refresh.
     pub fn recently_unreachable(&self) -> Vec<(BrokerId, Instant)> {
         let state = self.state.lock();
         let followed = state.leaders.values();
@@ -340,7 +343,7 @@ impl FetchSize {
     }
 }
 
-/// One connection, with at most one request in flight.
+/// One of a fetcher's connections to the leader. It has at most one request in flight.
 #[derive(Debug, Default)]
 struct Lane {
     /// The fetch session id of the request in flight, or `None` if the connection is free.
@@ -806,8 +809,8 @@ impl LeaderFetcher {
     }
 }
 
-/// A replica, the token that identifies which of the replica's requests is being answered, and the
-/// replica's part of the Fetch response.
+/// One partition of a Fetch response: the local replica, the `Ticket` by which the replica
+/// recognizes the fetch that is being answered, and the data that the leader returned.
 type FetchedPartition = (Arc<Hosted>, Ticket, PartitionData);
 
 /// Applies a leader's responses to partitions.
@@ -870,7 +873,8 @@ impl ResponseHandler {
     }
 }
 
-/// Marks these partitions as having a pending fetch, and returns the session id.
+/// Notes in the fetch session that a fetch is being sent for each partition in `asked`, and returns
+/// the session's id.
 fn open(fetches: &mut FetcherSession<Arc<Hosted>>, asked: &[RequestedPartition]) -> i32 {
     for one in asked {
         if let FollowerStep::Fetch { ticket, .. } = one.step {

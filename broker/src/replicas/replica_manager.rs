@@ -384,9 +384,10 @@ impl ReplicaManager {
                        "a log directory's disk is not responding; its leaderships move to other brokers until \
                         it recovers");
             } else if self.is_listed_online(directory) {
-                // The disk responds again, but the metadata does not list it as offline yet. Keep
-                // treating it as hung until it does, so that the controllers still start the new
-                // leader epochs that its partitions need.
+                // The disk responds again, but the cluster metadata does not list its directory as
+                // offline yet. Keep reporting it as hung until the metadata does. Otherwise the
+                // controllers might miss the hang, and not start the new leader epochs that the
+                // directory's partitions need.
                 continue;
             } else {
                 info!(%directory, path = dir.path(), "a log directory's disk is responding again");
@@ -397,15 +398,16 @@ impl ReplicaManager {
                 .membership
                 .directory_hangs(directory, hangs);
             if !hangs {
-                // Apply the metadata changes that its partitions missed during the hang.
+                // The disk has recovered. Apply the metadata changes that the replicas on it missed
+                // while it was hung.
                 let this = Arc::clone(self);
                 tokio::task::spawn_blocking(move || this.reconcile_all());
             }
         }
     }
 
-    /// Whether the last applied image lists this directory as online. Assumes so while an image is
-    /// being applied.
+    /// Whether the last applied metadata image lists this log directory as online. Returns true,
+    /// without waiting for the lock, if another thread is currently applying an image.
     fn is_listed_online(&self, directory: DirectoryId) -> bool {
         let Some(image) = self.applied.try_lock() else {
             return true;

@@ -9,8 +9,9 @@ use kuorum_protocol::{LeaderEpoch, Timestamp};
 #[derive(Debug, Default)]
 pub(super) struct TakeoverTimer {
     last_write: Option<Timestamp>,
-    /// The timestamps recorded for this replica's becoming leader in the current leader epoch.
-    /// `None` if it is not the leader, or if the epoch is 0.
+    /// The times of the last write before this replica became the leader, of that leader change,
+    /// and of its first write afterwards. `None` if the replica is not the leader, or if the leader
+    /// epoch is 0, in which there was no previous leader.
     current: Option<Takeover>,
 }
 

@@ -73,7 +73,8 @@ impl RateLimit {
     ///
     /// If it does not. The error holds how long to wait before checking again.
     pub fn admit(&self, now: Monotonic) -> Result<(), Duration> {
-        /// Caps the wait, so that a very low rate is rechecked in case it has been raised.
+        /// The longest wait that is returned. With a very low rate the wait could be long, and the
+        /// caller would not notice if the rate were raised meanwhile.
         const MAX_WAIT: Duration = Duration::from_secs(1);
         let rate = self.rate.load(Ordering::Relaxed);
         if rate == UNLIMITED {

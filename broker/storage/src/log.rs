@@ -76,9 +76,9 @@ pub struct SegmentInfo {
 pub struct Log<D: Dir> {
     dir: D,
     config: LogConfig,
-    /// The health of the log directory, shared with its other logs. When this log fails, it is
-    /// replaced with a failed copy, so that the log stays failed even if the directory stays
-    /// online.
+    /// Whether the log directory is online, shared with the other logs in it. When this log fails,
+    /// the field is replaced with a separate value in the failed state, so that this log stays
+    /// failed even if the directory stays online.
     health: Arc<DirHealth>,
     segments: Segments<D>,
     start: Start,

@@ -73,7 +73,8 @@ pub struct FoundLog<D: Dir> {
     pub known: CheckpointedState,
 }
 
-/// A log with records that is no longer used, and is kept until an operator removes it.
+/// A stray log: a partition's log that still holds records but is no longer in use. It stays on
+/// disk until an operator removes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stray {
     /// The path of the stray log's directory.
@@ -237,7 +238,7 @@ impl<D: Dir> LogDirs<D> {
         })
     }
 
-    /// Records that the controller knows which logs were found damaged, so that checkpoints may now
+    /// Notes that the controller knows which logs were found damaged, so that checkpoints may now
     /// describe the logs' current state. No checkpoint may be written earlier, or a log that lost
     /// data would appear intact after another restart.
     pub fn settle(&self) {
@@ -378,8 +379,9 @@ impl<D: Dir> LogDirs<D> {
             .map(|directory| (directory.id, &directory.dir))
     }
 
-    /// Returns whether a log assigned to `directory` may be intact although it is not open: the
-    /// directory has failed, or it may be one that could not be read at startup.
+    /// Returns whether a partition's log that is assigned to the log directory `directory` could be
+    /// merely offline rather than lost. That is so if the directory has failed, or if its id is
+    /// unknown and could belong to a directory that was unreadable at startup.
     pub fn may_be_offline(&self, directory: DirectoryId) -> bool {
         let mut known = self.directories().into_iter();
         match known.find(|(known, _)| *known == directory) {
@@ -709,10 +711,12 @@ impl<D: Dir> LogDirs<D> {
         self.checkpoint(directory, LOG_STARTS, starts)
     }
 
-    /// Writes `replication-offset-checkpoint` of one directory. Cap each high watermark at the
-    /// log's flushed end, or recovery would mistake a torn tail for corruption.
+    /// Writes `replication-offset-checkpoint` of one directory. The caller must cap each high
+    /// watermark at its log's flushed end. Recovery treats everything below that offset as flushed,
+    /// and would otherwise mistake a write that a crash interrupted for corruption.
     ///
     /// # Errors
+    ///
     /// `Storage`; the directory is then offline.
     pub fn checkpoint_high_watermarks(
         &self,
@@ -755,14 +759,15 @@ impl<D: Dir> LogDirs<D> {
         Ok(written.map_err(|cause| directory.fail("write a checkpoint", cause))?)
     }
 
-    /// Writes the clean shutdown markers. Every log must have been closed and every checkpoint
-    /// written.
+    /// Writes the clean shutdown marker in each log directory that qualifies. Every log must have
+    /// been closed and every checkpoint written.
     ///
     /// A failed directory gets no marker. A directory that was clean at startup gets its marker
     /// again. Any other directory gets one only if all its logs were opened (KAFKA-15375) and the
-    /// controller was informed of their state.
+    /// controller has been told which logs were found damaged.
     ///
     /// # Errors
+    ///
     /// `Storage`.
     pub fn close(self) -> Result<(), LogError> {
         for directory in &self.directories {

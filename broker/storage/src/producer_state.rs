@@ -65,7 +65,7 @@ pub struct Producer {
     pub batches: VecDeque<ProducedBatch>,
 }
 
-/// Ignores `last_append`, which differs between replicas.
+/// Compares all fields except `last_append`, which is a local time and so differs between replicas.
 impl PartialEq for Producer {
     fn eq(&self, other: &Self) -> bool {
         let Self {
@@ -232,8 +232,9 @@ impl ProducerStates {
         let Some(producer) = self.producers.get(&end.producer_id) else {
             return Ok(true);
         };
-        // Before transaction version 2, records and markers share an epoch, so the markers of
-        // consecutive transactions are indistinguishable.
+        // From transaction version 2 on, ending a transaction bumps the producer epoch, so the
+        // epoch identifies the marker. In earlier versions the epoch stays the same, so the markers
+        // of consecutive transactions are indistinguishable.
         let has_own_epoch = end.transaction_version >= 2;
         let is_same_epoch = end.producer_epoch == producer.epoch;
         let is_open = producer.open_transaction.is_some();
@@ -368,11 +369,13 @@ impl ProducerStates {
         bytes
     }
 
-    /// Decodes a `.snapshot` file into the state and its list of indexes. Versions without append
-    /// times use `now`.
+    /// Decodes a `.snapshot` file. Returns the producer state, and the base offsets of the aborted
+    /// transaction index files that the snapshot lists. If the file's format version stores no
+    /// append times, `now` is used for them.
     ///
     /// # Errors
-    /// If a newer version wrote it, or it is damaged.
+    ///
+    /// If a newer version wrote the file, or it is damaged.
     pub fn from_snapshot(bytes: &[u8], now: Timestamp) -> Result<(Self, Vec<Offset>), BadSnapshot> {
         let mut input = Input(bytes);
         if input.take::<4>()? != *MAGIC {

@@ -70,7 +70,9 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Returns the checkpointed high watermark, capped at any later truncation.
+    /// Returns the high watermark to use after recovery. That is `checkpointed`, unless the log was
+    /// truncated to a lower offset after the checkpoint was written, in which case it is that
+    /// offset.
     #[must_use]
     pub fn high_watermark(&self, checkpointed: Offset) -> Offset {
         self.cut_back_to

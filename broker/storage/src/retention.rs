@@ -29,8 +29,8 @@ pub struct Deletion {
     pub end: Offset,
     /// The total size of the deleted segments.
     pub bytes: u64,
-    /// Why the segments were deleted. If several reasons apply, this is the one that
-    /// [`DeletionReason`] declares last.
+    /// Why the segments were deleted. If several reasons apply, the one that comes last in the
+    /// definition of [`DeletionReason`] is reported.
     pub reason: DeletionReason,
     /// The highest timestamp among the deleted records, if any had one.
     pub newest: Option<Timestamp>,

@@ -42,7 +42,8 @@ const VERSION: u16 = 1;
 /// The suffix added to an unreadable directory of saved records, when its name is needed for a new
 /// one.
 const UNREADABLE: &str = "-unreadable";
-/// The number of bytes copied and synced between deadline checks.
+/// When records are saved before a truncation, this many bytes are copied and synced between two
+/// checks of the time limit.
 const CHUNK: usize = 4 * 1024 * 1024;
 
 /// The name under which a range of truncated records is saved:
@@ -236,8 +237,8 @@ pub struct Cause<'a> {
 pub struct Bounds<'a> {
     /// The maximum item size in bytes.
     pub item_bytes: u64,
-    /// Returns whether there is time to keep copying. Called after each chunk, and does not limit
-    /// hard links.
+    /// Returns whether there is still time to copy records. It is called after each copied chunk.
+    /// Segments that are saved by hard-linking them are not subject to the time limit.
     pub in_time: &'a dyn Fn() -> bool,
 }
 
@@ -412,9 +413,10 @@ fn keep_unreadable<D: Dir>(dir: &D, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Hard-links or copies the segments of `source` into `dir`, oldest first, and stops at the first
-/// that cannot be saved in full. In that case, returns the base offset of the segment after it,
-/// where a new item can start, provided that segment fits within the size limit.
+/// Saves the segments of `source`, which are about to be truncated, by hard-linking or copying them
+/// into `dir`, oldest first, and adds the files to `item`. Stops at the first segment that cannot
+/// be saved in full. In that case, returns the base offset of the next segment, from which a
+/// separate copy can be started, provided that this segment fits within the size limit.
 fn fill<D: Dir>(
     source: &Source<'_, D>,
     dir: &D,

@@ -30,9 +30,11 @@ use horizon::Horizon;
 
 /// The buffer size for copying a segment.
 const COPY_CHUNK: usize = 1024 * 1024;
-/// A copy is synced each time this many bytes have been written.
+/// While a segment's log file is being copied, the copy is synced each time this many bytes have
+/// been written.
 const COPY_SYNC: u64 = 8 * COPY_CHUNK as u64;
-/// The first preallocation step. Each later step doubles.
+/// The number of bytes of disk space that are first preallocated for a segment. Each later
+/// preallocation is twice as large, up to `LARGEST_STEP`.
 const FIRST_STEP: u64 = 64 * 1024;
 /// The largest step of preallocation.
 const LARGEST_STEP: u64 = 16 * 1024 * 1024;
@@ -149,8 +151,9 @@ impl<D: Dir> Segment<D> {
         Self::new(base, files, written)
     }
 
-    /// Wraps the files without reading any batches. `size` is 0 and `next` is the base offset until
-    /// `note` is called.
+    /// Builds a segment from its log file and its two index files, without reading any batches. The
+    /// segment appears empty (`size` is 0 and `next` is the base offset) until `note` is called for
+    /// its batches.
     fn new(base: Offset, files: [D::File; 3], written: Timestamp) -> io::Result<Self> {
         let [log, offsets, times] = files.map(Arc::new);
         let allocated = log.len()?;

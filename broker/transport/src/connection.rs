@@ -43,15 +43,16 @@ const MAX_RESPONSE: usize = i32::MAX as usize;
 const TLS_LISTENER: &str =
     "it speaks TLS; set security.protocol to SSL or SASL_SSL, or use a plaintext Kafka listener";
 
-/// A request in parts, so that its records need not be copied.
+/// An encoded request, held as a list of buffers so that its record batches need not be copied into
+/// a single one.
 type Frame = Vec<Bytes>;
 
 /// An entry in the write queue.
 #[derive(Debug)]
 enum Outgoing {
     Frame(Frame),
-    /// Gives another queue exclusive use of the connection: the writer sends only that queue's
-    /// requests until it is closed. SASL re-authentication uses this.
+    /// Reserves the connection for the requests from this channel. The task that writes to the
+    /// socket sends only those, until the channel is closed. SASL re-authentication uses this.
     Exclusive(mpsc::Receiver<Outgoing>),
 }
 

@@ -5,7 +5,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// A limit below this allows few replicas, and causes a warning.
+/// If the process's limit on open files is below this number, a warning is logged, because a broker
+/// can then host only a few replicas.
 const LOW_LIMIT: u64 = 16_384;
 
 /// Raises the soft limit on open files to the hard limit, and warns if that is low.
@@ -33,8 +34,8 @@ pub fn for_connections() -> usize {
     usize::try_from(limit() / 2).unwrap_or(usize::MAX)
 }
 
-/// Returns the maximum number of replicas that a broker can host. Only the most recently used
-/// replicas keep files open.
+/// Returns the maximum number of replicas that a broker can host, which is half of the open file
+/// limit. That is safe because only the most recently used replicas keep their files open.
 pub fn for_replicas() -> u32 {
     u32::try_from(limit() / 2).unwrap_or(u32::MAX)
 }

@@ -9,10 +9,12 @@ use std::io;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The maximum buffer space reserved for a frame until more of it has arrived.
+/// The most buffer space that is reserved for a frame at first, whatever length the frame declares.
+/// The buffer grows further only as the frame's bytes arrive.
 const FIRST_READ: usize = 64 * 1024;
 
-/// The size of an idle reader's first read. Most requests other than Produce fit in it.
+/// The number of bytes that one read asks for when no partial frame is buffered. Most requests
+/// other than Produce fit in that size.
 const SMALL: usize = 256;
 
 /// The size of the length prefix of each frame.
@@ -90,7 +92,8 @@ impl FrameReader {
         }
     }
 
-    /// Reads once. Returns false if the peer closed the connection between frames. Cancel safe.
+    /// Reads from `from` once, and appends the bytes to the buffer. Returns false if the peer
+    /// closed the connection between frames. Cancel safe.
     pub(crate) async fn fill<R: AsyncRead + Unpin>(
         &mut self,
         from: &mut R,

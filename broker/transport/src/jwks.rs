@@ -30,7 +30,8 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often to check whether a key set is due for its periodic reload.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The key sets of the issuers that a node trusts. Clones share them.
+/// The public keys (JWKS) of the OAuth token issuers that a node trusts. Clones of this value share
+/// the loaded keys.
 #[derive(Clone, Debug)]
 pub struct KeySets {
     issuers: Arc<HashMap<JwksSource, Issuer>>,

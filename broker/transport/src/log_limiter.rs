@@ -16,7 +16,8 @@ const SLOTS: usize = 256;
 /// The minimum interval between repeated log lines about one address.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Allows one log line per address, reason and interval.
+/// A rate limiter for log lines about peers. It allows one line per interval for each combination
+/// of IP address and reason.
 #[derive(Debug)]
 pub struct LogLimiter {
     slots: Mutex<[Slot; SLOTS]>,

@@ -78,7 +78,8 @@ fn repeats() -> MutexGuard<'static, Repeats> {
     REPEATS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A stderr writer that receives each formatted event in one write.
+/// Writes log events to stderr. It relies on the formatter to pass each event in a single `write`
+/// call.
 #[derive(Clone, Copy)]
 struct Stderr {
     folds: bool,
@@ -139,8 +140,9 @@ impl Repeats {
         true
     }
 
-    /// Returns the last occurrence of each repeated line, with a `repeated` field added. Forgets
-    /// lines that were not repeated.
+    /// Returns a summary of the suppressed warnings: the last occurrence of each repeated log line,
+    /// with the number of repeats added as a `repeated` field. Resets the counts, and stops
+    /// tracking the lines that were not repeated.
     fn summarize(&mut self) -> String {
         self.0.retain(|_, repeat| repeat.count > 0);
         let lines = self.0.iter_mut().map(|(text, repeat)| {

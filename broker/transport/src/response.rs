@@ -21,12 +21,13 @@ pub trait FilePart: Debug + Send + Sync {
     /// Returns the size of the range, in bytes.
     fn size(&self) -> usize;
 
-    /// Sends as many bytes as the socket accepts, skipping the first `sent`. Returns the number
-    /// sent, or 0 at end of file.
+    /// Sends this file range to the socket `to`, starting `sent` bytes into the range, for as many
+    /// bytes as the socket accepts. Returns the number sent, or 0 at end of file.
     fn send(&self, to: BorrowedFd<'_>, sent: usize) -> io::Result<usize>;
 
-    /// Reads into `into`, skipping the first `sent` bytes. `into` does not extend past the range.
-    /// Returns the number read, or 0 at end of file.
+    /// Reads this file range into the buffer `into`, starting `sent` bytes into the range. The
+    /// buffer must not be longer than the rest of the range. Returns the number of bytes read, or 0
+    /// at end of file.
     fn read(&self, into: &mut [u8], sent: usize) -> io::Result<usize>;
 }
 
@@ -34,7 +35,8 @@ pub trait FilePart: Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub struct Response {
     pub parts: Vec<Bytes>,
-    /// The file ranges that follow `parts`, each paired with the bytes that follow it.
+    /// The rest of the response, sent after `parts`. Each element is a file range, together with
+    /// the in-memory bytes that are sent right after that range.
     pub files: Vec<(Box<dyn FilePart>, Vec<Bytes>)>,
 }
 
@@ -88,7 +90,8 @@ impl Response {
         cork(to, false)
     }
 
-    /// Sends everything through one buffer, so that small parts share a TLS record and a write.
+    /// Sends the response by copying all its parts, including file ranges, through one buffer.
+    /// Small parts thus share one write and one TLS record.
     async fn copy(self, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let mut copier = Copier {
             buffer: vec![0; self.size().min(COPY_BUFFER)],

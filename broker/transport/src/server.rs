@@ -62,8 +62,9 @@ pub struct ServerConfig {
     pub max_request_bytes: usize,
     /// The idle timeout of a connection (`connections.max.idle.ms`).
     pub max_idle: Duration,
-    /// The maximum number of outstanding responses on one connection. A higher limit lets more
-    /// small writes share a flush and a follower fetch.
+    /// The maximum number of requests on one connection whose responses have not been sent yet. A
+    /// higher limit lets more small Produce requests be in progress at once, so that one disk flush
+    /// and one follower fetch can complete them together.
     pub max_pending: usize,
     /// The maximum total size in bytes of the responses that one connection has yet to send. For a
     /// response that is not ready yet, the size of its request is counted instead.
@@ -338,8 +339,8 @@ async fn handle_requests<S: Service, L: Accepting>(
     // The share of the memory budget that is reserved for the request currently being read.
     let mut reserved = None;
     let end = loop {
-        // Phase one: no handler is running. Read the next frame, and send earlier responses as they
-        // become ready.
+        // Each iteration first waits for the next request frame. Meanwhile, it sends the responses
+        // to earlier requests as they become ready.
         let (is_idle, is_ending) = (responses.len() == 0, shutdown.is_cancelled());
         if is_idle && is_ending {
             return End::Closed;
@@ -387,7 +388,8 @@ async fn handle_requests<S: Service, L: Accepting>(
             () = sleep(idle_timeout.min(config.max_idle)), if is_idle && may_read => return End::Idle,
             () = service.evicted(session), if is_idle => return End::Closed,
         };
-        // Phase two: run the handler, and keep sending earlier responses as they become ready.
+        // A request has arrived. Run its handler, and meanwhile keep sending the responses to
+        // earlier requests as they become ready.
         let request_bytes = frame.len();
         let mut handling = std::pin::pin!(service.handle(session, frame));
         let outcome = loop {

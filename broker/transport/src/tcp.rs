@@ -46,7 +46,8 @@ impl Accepting for TcpListener {
 
     async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let (stream, address) = Self::accept(self).await?;
-        // Disable Nagle's algorithm for small responses. A failure only costs latency.
+        // Disable Nagle's algorithm, which would delay small responses. Ignore a failure, since it
+        // only adds latency.
         let _ = stream.set_nodelay(true);
         Ok((stream, address))
     }

@@ -66,7 +66,8 @@ impl Admin {
         read(self.request(Method::GET, path, None::<&()>).await?).await
     }
 
-    /// Reads one resource, trying each controller at most once.
+    /// Sends a GET request for `path` and parses the response. Tries each controller at most once,
+    /// instead of retrying until the deadline.
     pub(crate) async fn get_now<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         read(
             self.request_in_rounds(1, Method::GET, path, None::<&()>)
@@ -284,7 +285,8 @@ impl Admin {
                 }
                 let status = response.status();
                 let problem = problem(response).await;
-                // Only these statuses guarantee that the request was not executed.
+                // Only 503 and 429 guarantee that the controller did not execute the request, so
+                // only those responses are safe to retry.
                 let not_executed = matches!(
                     status,
                     StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS

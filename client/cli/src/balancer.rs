@@ -1,4 +1,5 @@
-//! `kuorum balancer`: shows the balancer's moves and what blocks it.
+//! `kuorum balancer`: shows the replica moves of the cluster's automatic balancer, and anything
+//! that blocks it.
 
 use clap::{Args, ValueEnum};
 use kuorum_admin_api::{

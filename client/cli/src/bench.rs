@@ -60,7 +60,7 @@ The exit code is 4 if records fail, cannot be sent within --timeout of the end, 
 pub(crate) struct Load {
     #[command(flatten)]
     to: Topic,
-    /// Records a second, whether or not the cluster keeps up [default: 1000; produce: no limit]
+    /// Records per second, whether or not the cluster keeps up [default: 1000; produce: no limit]
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rate: Option<u32>,
     /// The size of each value
@@ -113,12 +113,14 @@ impl Bench {
                 Ok(())
             }
         };
-        // Show the measurements even if reading back failed.
+        // Print the benchmark's measurements before returning any error, so that they are shown
+        // even if consuming the produced records failed.
         report.show(global.output)?;
         outcome.and(report.verdict())
     }
 
-    /// Builds the client configs, applying each `-X` to the clients that recognize it.
+    /// Builds the benchmark's producer and consumer configs. Each setting given with the `-X`
+    /// option is applied to whichever of the two clients recognizes it.
     fn configs(&self, global: &Global) -> Result<(ProducerConfig, ConsumerConfig), Failure> {
         let topic = match self {
             Self::Consume(topic) => topic,

@@ -77,7 +77,8 @@ impl Brokers {
                     &format!("The cluster will forget broker {id}, until it registers again."),
                     yes,
                 )?;
-                // Restart the timeout, because the prompt may have taken a long time.
+                // Create a new admin client, which starts a new timeout, because the confirmation
+                // prompt may have taken a long time.
                 let admin = Admin::new(global)?;
                 admin.delete(&format!("/brokers/{id}")).await?;
                 match global.output {
@@ -144,8 +145,8 @@ pub(crate) fn show(brokers: &[Broker]) -> Result<(), Failure> {
     )
 }
 
-/// Formats a broker's state. For a broker that has gone silent, formats the duration of the silence
-/// instead.
+/// Formats a broker's state, such as `active` or `fenced`. If the controller has stopped hearing
+/// from the broker, returns for how long instead.
 fn state(broker: &Broker) -> String {
     let state = match broker.state {
         BrokerState::Active => "active",

@@ -264,7 +264,8 @@ impl Backend {
         }
     }
 
-    /// Returns a topic's highest replica count, if the admin API is in use and responds.
+    /// Returns the largest number of replicas that any partition of `topic` has. Returns `None` if
+    /// this command is not using the admin API, or if the request fails.
     async fn replicas(&self, topic: &str) -> Option<usize> {
         let Self::Controllers(admin) = self else {
             return None;

@@ -28,7 +28,9 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long to retry an unknown topic, since a new topic takes time to reach all brokers.
 const UNKNOWN_TOPIC_GRACE: Duration = Duration::from_secs(1);
 
-/// How long to wait for all end offsets before reading the partitions whose ends are known.
+/// When the command needs end offsets, as it does with `--exit`, this is how long to wait for the
+/// end offsets of all partitions. After that, reading starts with the partitions whose end offsets
+/// are known.
 const END_OFFSETS_WAIT: Duration = Duration::from_secs(1);
 
 /// The metadata refresh interval, which decides how soon newly added partitions are read. With
@@ -88,8 +90,8 @@ pub(crate) struct Consume {
     property: Vec<String>,
 }
 
-/// Where to start reading, and the consumer config with which to find the start offsets if the user
-/// asked for the last N records.
+/// Where to start reading, and a consumer config. The config is needed if the user asked for the
+/// last N records, because a separate consumer then searches for the offsets at which they begin.
 type Start<'a> = (StartAt, &'a ConsumerConfig);
 
 impl Consume {
@@ -382,7 +384,8 @@ fn names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String
     names.join(", ")
 }
 
-/// Resolves the start position of each partition, using the known end offsets.
+/// Returns where to start reading each partition. If the user asked for the last N records,
+/// searches backwards from each partition's end offset in `ends` to find where they begin.
 async fn begin_at(
     partitions: Vec<TopicPartition>,
     (start, config): Start<'_>,
@@ -453,7 +456,8 @@ fn is_at_end(
     ends: &BTreeMap<TopicPartition, i64>,
 ) -> Result<bool, ConsumeError> {
     for (partition, end) in ends {
-        // An empty log is at its end even if the position is not resolved yet.
+        // A partition whose end offset is 0 has no records, so it counts as fully read even if the
+        // consumer has no position for it yet.
         if *end > 0
             && consumer
                 .position(partition)?

@@ -127,7 +127,8 @@ struct Dump {
 }
 
 impl Dump {
-    /// Shows one file; returns what is wrong with it, if anything.
+    /// Prints the batches in `bytes`, the contents of one log file. Returns a description of the
+    /// corruption that it found, if any.
     fn file(&self, bytes: &Bytes) -> Result<Option<String>, Failure> {
         let mut at = 0;
         let mut expected = None;

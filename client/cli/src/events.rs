@@ -316,7 +316,8 @@ async fn follow(
 #[derive(Debug, Default)]
 struct MergeBuffer {
     lines: Lines,
-    /// The time by which the buffered lines must be shown.
+    /// The time by which the buffered lines must be printed: `MERGE_DELAY` after the first of them
+    /// was buffered.
     due: Option<Instant>,
 }
 
@@ -333,7 +334,7 @@ impl MergeBuffer {
         }
     }
 
-    /// Awaits `work`, showing the buffered lines if they become due meanwhile.
+    /// Awaits `work`, printing the buffered lines if their flush deadline passes meanwhile.
     async fn shown_during<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Failure> {
         tokio::pin!(work);
         if let Some(due) = self.due {

@@ -95,7 +95,8 @@ impl Groups {
     }
 }
 
-/// Formats why a group is stuck, as in `stuck: it has rebalanced ten times in 2 minutes`.
+/// Formats the reason why a consumer group is not making progress, as in `stuck: it has rebalanced
+/// ten times in 2 minutes`.
 fn stuck(why: &str) -> String {
     format!("stuck: {why}")
 }

@@ -78,7 +78,8 @@ fn addresses(value: &Value) -> Result<String, &'static str> {
     Ok(list.join(","))
 }
 
-/// The cluster that a command talks to unless its options name another.
+/// The connection settings of the selected cluster, from a profile or from environment variables.
+/// Command-line options override them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Target {
     /// The name of the selected profile, or `None` if no profile is used, as when the settings come

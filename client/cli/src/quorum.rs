@@ -44,7 +44,8 @@ pub(crate) enum Quorum {
     Replace {
         #[command(flatten)]
         target: Target,
-        /// The host:port of the new controller's controller.listener; by default the voter's
+        /// The host:port of the new controller's controller.listener; by default the address of the
+        /// voter that it replaces
         address: Option<String>,
     },
     /// Update the stored address of a voter that now runs at another address

@@ -22,7 +22,8 @@ pub(crate) struct CheckStop {
 /// Selects whether a command applies to a node's broker, its controller or both.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Scope {
-    /// Only this role. Without it, a broker and a controller with the same id count as one node
+    /// Apply only to the node's broker or only to its controller. Without this option, a broker and
+    /// a controller with the same id count as one node
     #[arg(long, value_enum)]
     role: Option<Role>,
 }

@@ -107,7 +107,8 @@ fn span(ms: i64) -> String {
 }
 
 impl List {
-    /// Returns the query parameters, without the page token.
+    /// Returns the URL query parameters that filter the admin API's list of transactions by age and
+    /// state. The page token is not included.
     fn query(&self) -> String {
         let is_open = !self.all && self.state.is_none();
         let open_for = self.open_for.or(is_open.then_some(0));
@@ -271,8 +272,8 @@ impl Abort {
                 )
             }
             (None, Some(topic)) => {
-                // The defaults are never used, because clap requires the partition and the start
-                // offset together with `--topic`.
+                // `unwrap_or_default` never falls back to its default here, because clap requires
+                // the partition and the start offset whenever `--topic` is given.
                 let (partition, start) = (
                     self.partition.unwrap_or_default(),
                     self.start_offset.unwrap_or_default(),

@@ -68,7 +68,7 @@ pub(crate) struct Credentials {
     iterations: Option<u32>,
 }
 
-/// Parses a user's name, which may be written as a principal.
+/// Parses a user name, given either as `alice` or as the principal `User:alice`.
 pub(crate) fn parse_name(text: &str) -> Result<String, &'static str> {
     match text.strip_prefix("User:").unwrap_or(text) {
         "" => Err("the name is empty"),

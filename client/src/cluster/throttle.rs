@@ -16,7 +16,8 @@ use crate::error::ClientError;
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     until: Mutex<Option<Instant>>,
-    /// Keeps throttled requests in arrival order, since tokio's mutex is fair.
+    /// Throttled requests wait for this lock before they are sent. Tokio's mutex is granted in the
+    /// order in which it was requested, so the requests keep their order.
     queue: tokio::sync::Mutex<()>,
 }
 

@@ -68,11 +68,13 @@ pub(super) struct Fetched {
     aborted: Aborted,
     check_crcs: bool,
     is_first: bool,
-    /// Whether `bytes` still keeps the whole response buffer alive.
+    /// Whether `bytes` is still a slice of the whole fetch response's buffer rather than a copy. A
+    /// slice keeps that entire buffer from being freed.
     is_shared: bool,
     /// The offset of the next record to return.
     pub(super) next: i64,
-    /// The leader epoch of the record before `next`, once `next` has advanced.
+    /// The leader epoch of the record just before offset `next`. `None` until reading this response
+    /// has advanced `next`.
     pub(super) epoch: Option<LeaderEpoch>,
 }
 

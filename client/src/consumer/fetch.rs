@@ -307,8 +307,9 @@ mod tests {
         TopicPartition::new("t", partition)
     }
 
-    /// Returns a consumer with two buffered responses: partitions 1 and 3, then 0 and 2. Each
-    /// partition has one batch with records of these sizes.
+    /// Returns a consumer that has buffered two fetch responses: the first for partitions 1 and 3,
+    /// the second for partitions 0 and 2. Each partition has one batch, whose record values have
+    /// the lengths in `sizes`.
     fn with_two_responses(sizes: &[usize], max_poll_records: usize) -> Consumer {
         let mut config = ConsumerConfig::new("localhost:1").expect("an address");
         config.own.max_poll_records = max_poll_records;

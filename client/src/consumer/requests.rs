@@ -82,9 +82,10 @@ impl Consumer {
                 continue;
             }
             if assigned.is_replaced(view.topic_id(&partition.topic)) {
-                // The topic id in the metadata differs from the one in the assignment, so do not
-                // fetch yet. A group member trusts the id that its coordinator assigned. It
-                // refreshes the metadata, which may have come from a broker that is lagging.
+                // The topic was deleted and recreated, or the metadata is out of date: its topic id
+                // differs from the one stored for this partition. Do not fetch yet. If a group
+                // coordinator assigned the stored id (`keeps_topic_ids`), trust that id and refresh
+                // the metadata, which may have come from a lagging broker.
                 wants_metadata |= self.keeps_topic_ids;
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);

@@ -48,7 +48,7 @@ impl Consumer {
         self.config.own.auto_offset_reset
     }
 
-    /// Records that a topic was recreated, for [`take_resets`](Self::take_resets) to report.
+    /// Notes that a topic was recreated, for [`take_resets`](Self::take_resets) to report.
     pub(crate) fn report_recreated(&mut self, partition: TopicPartition, offset: i64) {
         tracing::warn!(%partition, offset, "the topic was created again; reading it from its start");
         let reset = PositionReset {

@@ -86,8 +86,9 @@ pub enum DedupError {
 }
 
 impl DedupError {
-    /// Converts an error that the application's effect closure returned. If it is a failure of the
-    /// store itself, it keeps its specific variant instead of being blamed on the effect.
+    /// Converts an error returned by the application's closure that processes an event. An error
+    /// that comes from the deduplication store, such as a full disk or a lost connection, keeps its
+    /// specific variant. Any other error becomes `Effect`.
     pub(super) fn of_effect(error: BoxError) -> Self {
         let error = match error.downcast::<Self>() {
             Ok(known) => return *known,

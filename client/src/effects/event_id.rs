@@ -1,7 +1,8 @@
 //! Event ids, which identify an event for deduplication.
 //!
-//! Invariant: an id is set once, where the event originates, and stays the same on every retry.
-//! Offsets and timestamps do not qualify.
+//! Invariant: an id is set once, where the event originates, and stays the same on every retry. An
+//! offset or a timestamp cannot serve as the id, because it can change when the event is sent
+//! again.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Bookkeeping shared by all deduplication stores. Does no I/O.
+//! Logic shared by all deduplication stores: deciding which events are duplicates, and how far each
+//! partition's stored offset advances. Does no I/O.
 //!
 //! Invariant: a partition's stored offset never advances past an unprocessed event.
 
@@ -22,9 +23,9 @@ pub(super) fn partitions(events: &[(EventId, Source)]) -> BTreeSet<&TopicPartiti
         .collect()
 }
 
-/// Decides for each event whether it is new or a duplicate, and also returns the new next offset of
-/// each partition that the events advance. `new` holds the event ids that the store had not seen
-/// before.
+/// Decides for each event whether it is new or a duplicate. `new` holds the event ids that the
+/// deduplication store had not seen before, and `positions` holds the stored next offset of each
+/// partition. Also returns the updated next offset of each partition that these events advance.
 pub(super) fn weigh(
     events: &[(EventId, Source)],
     mut new: HashSet<String>,

@@ -85,7 +85,9 @@ pub trait DedupStore: Send + Sync {
     /// it rolls it back.
     type Transaction: Send;
 
-    /// Begins a transaction that records these events, and returns which of them were seen before.
+    /// Begins a database transaction and writes the ids of `events` in it, which marks them as
+    /// processed once it commits. Returns the transaction and, for each event, whether it had been
+    /// processed before.
     fn begin(
         &self,
         events: &[(EventId, Source)],

@@ -1,6 +1,9 @@
-//! Assigns a topic at the positions that a store has saved.
+//! Assigns a topic's partitions to a consumer, starting at the offsets that a deduplication store
+//! has saved.
 //!
-//! Invariant: a deleted topic's positions are removed before the recreated topic's id is saved.
+//! Invariant: if the topic was deleted and recreated, the old topic's offsets are removed from the
+//! store before the new topic's id is saved. An interruption therefore cannot leave old offsets
+//! stored under the new id.
 
 use std::time::Duration;
 

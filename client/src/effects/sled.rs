@@ -33,7 +33,8 @@ mod kind {
     pub(super) const POSITION: u8 = b'p';
     /// Indexes event ids by processing time, for expiry.
     pub(super) const TIME: u8 = b't';
-    /// Maps a topic name to the topic id that its positions belong to.
+    /// Key prefix of the rows that map a topic name to the id that the topic had when its offsets
+    /// were stored. Used to detect a deleted and recreated topic.
     pub(super) const TOPIC: u8 = b'u';
 }
 
@@ -111,7 +112,8 @@ impl SledStore {
         Ok(self.db.get(data(key.as_ref()))?.map(|value| value.to_vec()))
     }
 
-    /// Records events in a transaction, and deletes some expired ids.
+    /// Adds the ids of `events` to `transaction`, which marks them as processed, and deletes some
+    /// ids that are past their retention. Returns for each event whether it is new or a duplicate.
     fn note(
         &self,
         transaction: &mut SledTransaction,

@@ -23,7 +23,8 @@ use super::membership::{GroupRequest, GroupResponse, Membership, Ticket, TopicNa
 use crate::cluster::{Cluster, Link, View, newest_by_name};
 use crate::error::ClientError;
 
-/// Timeout for rechecking the coordinator while JoinGroup or SyncGroup is in flight.
+/// Timeout for each FindCoordinator request that checks whether the group's coordinator has moved
+/// while a JoinGroup or SyncGroup request is waiting for its response.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]

@@ -85,7 +85,8 @@ enum Phase {
 struct Heartbeat {
     in_flight: bool,
     next: Monotonic,
-    /// The send time of the latest request that confirmed the membership.
+    /// The send time of the latest request whose response showed that this member is still in the
+    /// group.
     confirmed_at: Monotonic,
 }
 
@@ -193,7 +194,8 @@ impl Classic {
         self.enter(Phase::Joining);
     }
 
-    /// Starts a rebalance, first revoking the partitions that the next generation may reassign.
+    /// Starts a rebalance by revoking the partitions that must be given up before rejoining: all of
+    /// them with an eager strategy, and only those of unsubscribed topics with a cooperative one.
     fn start_rebalance(&mut self, now: Monotonic) {
         self.rejoin = false;
         self.holdings.granted.clear();

@@ -38,7 +38,8 @@ pub(super) struct Commits {
     /// The last known committed offsets.
     kept: Positions,
     last: Number,
-    /// The number of the latest commit call whose offsets were included in a request.
+    /// Calls that request an offset commit are numbered in order. This is the number of the latest
+    /// call whose offsets have been sent in an OffsetCommit request.
     sent: Number,
     /// Commit calls are numbered in order. All those up to this number have completed, successfully
     /// or not.
@@ -70,7 +71,8 @@ impl Commits {
         self.last
     }
 
-    /// Records a partition's committed offset, as fetched from the coordinator.
+    /// Remembers the offset that the group has committed for a partition, as fetched from the
+    /// coordinator. `None` means that the group has no committed offset for it.
     pub(super) fn know(&mut self, partition: &TopicPartition, position: Option<Position>) {
         match position {
             Some(position) => self.kept.insert(partition.clone(), position),
@@ -183,7 +185,8 @@ fn part(at: &TopicPartition, position: Position) -> OffsetCommitRequestPartition
     }
 }
 
-/// Returns the most significant error code in a commit response.
+/// Returns one error code for a whole OffsetCommit response. Among the partitions' codes, a
+/// non-retriable error takes precedence over a retriable one.
 pub(super) fn code_of(response: &OffsetCommitResponse) -> ErrorCode {
     let parts = response.topics.iter().flat_map(|topic| &topic.partitions);
     match worst(parts.map(|part| part.error_code)) {

@@ -18,7 +18,8 @@ pub(super) enum Origin {
     /// The partition was added after the member first saw its topic, or belongs to a recreated
     /// topic whose recreation was already reported to the application.
     Added,
-    /// The topic was recreated. The member had read the old partition up to this offset.
+    /// The topic was deleted and recreated. The value is the offset up to which this member had
+    /// read the partition of the deleted topic.
     Recreated(i64),
 }
 
@@ -26,7 +27,8 @@ pub(super) enum Origin {
 pub(super) struct History {
     /// The id and the partition count with which each subscribed topic was first seen.
     first: BTreeMap<String, Option<(TopicId, usize)>>,
-    /// The last topic id and position in each previously owned partition.
+    /// For each partition that this member used to own, the topic id and the offset at which it
+    /// stopped reading.
     last: BTreeMap<TopicPartition, (TopicId, i64)>,
 }
 

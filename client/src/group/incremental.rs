@@ -99,7 +99,8 @@ pub(super) struct Incremental {
     member_id: String,
     epoch: i32,
     phase: Phase,
-    /// Whether the coordinator may have registered this member.
+    /// Whether the coordinator may have registered this member, because a heartbeat has been sent
+    /// to it, even if no response arrived.
     is_known: bool,
     /// Whether a leave heartbeat must be sent because the application stopped polling.
     must_leave: bool,
@@ -120,9 +121,10 @@ pub(super) struct Incremental {
     beat_retry: Retry,
     /// The send time of the last successful heartbeat.
     confirmed_at: Monotonic,
-    /// The send time of the last successful heartbeat after which the member had nothing to revoke.
-    /// The coordinator gives a member a limited time (the rebalance timeout) to revoke partitions.
-    /// For any later revocation, that time cannot have started before this moment.
+    /// The send time of the last successful heartbeat whose response left this member with no
+    /// partitions to revoke. The coordinator removes a member that does not revoke partitions
+    /// within the rebalance timeout. That timeout cannot have started before this time, so this
+    /// gives the earliest moment at which it could expire.
     reconciled: Monotonic,
     lookup: Option<Lookup>,
     /// A counter that increases with every request for topic names or committed offsets, so that
@@ -226,7 +228,9 @@ impl Incremental {
         self.holdings.commits.give_up(ErrorCode::RequestTimedOut);
     }
 
-    /// Drops all partitions and enters `next`, unless the member is already leaving.
+    /// Marks all partitions as lost, fails pending commits with `code`, and resets the member
+    /// epoch. An active member then enters the phase `next`. A member in any other phase, such as
+    /// one that is leaving, stays in it.
     fn lose(&mut self, code: ErrorCode, next: Phase) {
         self.holdings.lose(code);
         self.assigned.clear();

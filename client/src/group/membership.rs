@@ -122,11 +122,11 @@ pub(super) trait Membership: Debug + Send {
     /// Resets the `max.poll.interval.ms` timer. Returns `true` if the member starts joining.
     fn polled(&mut self, now: Monotonic) -> bool;
 
-    /// Records that the application has released the revoked partitions.
+    /// Notes that the application has released the revoked partitions.
     fn released(&mut self, now: Monotonic);
 
-    /// Returns whether records may be delivered, because no other member can own the partitions
-    /// yet.
+    /// Returns whether records may be delivered to the application. They may only while this member
+    /// is sure that the coordinator has not given its partitions to other members.
     fn may_read(&self, now: Monotonic) -> bool;
 
     /// Returns the non-retriable error with which the coordinator rejected this member.

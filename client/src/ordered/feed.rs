@@ -1,5 +1,5 @@
-//! The loop that polls the group consumer, passes the records to the workers, and commits the
-//! processed offsets. It is called the feed.
+//! The ordered processor's main loop, `Feed`. It polls the group consumer, passes the records to
+//! the workers, and commits the processed offsets.
 //!
 //! Invariant: the loop keeps polling the consumer however slow the workers are. It waits for them
 //! only when it has to give up partitions, and only for a bounded time.
@@ -34,7 +34,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// progressed.
 const REPLAY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The result of a lookup that ran concurrently with polling.
+/// The result of a background read, from the retry store or about the dead-letter topic, that ran
+/// while the consumer kept polling.
 enum LookupResult {
     /// The state that earlier owners of a partition saved: its failed records, and the keys whose
     /// records go to the dead-letter topic. The `u64` is the number of the partition assignment for
@@ -139,8 +140,9 @@ impl Feed {
         }
     }
 
-    /// Applies position resets. This runs right after each poll, so that no state of a deleted
-    /// topic carries over to the recreated one.
+    /// Collects the consumer's offset resets for the status report, and discards the state of each
+    /// partition whose topic was deleted and recreated. This runs right after each poll, so that no
+    /// such state is applied to the new topic's records.
     fn note_resets(&mut self) {
         let new = self.consumer.take_resets();
         for (at, _) in new.iter().filter(|(_, reset)| reset.recreated) {

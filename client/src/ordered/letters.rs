@@ -161,8 +161,9 @@ impl DeadLetters {
         Ok(committed.filter(|(_, offset)| *offset >= 0).collect())
     }
 
-    /// Returns the keys of a source partition that have dead letters not yet replayed, each with
-    /// its latest dead letter.
+    /// Returns the record keys of partition `source` that have records in the dead-letter topic
+    /// which have not been reprocessed yet. Each key comes with the offsets of its latest such
+    /// record.
     pub(super) async fn outstanding(
         &self,
         source: &TopicPartition,

@@ -17,7 +17,8 @@ use super::workers::Shared;
 use super::{BoxError, FailurePolicy, RetryStore, notes, retries};
 use crate::consumer::{ConsumerRecord, TopicPartition};
 
-/// Records that failed in an earlier assignment, by offset.
+/// One partition's records whose processing failed before the partition was assigned to this
+/// processor, as loaded from the retry store, by offset.
 pub(super) type FailedRecords = BTreeMap<i64, ConsumerRecord>;
 
 /// Queues for processing the stored copies of previously failed records whose offsets are below

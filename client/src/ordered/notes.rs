@@ -47,7 +47,9 @@ pub(super) fn is_other_topic(one: TopicId, two: TopicId) -> bool {
 pub(super) struct ErrorHeaders(Vec<Header>);
 
 impl ErrorHeaders {
-    /// Removes the last set of error headers from `headers` and returns it.
+    /// Removes the `__kuorum.errors.*` headers from the end of `headers` and returns them. If the
+    /// record has several sets of them, because it failed more than once, only the last set is
+    /// taken.
     pub(super) fn take(headers: &mut Vec<Header>) -> Self {
         let begin = headers.iter().rposition(|(name, _)| name == TOPIC);
         Self(headers.split_off(begin.unwrap_or(headers.len())))

@@ -55,7 +55,8 @@ struct Record<T> {
     content: T,
 }
 
-/// One worker's runnable records: those at the head of their key's queue.
+/// The offsets of the records that one worker may process next. A record is listed only once all
+/// earlier records with the same key have finished.
 #[derive(Clone, Debug, Default)]
 struct Queue {
     ready: BTreeSet<i64>,
@@ -83,7 +84,8 @@ pub(super) struct Partition<T> {
     /// The saved retry state, by offset, of records that failed before this partition was assigned
     /// and have not been fetched again yet.
     remembered: BTreeMap<i64, Failure>,
-    /// All records before this offset have been received.
+    /// The next offset expected from the consumer. All earlier records have been received, though
+    /// not necessarily processed.
     next: Option<i64>,
     begun: Option<i64>,
 }
@@ -122,7 +124,8 @@ impl<T> Partition<T> {
         self.next = Some(offset + 1);
         let letter = self.aside.get(&key);
         if letter.is_some_and(|letter| (epoch, offset) <= (letter.epoch, letter.offset)) {
-            // The record was already dead-lettered in an earlier assignment.
+            // Skip this record. It was already written to the dead-letter topic before it was
+            // fetched again, for example by the partition's previous owner.
             return true;
         }
         self.remembered = self.remembered.split_off(&offset);
@@ -160,7 +163,8 @@ impl<T> Partition<T> {
         };
     }
 
-    /// Returns the offset that a worker may start now. Due retries come first.
+    /// Returns the offset of the record that `worker` may start now, if any. A failed record whose
+    /// retry is due takes precedence over records that have not been tried yet.
     pub(super) fn ready(&self, worker: usize, now: Monotonic) -> Option<i64> {
         let queue = &self.queues[worker];
         let due = queue.later.first().filter(|(until, _)| *until <= now);

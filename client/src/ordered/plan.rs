@@ -349,7 +349,7 @@ impl<T: Clone> Plan<T> {
             .collect()
     }
 
-    /// Records that these offsets were committed.
+    /// Notes that these offsets were committed.
     pub(super) fn committed(&mut self, offsets: BTreeMap<TopicPartition, i64>) {
         for (at, offset) in offsets {
             if let Some(partition) = self.partitions.get_mut(&at) {

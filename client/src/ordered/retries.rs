@@ -93,8 +93,8 @@ pub struct SledRetries(kuorum_sled::Database);
 
 #[cfg(feature = "sled")]
 impl SledRetries {
-    /// The key of the format version. It cannot collide with a record, because topic names are
-    /// never empty.
+    /// The database key under which the storage format version is kept. It cannot collide with a
+    /// stored record's key, which starts with a topic name and so never with a zero byte.
     const FORMAT_KEY: &[u8] = b"\0format";
     const FORMAT: i64 = 1;
 

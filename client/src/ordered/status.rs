@@ -30,8 +30,8 @@ pub struct PartitionStatus {
     pub keys_aside: usize,
     /// The failing record with the lowest offset, if any.
     pub failing: Option<FailingRecord>,
-    /// The offset and elapsed time of the longest-running record. Use this to detect a hung
-    /// handler.
+    /// The offset of the record that has been in progress the longest, and for how long. Use this
+    /// to detect a hung handler.
     pub longest: Option<(i64, Duration)>,
     /// The latest position reset made under `auto.offset.reset`. A reset happens when processed
     /// records were truncated, unread records were deleted, or the topic was recreated. With

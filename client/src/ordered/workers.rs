@@ -26,7 +26,8 @@ pub(super) type Handler = Box<dyn Fn(ConsumerRecord) -> Handled + Send + Sync>;
 /// State shared by the workers, the loop that polls the consumer, and each `ProcessorHandle`.
 pub(super) struct Shared {
     pub(super) plan: Mutex<Plan<ConsumerRecord>>,
-    /// The last reset of each assigned partition that had one.
+    /// For each assigned partition whose consumer position was reset, for example by
+    /// `auto.offset.reset`, the latest such reset. Shown in the processor's status.
     pub(super) resets: Mutex<BTreeMap<TopicPartition, PositionReset>>,
     pub(super) policy: FailurePolicy,
     pub(super) times: Times,
@@ -38,7 +39,8 @@ pub(super) struct Shared {
     /// Wakes the loop that polls the consumer when a partition's state changes or the processor
     /// must stop.
     pub(super) news: Notify,
-    /// The result to stop with, once a stop is requested.
+    /// `None` while the processor is running. Once a stop is requested, the result that the
+    /// processor returns to its caller.
     ending: Mutex<Option<Result<(), ProcessError>>>,
 }
 

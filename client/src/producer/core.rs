@@ -37,7 +37,9 @@ use kuorum_transport::Backoff;
 
 use crate::error::{ClientError, ProduceError};
 
-/// After this long without an acknowledgement, a broker may have expired the producer's state.
+/// If a partition has had no batch acknowledged for this long, assume that its leader may have
+/// forgotten this producer's sequence numbers. The producer then sends only one batch at a time to
+/// that partition until one is acknowledged.
 const PRODUCER_STATE_EXPIRY: Duration = Duration::from_secs(600);
 
 /// Retry delay for `CONCURRENT_TRANSACTIONS`. It is short because the previous transaction ends
@@ -83,7 +85,8 @@ pub(crate) struct Key {
 }
 
 impl Ord for Key {
-    /// Topic names are interned, so the per-record lookup can compare pointers instead of bytes.
+    /// Compares by topic name, then partition number. Keys of the same topic usually share one
+    /// `Arc`, so a pointer comparison avoids comparing the name's bytes for every record sent.
     fn cmp(&self, other: &Self) -> Ordering {
         let topics = match Arc::ptr_eq(&self.topic, &other.topic) {
             true => Ordering::Equal,
@@ -140,7 +143,8 @@ pub(crate) struct OutRequest {
     pub(crate) batches: Vec<OutBatch>,
 }
 
-/// The work that [`Core::drain`] returns to the sender.
+/// What the producer's background task must do next, as decided by [`Core::drain`]: the requests to
+/// send, and what is missing for the batches that cannot be sent yet.
 #[derive(Debug, Default)]
 pub(crate) struct Drained {
     /// Requests, in the order in which they must be sent.
@@ -188,7 +192,8 @@ pub(crate) struct Written {
     pub(crate) timestamp: i64,
 }
 
-/// Records that have succeeded or failed, each as the caller's per-record token and the result.
+/// The records that have succeeded or failed. Each entry holds the value `T` that the caller
+/// attached to the record when appending it, and the record's result.
 pub(crate) type Done<T> = Vec<(T, Result<Written, ProduceError>)>;
 
 #[derive(Debug)]
@@ -385,8 +390,9 @@ impl<T> Queue<T> {
             return Some(0);
         }
         if self.renumber {
-            // A batch that may be in the log must not be renumbered, so first resend it with its
-            // old sequence.
+            // The waiting batches need new sequence numbers. But if an earlier attempt may have
+            // written a batch to the log, a new number could duplicate it, so first resend that
+            // batch with its old sequence number.
             let doubtful = |batch: &Batch<T>| batch.sequence.is_some() && batch.in_doubt;
             return self
                 .in_flight
@@ -510,9 +516,9 @@ impl<T> Core<T> {
     /// Appends a record to its partition's batch.
     ///
     /// Returns `true` if a batch was created or filled, so that [`drain`](Self::drain) has new
-    /// work. The closure `token` receives the token of the batch's previous record. It returns this
-    /// record's token, and a value that is passed on to the caller. `now` is called only for a new
-    /// batch.
+    /// work. The closure `token` creates the `T` that is stored with this record and later handed
+    /// back with its result. It receives the `T` of the batch's previous record, if any, and also
+    /// produces an `R`, which this method returns. `now` is called only for a new batch.
     pub(crate) fn append<R>(
         &mut self,
         key: &Key,

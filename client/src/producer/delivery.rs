@@ -49,8 +49,9 @@ pub(super) struct Token {
 #[derive(Debug)]
 struct Receipt {
     batch_id: Key,
-    /// One result slot per record. A slot is created only when it is first polled or completed, so
-    /// that `send` never takes this lock.
+    /// One slot per record, for its result or the waker of the task awaiting it. Slots are created
+    /// only when a `Delivery` is first polled or a result is set, so that `send` never takes this
+    /// lock.
     slots: Mutex<Vec<Slot>>,
 }
 

@@ -63,7 +63,9 @@ impl TryFrom<&TokenEndpoint> for Endpoint {
 }
 
 impl Endpoint {
-    /// Requests a token. An outage is a retriable error; a rejection is `Authentication`.
+    /// Requests an OAuth token from the token endpoint. If the endpoint is unavailable, the error
+    /// is retriable. If it rejects the request, the error is `Authentication`, which is not
+    /// retried.
     pub(super) async fn fetch(&self, now_ms: i64) -> Result<Token, ClientError> {
         let open = || connector((*self.options.tls).clone());
         let connector = match self.is_https {

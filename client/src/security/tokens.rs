@@ -17,7 +17,8 @@ use super::no_token;
 use crate::config::security::{BearerToken, TokenProvider};
 use crate::error::ClientError;
 
-/// How long a login waits for a new token if the old one is still valid.
+/// How long a SASL login waits for an OAuth token refresh before it falls back to the cached token,
+/// if that has not expired yet.
 const REFRESH_WAIT: Duration = Duration::from_millis(500);
 
 /// How long getting a token may take.
@@ -92,7 +93,8 @@ impl Tokens {
         if let Some(fresh) = self.cached_before(|token| token.refresh_ms) {
             return Ok(fresh);
         }
-        // The fetch has its own task, so that it outlives a login with a short deadline.
+        // Fetch the token in a separate task, so that the fetch continues even if the login that
+        // started it times out or goes ahead with the old token.
         let tokens = Arc::clone(self);
         let mut refresh = tokio::spawn(async move {
             let late = |_| ClientError::cannot_connect("timed out getting an OAuth token");

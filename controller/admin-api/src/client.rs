@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The connected clients, by broker. Connections between nodes are left out.
+/// The clients that are connected to each broker. Connections between the cluster's own brokers and
+/// controllers are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConnectedClients {
     pub items: Vec<ConnectedClient>,

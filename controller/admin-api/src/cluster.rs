@@ -1,7 +1,8 @@
-//! Cluster health.
+//! Types for the cluster health report.
 //!
-//! Invariant: `healthy` is false exactly when `reasons` is not empty. Each reason gives a count,
-//! examples, a cause and a remedy. Notes describe deliberate settings and do not affect `healthy`.
+//! Invariant: `healthy` is false exactly when `reasons` is not empty. Each entry of `reasons`
+//! describes one problem, with the number of affected resources, examples, a cause and a remedy.
+//! The entries of `notes` describe deliberate settings and do not affect `healthy`.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

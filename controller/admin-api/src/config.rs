@@ -23,7 +23,8 @@ pub struct ConfigEntry {
     pub doc: String,
 }
 
-/// The source of an effective value, in order of precedence.
+/// Where the value in effect for a configuration key comes from. The sources are listed from the
+/// highest precedence to the lowest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ConfigSource {

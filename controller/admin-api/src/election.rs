@@ -38,7 +38,8 @@ pub struct TopicPartition {
     pub partition: i32,
 }
 
-/// The election results. The status is 200 if any partition elected a leader or needed no election.
+/// The results of a leader election request, one per partition. The HTTP status is 200 if any
+/// partition elected a leader or needed no election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ElectionReport {
     pub items: Vec<ElectionOutcome>,

@@ -22,7 +22,7 @@ pub struct Feature {
     pub max_level: i16,
 }
 
-/// A request to raise levels: `{"levels":{"kuorum.version":1}}`.
+/// A request to raise the cluster's feature levels, such as `{"levels":{"kuorum.version":1}}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FeatureUpgrade {

@@ -16,8 +16,9 @@ pub struct GroupPage {
     /// Brokers that did not respond in time. These are group coordinators, whose groups are then
     /// missing from the list, or leaders of partitions that the groups consume.
     pub unreachable_brokers: Vec<i32>,
-    /// Partitions of `__consumer_offsets` whose groups are missing, because the coordinator is
-    /// absent, did not respond or is still loading.
+    /// The partitions of `__consumer_offsets` whose consumer groups are missing from this response,
+    /// because the partition has no coordinator, or its coordinator did not respond or is still
+    /// loading.
     pub missing_partitions: Vec<i32>,
     /// True if the caller's ACLs may hide some items from this response. Omitted otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -39,15 +39,15 @@ pub struct Failover {
     pub cause: String,
     /// Whether the broker handed its leaderships over in a controlled shutdown.
     pub planned: bool,
-    /// The last write before the failover: the latest `last_write_ms` among the affected
-    /// partitions.
+    /// The time of the last write before the failover: the latest `last_write_ms` among the
+    /// affected partitions.
     pub last_write_ms: Option<i64>,
     /// When the active controller decided to move leadership away from the broker.
     pub detected_ms: i64,
     /// When all affected partitions had a leader again.
     pub elected_ms: Option<i64>,
-    /// The first write after the failover: the earliest `first_write_ms` among the affected
-    /// partitions.
+    /// The time of the first write after the failover: the earliest `first_write_ms` among the
+    /// affected partitions.
     pub first_write_ms: Option<i64>,
     /// When all affected partitions again had as many in-sync replicas as before the failover.
     pub in_sync_ms: Option<i64>,

@@ -65,8 +65,8 @@ pub struct NameQuery {
     pub name: Option<String>,
 }
 
-/// Filters and paging for lists of things that belong to a partition, such as reassignments, or
-/// records saved from truncation after an unclean election.
+/// Query parameters that filter a list by topic and partition, and select a page of it. Used for
+/// lists whose entries each belong to one partition, such as the list of reassignments.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]

@@ -15,7 +15,8 @@ pub struct PartitionPage {
     pub unreachable_brokers: Vec<i32>,
 }
 
-/// One partition, with the brokers that could not be queried about it.
+/// The state of one partition, and the ids of the brokers that did not respond when the controller
+/// asked them about that partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionDetail {
     #[serde(flatten)]

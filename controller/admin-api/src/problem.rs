@@ -36,7 +36,8 @@ pub struct Problem {
     /// The invalid fields of the request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<FieldError>,
-    /// If a controller is unavailable or busy: the id of the active controller, if known.
+    /// The id of the active controller, if known. Set when the request failed because a controller
+    /// was unavailable or busy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u64>,
 }

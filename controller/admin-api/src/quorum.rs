@@ -9,7 +9,8 @@ pub struct Quorum {
     pub cluster_id: String,
     /// The active controller.
     pub leader: Option<u64>,
-    /// The epoch recorded in the metadata log. Increases whenever a controller becomes active.
+    /// The controller epoch, as recorded in the metadata log. It increases whenever a controller
+    /// becomes the active controller.
     pub controller_epoch: i32,
     /// The Raft term.
     pub term: u64,
@@ -110,7 +111,8 @@ pub struct VoterPatch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VoterChangeReport {
     pub dry_run: bool,
-    /// Whether the new controller is still catching up. If so, the HTTP status is 202.
+    /// Whether the controller being added is still copying the metadata log, and so is not a voter
+    /// yet. If so, the response has HTTP status 202.
     pub catching_up: bool,
     /// The voters once the change is complete.
     pub voters: Vec<u64>,

@@ -40,7 +40,8 @@ pub struct PartitionAssignment {
     pub replicas: Vec<i32>,
 }
 
-/// The started reassignments (status 202), or the plan of a dry run.
+/// The response to `POST /reassignments`: the reassignments that were started (HTTP status 202) or,
+/// for a dry run, those that would be started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ReassignmentReport {
     pub items: Vec<PlannedReassignment>,

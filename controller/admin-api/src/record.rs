@@ -25,7 +25,8 @@ pub struct RecordQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 0)]
     pub offset: Option<i64>,
-    /// Starts at this time, in epoch milliseconds. Seconds are also accepted.
+    /// The record timestamp at which to start reading, in milliseconds since the Unix epoch.
+    /// Seconds are also accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[param(minimum = 0)]
     pub timestamp: Option<i64>,
@@ -143,7 +144,8 @@ pub struct TopicTruncated {
     pub items: Vec<PartitionTruncated>,
 }
 
-/// The result for one partition. It has either the offsets or an error.
+/// The result of deleting records from one partition. It holds either the partition's offsets or
+/// the error that prevented the deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PartitionTruncated {
     pub partition: i32,

@@ -21,7 +21,8 @@ pub struct RecoveryRequest {
     pub confirm: Option<String>,
 }
 
-/// How the brokers' logs differ from the restored metadata, and what the recovery does about it.
+/// The plan for recovering a cluster that lost its controller quorum: how the partition logs on the
+/// brokers differ from the restored metadata, and what the recovery does about each difference.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryPlan {
     /// A fingerprint of this plan. Pass it as `confirm` to carry out the plan.

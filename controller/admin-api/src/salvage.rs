@@ -23,9 +23,10 @@ pub struct SalvagePage {
 /// shown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageItem {
-    /// The item id: `{topic_id}-{partition}-{unclean_epoch}-{first_offset}`. If brokers hold
-    /// different records under one id, because different leaders wrote to the same offsets, each id
-    /// ends with `.{epoch}`, the leader epoch of the item's last record.
+    /// The id of these salvaged records: `{topic_id}-{partition}-{unclean_epoch}-{first_offset}`.
+    /// Brokers can hold different records for the same id if different leaders wrote to the same
+    /// offsets. To tell those apart, each id then gets the suffix `.{epoch}`, which is the leader
+    /// epoch of its last record.
     pub id: String,
     /// The topic's name at the time the records were saved.
     pub topic: String,
@@ -45,7 +46,8 @@ pub struct SalvageItem {
     pub first_timestamp: Option<i64>,
     pub last_timestamp: Option<i64>,
     pub epochs: Vec<SalvageEpoch>,
-    /// The number of transactions whose records are excluded from `records`.
+    /// The number of transactions whose records are not counted in `records`, because the
+    /// transaction was aborted or its commit or abort marker was not saved.
     #[serde(default)]
     pub skipped_transactions: u64,
     /// False if only some of the truncated records were saved, because a limit on saving them was
@@ -78,8 +80,8 @@ pub struct SalvageEpoch {
     pub start_offset: i64,
 }
 
-/// One salvaged item (records saved from truncation after an unclean election), with the brokers
-/// that could not be queried about it.
+/// One salvaged item (records that a replica saved before truncating them after an unclean
+/// election), and the ids of the brokers that did not respond when asked for their copies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SalvageDetail {
     #[serde(flatten)]

@@ -40,7 +40,8 @@ pub struct TopicSize {
     pub brokers: Vec<BrokerSize>,
 }
 
-/// The total size of a set of replicas on one broker.
+/// The number and total size of the replicas that one broker holds, either of one topic or of all
+/// topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BrokerSize {
     pub id: i32,

@@ -12,7 +12,7 @@ pub struct StopCheck {
     pub id: i32,
     /// The roles that were checked.
     pub roles: Vec<NodeRole>,
-    /// The host at which the other nodes reach this one.
+    /// The host name or IP address that other brokers and controllers use to connect to this node.
     pub host: String,
     /// True if `obstacles` is empty. The answer assumes that no other node stops.
     pub safe: bool,

@@ -30,8 +30,8 @@ pub struct Topic {
     /// The number of partitions that are being reassigned.
     #[serde(default)]
     pub reassigning: usize,
-    /// A description of the failures that a record acknowledged with `acks=all` survives. Present
-    /// only in `GET /topics/{t}`.
+    /// A human-readable description of which failures can occur without losing a record that was
+    /// acknowledged with `acks=all`. Present only in `GET /topics/{t}`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub survives: Option<String>,
 }
@@ -67,8 +67,8 @@ pub struct AddPartitions {
     /// Report the effect without adding partitions.
     #[serde(default)]
     pub dry_run: bool,
-    /// Repeat the topic name here to confirm that keys will map to different partitions, which
-    /// breaks their ordering.
+    /// Adding partitions maps some record keys to a different partition, which breaks the ordering
+    /// of records with those keys. Repeat the topic's name here to accept that.
     #[serde(default)]
     pub confirm: Option<String>,
 }
@@ -79,7 +79,8 @@ pub struct AddPartitionsReport {
     pub topic: String,
     pub partitions_before: i32,
     pub partitions_after: i32,
-    /// The fraction of keys, from 0 to 1, that map to a different partition afterwards.
+    /// The fraction of record keys, from 0 to 1, that map to a different partition once the new
+    /// partitions are added.
     pub keys_moved: f64,
     pub dry_run: bool,
 }

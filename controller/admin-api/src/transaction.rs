@@ -1,7 +1,8 @@
-//! Transactions as reported by their coordinators, and producers as reported by partition leaders.
+//! Types that describe transactions, as reported by their coordinators, and producers, as reported
+//! by partition leaders.
 //!
-//! Invariant: the response lists whatever could not be queried, so that an outage is never mistaken
-//! for "no transactions".
+//! Invariant: a response lists the brokers and partitions that could not be queried, so that a
+//! caller does not mistake an outage for an absence of transactions.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -84,8 +85,9 @@ pub struct HangingTransactions {
     pub filtered: bool,
 }
 
-/// A transaction that is open in a partition, but that its coordinator will not end or has not
-/// ended in time. It blocks `read_committed` consumers.
+/// A hanging transaction: one that is still open in a partition's log, although the transaction
+/// coordinator has failed to commit or abort it in time, or never will. It blocks `read_committed`
+/// consumers of that partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HangingTransaction {
     pub topic: String,

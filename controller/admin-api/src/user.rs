@@ -49,7 +49,8 @@ impl fmt::Debug for Password {
 
 impl<'de> Deserialize<'de> for Password {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Replace serde's error, because it would quote a password that was sent as a number.
+        // If the password was sent as a JSON number, serde's error message would contain it. Return
+        // a fixed message instead, so that the password is not disclosed.
         let text = String::deserialize(deserializer);
         text.map(Self)
             .map_err(|_| Error::custom("expected a string"))

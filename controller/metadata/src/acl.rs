@@ -274,7 +274,8 @@ impl AclBinding {
         Err(Refusal::invalid_request(problem))
     }
 
-    /// Whether the resource pattern covers the resource of this name.
+    /// Whether this ACL applies to the resource called `name`: by exact name, by the wildcard `*`,
+    /// or by prefix.
     pub fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.resource_name == name || self.resource_name == WILDCARD,
@@ -299,8 +300,9 @@ impl fmt::Display for AclBinding {
     }
 }
 
-/// Selects ACLs to describe or delete. `None` matches any value. Principals and hosts are compared
-/// as text, so `User:*` selects only the ACLs of that principal.
+/// Selects the ACLs to describe or delete. A field that is `None` matches any value. Principals and
+/// hosts are compared as plain text, so `User:*` selects only ACLs whose principal is literally
+/// `User:*`, not those of every user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclFilter {
     pub resource_type: Option<ResourceType>,

@@ -14,7 +14,8 @@ use crate::snapshot::{self, SnapshotError};
 
 const MAGIC: [u8; 8] = *b"KUORBACK";
 
-/// A cluster's metadata at one moment. It holds credentials, but no records and no group offsets.
+/// A backup of the cluster's metadata at one point in time. It includes credentials, but not the
+/// records stored in topics or the offsets of consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     pub cluster_id: String,

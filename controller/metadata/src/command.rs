@@ -31,7 +31,8 @@ pub enum Command {
     UnregisterBroker {
         broker_id: BrokerId,
     },
-    /// Starts or stops draining leadership from a broker.
+    /// Starts or stops draining a broker, which means moving the leadership of its partitions to
+    /// other brokers.
     DrainBroker {
         broker_id: BrokerId,
         draining: bool,
@@ -173,7 +174,8 @@ pub struct NewTopic {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopicResult {
     pub name: String,
-    /// Zero if the creation failed or was only validated.
+    /// The new topic's id. It is all zeros if the creation failed, or if the request only asked for
+    /// validation.
     pub topic_id: TopicId,
     pub outcome: Outcome,
     /// The topic's partition count, or −1 if the creation failed.
@@ -331,7 +333,7 @@ pub struct ElectLeadersResult {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reassign {
     pub partitions: Vec<ReassignPartition>,
-    /// Whether a partition may get more or fewer replicas than it has.
+    /// Whether the reassignment may change a partition's number of replicas.
     pub allow_replication_factor_change: bool,
     /// Whether one rejected partition fails the whole request.
     pub all_or_nothing: bool,

@@ -1,6 +1,8 @@
-//! The changes between two metadata images, so that consumers can update incrementally.
+//! Describes what changed between two metadata images, so that code that keeps state derived from
+//! the metadata can update only the affected parts.
 //!
-//! A delta identifies what changed. Read the new values from the updated image.
+//! A delta only names the topics, partitions, brokers and so on that changed. Read their new values
+//! from the newer image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

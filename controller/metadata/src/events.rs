@@ -29,8 +29,8 @@ const INDEX_BITS: u32 = 16;
 /// reports how many were dropped.
 const MAX_EVENTS_PER_ENTRY: usize = (1 << INDEX_BITS) - 1;
 
-/// An event's id: the offset of its entry in the metadata log, and its position among the events of
-/// that entry, from 1.
+/// The id of a cluster event. It combines the offset of the metadata log entry that caused the
+/// event with the event's position among the events of that entry, counted from 1.
 ///
 /// Ids fit in a JavaScript number (below 2^53) for the first 2^37 entries, which is four years at
 /// 1,000 entries per second.
@@ -41,8 +41,8 @@ const MAX_EVENTS_PER_ENTRY: usize = (1 << INDEX_BITS) - 1;
 pub struct EventId(pub i64);
 
 impl EventId {
-    /// Creates the id of the event at position `position` in an entry. Position 0 sorts before all of
-    /// the entry's events.
+    /// Creates the id of the event at `position` (counted from 1) among the events of the metadata
+    /// log entry at `offset`. Position 0 gives an id that sorts before all events of that entry.
     pub fn new(offset: i64, position: usize) -> Self {
         Self((offset << INDEX_BITS) | position.min(MAX_EVENTS_PER_ENTRY) as i64)
     }
@@ -67,7 +67,8 @@ pub struct Event {
     /// See [`crate::RecordBatch::decided_at`].
     #[serde(rename = "at_ms")]
     pub at: Timestamp,
-    /// The event's topic. Also `None` if the topic had already been deleted.
+    /// The name of the topic that the event is about. `None` if it is not about a topic, or if the
+    /// topic had already been deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -26,8 +26,8 @@ pub enum LogState {
 }
 
 impl LogState {
-    /// Whether a replica that returns in this state has lost no records, and so may stay in the ISR
-    /// or ELR.
+    /// Whether a replica whose broker restarts with the log in this state has lost no records, and
+    /// so may stay in the ISR or among the eligible leader replicas (ELR).
     #[must_use]
     pub fn has_lost_nothing(self) -> bool {
         matches!(self, Self::Intact | Self::New | Self::Unreadable)
@@ -41,8 +41,8 @@ impl LogState {
     }
 }
 
-/// The replica states a broker found at startup. Unlisted replicas are intact, or unreadable if
-/// their directory is offline.
+/// How complete the log of each replica was when its broker started, by partition. A replica
+/// without an entry is intact or, if its log directory is offline, unreadable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Lists", into = "Lists")]
 pub struct LogStates(BTreeMap<Key, LogState>);
@@ -109,7 +109,8 @@ impl From<Lists> for LogStates {
         let all = |keys: Vec<Key>, state| keys.into_iter().map(move |key| (key, state));
         let new = all(lists.new_replicas, LogState::New);
         let behind = all(lists.not_intact, LogState::Behind);
-        // If a replica is in several lists, the last one wins.
+        // If a replica is in more than one of the three lists, the state from the list that is
+        // chained last below overwrites the others.
         let emptied = all(lists.emptied, LogState::Empty);
         Self(new.chain(behind).chain(emptied).collect())
     }

@@ -1,8 +1,10 @@
-//! Which quorum a broker's logs belong to, and when a broker may delete a log.
+//! Decides which controller quorum a broker's partition logs belong to, and when the broker may
+//! delete a log.
 //!
-//! Invariant: a broker follows only the quorum that created its logs or one recovered from it, and
-//! deletes a log only if that quorum deleted the topic or moved the replica. Absence from the
-//! metadata is not a deletion.
+//! Invariant: a broker accepts metadata only from the quorum under which its logs were created, or
+//! from a quorum that replaced it in a cluster recovery. It deletes a log only if that quorum
+//! deleted the topic or moved the replica to another broker. A partition that is merely absent from
+//! the metadata does not count as deleted.
 
 use kuorum_protocol::{BrokerId, DirectoryId, LeaderEpoch, PartitionIndex, QuorumId, TopicId};
 
@@ -31,11 +33,12 @@ pub enum Owner {
 
 impl Owner {
     /// Whether a broker with these log directories may use the metadata of the controller quorum
-    /// that wrote `image`. If `image` is outdated, this may return `false` for the broker's own
-    /// quorum, but it never returns `true` for a foreign one.
+    /// that wrote `image`. If `image` is outdated, this may return `false` for the quorum that the
+    /// logs belong to, but it never returns `true` for an unrelated quorum.
     ///
-    /// Any broker may join a quorum that is being recovered, because the broker does not act on the
-    /// metadata until the operator has seen which brokers have joined.
+    /// The exception is a new quorum that is recovering a cluster whose old quorum was lost. Any
+    /// broker may join it, because brokers do not act on its metadata until the operator has seen
+    /// which brokers have joined and has confirmed the recovery.
     pub fn accepts(&self, image: &MetadataImage) -> bool {
         match self {
             _ if image.recovery().is_some() => true,
@@ -74,10 +77,11 @@ pub fn foreign_quorum(of_logs: Option<QuorumId>, of_controllers: Option<QuorumId
     )
 }
 
-/// Whether a replica has been neither leader nor follower since a cluster recovery chose its
-/// partition's replicas. If the recovery left this replica out, that was only because its broker
-/// was absent, so its log may still be the most complete one. `seen` is the highest leader epoch
-/// that the replica knows.
+/// Whether a replica has been neither leader nor follower since the cluster was recovered from a
+/// lost controller quorum. That is the case if `seen`, the highest leader epoch that the replica
+/// knows, is below the epoch that the recovery gave its partition. If the recovery removed such a
+/// replica from the partition, that was only because its broker was absent, so its log may still be
+/// the most complete one.
 pub fn missed_recovery(
     image: &MetadataImage,
     topic: TopicId,
@@ -88,24 +92,28 @@ pub fn missed_recovery(
     else {
         return false;
     };
-    // Check `last_unclean_epoch` to exclude partitions created after the recovery. Their leader
-    // epochs start at zero, so `seen < epoch` alone would match them too.
+    // A partition created after the cluster recovery starts at leader epoch zero, so `seen < epoch`
+    // alone would match it too. Exclude it by checking `last_unclean_epoch`, which the recovery set
+    // to `epoch` in every partition that existed then.
     partition.last_unclean_epoch >= Some(epoch) && seen < epoch
 }
 
-/// Why the metadata does not assign a log to the broker that holds it.
+/// The reason why a broker has a partition's log on disk although the metadata does not list that
+/// broker as a replica of the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unassigned {
     /// The replica was moved. The log may be deleted.
     Moved,
     /// The topic was deleted. The log may be deleted.
     TopicDeleted,
-    /// The quorum has no record of the partition. The log must be kept.
+    /// The metadata has neither the partition nor a record that its topic was deleted. The log must
+    /// be kept.
     Unknown,
 }
 
 impl Unassigned {
-    /// Classifies a log that is not assigned to its broker.
+    /// Determines why the metadata `image` does not list a broker as a replica of a partition whose
+    /// log that broker has on disk.
     #[cfg_attr(feature = "mutations", without(
         UnknownLogsDeleted => match image.partition(topic, index) {
             Some(_) => Self::Moved,

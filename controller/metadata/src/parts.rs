@@ -15,8 +15,9 @@ use crate::refusal::Refusal;
 /// The maximum size of a log entry's records as JSON, unless a single record is larger. It is small
 /// enough for a follower to receive and fsync an entry within one Raft heartbeat interval.
 pub const ENTRY_BYTES: usize = 64 * 1024;
-/// Informational records (those that do not change the image) above this size are not written. Only
-/// the stored reply to a very large command can reach it.
+/// The maximum size of a metadata record that is only informational, meaning that it does not
+/// change the metadata image. Larger ones are left out of the log. In practice, only the record
+/// that stores the reply to a very large admin command can be this big.
 const MAX_INFORMATIONAL_BYTES: usize = 1024 * 1024;
 /// Below the feature level [`OPERATIONS_LEVEL`], a set of partition changes larger than this is
 /// written as several entries that take effect one by one.
@@ -100,8 +101,8 @@ pub fn steps(
     if let Some(bytes) = records.iter().try_fold(0, add) {
         return Ok(vec![step(records, bytes, Vec::new())]);
     }
-    // No other operation's records will be added to the same log entry, so these records can be put
-    // in their final order now.
+    // These records are too large to share a metadata log entry with those of another operation.
+    // Nothing will be appended to them, so they can be put in their final order now.
     finish_entry(&mut records);
     let sizes: Vec<usize> = records.iter().map(size).collect();
     let bytes = sizes.iter().sum();
@@ -132,7 +133,9 @@ pub fn steps(
     Ok(vec![step(records, bytes, Vec::new())])
 }
 
-/// Groups consecutive records into entries, and returns each entry's record count and size.
+/// Given the size of each metadata record, packs consecutive records into log entries of at most
+/// `ENTRY_BYTES`. A larger record gets an entry of its own. Returns the record count and total size
+/// of each entry.
 fn runs(sizes: &[usize]) -> Vec<(usize, usize)> {
     let mut runs: Vec<(usize, usize)> = Vec::new();
     for size in sizes {

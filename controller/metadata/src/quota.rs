@@ -237,7 +237,8 @@ impl QuotaAlteration {
     }
 }
 
-/// Selects entities for DescribeClientQuotas. The default selects all.
+/// The filter of a DescribeClientQuotas request, which selects the users, client ids or IP
+/// addresses whose quotas are described. `QuotaFilter::default()` selects all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotaFilter {
     components: BTreeMap<String, NameFilter>,

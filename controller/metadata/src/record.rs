@@ -28,8 +28,9 @@ pub const QUORUM_ID: &str = "quorum.id";
 /// The config key, stored like [`QUORUM_ID`], that lists the ids of the quorums from which this
 /// quorum was recovered.
 pub const QUORUM_PREDECESSORS: &str = "quorum.predecessors";
-/// The config key, stored like [`QUORUM_ID`], that holds the leader epoch assigned to every
-/// partition by the last recovery.
+/// The config key that holds the leader epoch given to every partition when the cluster was last
+/// recovered from a lost controller quorum. Like [`QUORUM_ID`], it is stored as a topic config of
+/// the metadata log.
 pub const RECOVERY_EPOCH: &str = "recovery.leader.epoch";
 
 /// One entry of the metadata log. Its records are applied atomically. If a large batch of records
@@ -99,7 +100,8 @@ fn unknown_time() -> Timestamp {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type")]
 pub enum MetadataRecord {
-    /// Finalizes a feature's level. A new cluster's log starts with one for `metadata.version`.
+    /// Sets the finalized (cluster-wide) level of a feature. The metadata log of a new cluster
+    /// starts with such a record for `metadata.version`.
     FeatureLevel { name: String, level: i16 },
     /// Activates a controller and starts its epoch. A batch from a new controller epoch is accepted
     /// only if it contains this record.
@@ -128,7 +130,8 @@ pub enum MetadataRecord {
         /// The broker's online log directories, or `None` if they are unchanged.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         online_directories: Option<Vec<DirectoryId>>,
-        /// The human-readable reason shown in events, as in [`PartitionChange`].
+        /// The human-readable reason for this change of the broker's state. It is shown in the
+        /// cluster's event history, like the cause of a [`PartitionChange`].
         #[serde(default, skip_serializing_if = "String::is_empty")]
         cause: String,
     },
@@ -154,7 +157,8 @@ pub enum MetadataRecord {
     Recovery { pending: Option<Recovery> },
     /// A partition is created.
     Partition(PartitionRecord),
-    /// A partition changes. A field left out stays as it was.
+    /// Changes an existing partition, for example its leader or ISR. Fields that the record omits
+    /// keep their values.
     PartitionChange(PartitionChange),
     /// A configuration value is set, or with `None` removed.
     Config {
@@ -359,7 +363,7 @@ impl fmt::Display for Actor {
     }
 }
 
-/// An operator's note about something that happened.
+/// A free-text note that an operator added to the cluster's event history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Annotation {
     pub text: String,
@@ -422,7 +426,8 @@ pub struct FencedProducer {
     pub transactional_id: String,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
-    /// The transaction timeout that the producer exceeded, if that was the cause.
+    /// If the producer was fenced because its transaction timed out, the transaction timeout in
+    /// milliseconds.
     pub timeout_ms: Option<i32>,
     /// Why the producer was fenced.
     pub cause: String,
@@ -497,7 +502,8 @@ impl SalvageHistory {
 pub enum ConfigResource {
     /// One topic's override.
     Topic(String),
-    /// The default of the whole cluster, changed live (`--entity-default`).
+    /// The cluster-wide default that can be changed at runtime, as with `kafka-configs
+    /// --entity-default`.
     ClusterDefault,
     /// One broker's dynamic value.
     Broker(BrokerId),
@@ -526,7 +532,9 @@ pub struct Listener {
 pub struct RegisterBroker {
     pub broker_id: BrokerId,
     pub incarnation_id: IncarnationId,
-    /// `None` in a new registration, whose offset is not known yet. Set in snapshots.
+    /// The broker epoch, set only when this record is part of a snapshot. In the metadata log it is
+    /// `None`, because the epoch is the record's own offset, which is not known when the record is
+    /// built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker_epoch: Option<BrokerEpoch>,
     pub listeners: Vec<Listener>,
@@ -543,7 +551,7 @@ pub struct RegisterBroker {
     /// snapshots, and is 0 in a new registration.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub last_report: u64,
-    /// The maximum number of replicas, or `None` for no limit.
+    /// The maximum number of partition replicas that the broker can host, or `None` for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica_limit: Option<u32>,
     /// The highest level of each feature that the broker supports.
@@ -564,8 +572,9 @@ fn is_zero(number: &u64) -> bool {
 pub struct BrokerEvent {
     pub broker_id: BrokerId,
     pub broker_epoch: BrokerEpoch,
-    /// Sequence number within one broker incarnation, starting at 1. A number not above the last
-    /// one marks a duplicate.
+    /// The event's sequence number, which starts at 1 each time the broker starts. The controller
+    /// ignores the event as a duplicate unless this is higher than the last number it recorded for
+    /// the broker.
     pub number: u64,
     /// The time of the event, by the broker's clock.
     pub at: Timestamp,
@@ -586,7 +595,7 @@ pub enum BrokerEventKind {
         to: Offset,
         /// The latest leader epoch among the truncated records.
         epoch: Option<LeaderEpoch>,
-        /// The leader epoch of the leader that the follower truncated its log to match.
+        /// The partition's leader epoch at the time of the truncation, as known to the follower.
         leader_epoch: LeaderEpoch,
         /// Whether committed records may have been truncated, because they were written before the
         /// partition's last unclean election.
@@ -599,7 +608,8 @@ pub enum BrokerEventKind {
         from: Offset,
         /// The new log start offset.
         to: Offset,
-        /// The leader epoch of the leader at whose log start offset the follower restarted its log.
+        /// The partition's leader epoch at the time when the follower discarded its log, as known
+        /// to the follower.
         leader_epoch: LeaderEpoch,
     },
     /// A replica saved a copy of the records that it had to truncate after an unclean election. The
@@ -648,8 +658,8 @@ pub struct PartitionRecord {
     pub partition: PartitionIndex,
     /// The replicas in assignment order. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// The directory of each replica, in the order of `replicas`; zero while the broker has not
-    /// chosen.
+    /// The id of the log directory that holds each replica, in the order of `replicas`. An id is
+    /// zero until the replica's broker reports the directory.
     pub directories: Vec<DirectoryId>,
     pub isr: Vec<BrokerId>,
     /// `None` if the partition has no leader.
@@ -680,8 +690,8 @@ pub struct PartitionRecord {
 }
 
 impl PartitionRecord {
-    /// A partition as it begins: every replica is in sync, the first one leads, and no directory is
-    /// known.
+    /// Builds the record for a new partition: every replica is in sync, the first replica is the
+    /// leader, and no replica's log directory is known yet.
     pub fn of(topic_id: TopicId, partition: PartitionIndex, replicas: Vec<BrokerId>) -> Self {
         Self {
             topic_id,

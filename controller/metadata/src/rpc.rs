@@ -80,7 +80,8 @@ pub const PATH_COMMAND: &str = "/rpc/v1/command";
 pub const PATH_METERED_COMMAND: &str = "/rpc/v1/command/metered";
 /// POST, `()` → `QuorumReply`: the quorum as the active controller sees it.
 pub const PATH_QUORUM: &str = "/rpc/v1/quorum";
-/// POST, `VoterChange` → `()`. An added controller may still be a learner when this returns.
+/// POST, `VoterChange` → `()`: changes the voters of the controller quorum. When the response
+/// arrives, a controller that is being added may still be catching up as a non-voting learner.
 pub const PATH_CHANGE_VOTERS: &str = "/rpc/v1/quorum/voters";
 /// GET `?from=OFFSET` → the metadata feed: an endless stream of committed metadata entries, one
 /// `FeedLine` per line. Any controller serves it.
@@ -90,7 +91,8 @@ pub const PATH_FEED: &str = "/rpc/v1/feed";
 /// needs none of the `kuorum-*` headers.
 pub const PATH_IDENTITY: &str = "/raft/v1/identity";
 
-/// The part of a controller's identity that a broker needs to address requests to it.
+/// A controller's id, read from its response to `PATH_IDENTITY`. A broker needs it because every
+/// other request must name the receiving controller in a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ControllerName {
     pub controller_id: u64,
@@ -129,11 +131,11 @@ pub struct RpcError {
     /// The closest Kafka error code, such as 41 (NOT_CONTROLLER).
     pub code: i16,
     pub message: String,
-    /// With NOT_CONTROLLER: the active controller, if known.
+    /// If the error is NOT_CONTROLLER, the id of the active controller, if known.
     #[serde(default)]
     pub active_controller: Option<u64>,
-    /// With NOT_CONTROLLER: the controller lost leadership before the change was confirmed, so it
-    /// may still be committed.
+    /// True if the error is NOT_CONTROLLER because the controller lost leadership after it had
+    /// proposed the requested change. The change may then still be committed, despite the error.
     #[serde(default)]
     pub may_be_done: bool,
     /// With NOT_CONTROLLER: the voters, if known.
@@ -180,11 +182,11 @@ pub struct HeartbeatRequest {
     pub want_fence: bool,
     pub want_shut_down: bool,
     pub offline_directories: Vec<DirectoryId>,
-    /// Directories that were reported offline because their disk hung and that respond again. Older
-    /// brokers omit this.
+    /// Log directories that the broker earlier reported as offline because their disk had stopped
+    /// responding, and whose disk now responds again. Older brokers omit this field.
     #[serde(default)]
     pub online_again: Vec<DirectoryId>,
-    /// `broker.heartbeat.interval.ms`. Older brokers omit it.
+    /// The broker's `broker.heartbeat.interval.ms`, in milliseconds. Older brokers omit this field.
     #[serde(default)]
     pub interval_ms: Option<u32>,
 }
@@ -283,7 +285,8 @@ pub struct QuorumReply {
     pub changing: bool,
 }
 
-/// An operator's change of the voters (KIP-853). A `directory_id`, if given, must match.
+/// An operator's request to change the voters of the controller quorum (KIP-853). If it includes a
+/// `directory_id`, that must be the id of the affected controller's metadata directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VoterChange {

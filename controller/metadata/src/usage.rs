@@ -30,7 +30,9 @@ pub struct ReplicaUsage {
 }
 
 impl Usage {
-    /// Adds one broker's report. `image` must be from before the report was requested.
+    /// Adds one broker's report of its replica sizes and disk space. `image` must be from before
+    /// the report was requested, so that a replica that caught up only after it was measured is not
+    /// counted as in sync at that smaller size.
     pub fn add(&mut self, image: &MetadataImage, broker: BrokerId, report: UsageReport) {
         self.brokers.insert(broker, report.disk);
         self.degraded.extend(report.some_offline.then_some(broker));
@@ -70,7 +72,9 @@ impl PartitionUsage<'_> {
         in_sync.map(|replica| replica.bytes).max()
     }
 
-    /// How many bytes these brokers still had to copy when they were measured.
+    /// The total number of bytes that `brokers` still had to copy for their replicas of this
+    /// partition to catch up, as of their last size reports. `None` if the partition's full size is
+    /// unknown.
     pub fn missing(self, brokers: &[BrokerId]) -> Option<u64> {
         let size = self.size()?;
         let missing = |broker: &BrokerId| match self.0.iter().find(|it| it.broker == *broker) {

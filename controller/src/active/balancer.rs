@@ -1,4 +1,6 @@
-//! The active controller's side of the balancer: its inputs, its moves, and decommission requests.
+//! Connects the replica balancer to the active controller: updates the broker state that the
+//! balancer plans from, starts the replica moves that it planned, and handles requests to
+//! decommission a broker.
 
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::control::balance::{self, Plan, Standings};
@@ -42,7 +44,8 @@ impl Active {
         Ok(decided.await?.response)
     }
 
-    /// Starts a broker's decommission, unless its replicas have nowhere to go.
+    /// Starts decommissioning a broker, so that the balancer moves all its replicas to other
+    /// brokers. Fails if there is a replica that no other broker can take.
     pub(crate) async fn decommission(
         &self,
         broker: BrokerId,

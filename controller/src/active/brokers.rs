@@ -61,7 +61,7 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Records that a broker has opened its session stream, the long-lived connection whose loss
+    /// Notes that a broker has opened its session stream, the long-lived connection whose loss
     /// tells the controller that the broker may have died.
     ///
     /// # Errors
@@ -100,7 +100,7 @@ impl Active {
         }
     }
 
-    /// Records that a broker is about to close its session stream deliberately.
+    /// Notes that a broker is about to close its session stream deliberately.
     ///
     /// # Errors
     /// NOT_CONTROLLER.

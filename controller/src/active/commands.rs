@@ -40,7 +40,7 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Records how many salvaged records a replay has written to its target topic so far.
+    /// Notes how many salvaged records a replay has written to its target topic so far.
     ///
     /// # Errors
     /// If the request is refused, or NOT_CONTROLLER.
@@ -91,11 +91,12 @@ impl Active {
         Ok(decided.response)
     }
 
-    /// Ends a pending cluster recovery by recording its plan.
+    /// Ends the recovery of a cluster that lost its controller quorum, by writing the changes of
+    /// the recovery plan to the metadata log.
     ///
     /// # Errors
     ///
-    /// If the plan has blockers, or NOT_CONTROLLER.
+    /// If the plan has unresolved problems, or NOT_CONTROLLER if this controller is not active.
     pub async fn finish_recovery(
         &self,
         survey: &Survey,
@@ -123,8 +124,9 @@ impl Active {
             return Err(self.not_controller());
         };
         let end = status.log.1 as i64;
-        // Report "now" for a replica that has the whole log. For a lagging one report no time,
-        // because the controller does not track when it was last caught up.
+        // For a member of the quorum that has the whole metadata log, report the current time as
+        // the time at which it was last caught up. For one that lags, report no time, because the
+        // controller does not track that.
         let caught_up_at = |end_there: i64| match end_there >= end {
             true => now.wall,
             false => Timestamp::NONE,
@@ -183,9 +185,11 @@ impl Active {
         Ok((metered.reply, offset))
     }
 
-    /// As [`Active::command_once`], within the `controller_mutation_rate` of `client`.
+    /// Like [`Active::command_once`], but also enforces the `controller_mutation_rate` quota of
+    /// `client`.
     ///
     /// # Errors
+    ///
     /// If this controller is not active, is busy, or cannot reach a majority.
     pub async fn metered_command(
         &self,
@@ -236,8 +240,9 @@ impl Active {
         Ok((decided.response, decided.offset))
     }
 
-    /// Returns the reply to an earlier command with this request id, if its record is still pending
-    /// or was applied recently.
+    /// Returns the reply to an earlier command with this request id. Replies are stored as records
+    /// in the metadata log, and this finds one only if its record is waiting to be committed or was
+    /// applied recently.
     fn earlier_reply(&self, state: &ActiveState, id: Uuid) -> Option<CommandReply> {
         let reply = |record: &MetadataRecord| match record {
             MetadataRecord::CommandDecided { request_id, reply } if *request_id == id => {

@@ -1,4 +1,5 @@
-//! Writes applied metadata changes to the controller's log.
+//! Describes applied metadata changes in the controller's diagnostic log output, for operators to
+//! read.
 
 use kuorum_metadata::{MetadataImage, MetadataRecord};
 use kuorum_protocol::ControllerEpoch;

@@ -69,7 +69,8 @@ struct Inner {
     quorum: Quorum,
     clock: Clock,
     timings: Timings,
-    /// The topic and cluster configs from this controller's file, recorded on activation.
+    /// The cluster-wide settings, including topic defaults, from this controller's config file.
+    /// They are written to the metadata log when this controller becomes active.
     file: BTreeMap<String, String>,
     /// The users from `format --add-scram`. They are written to the metadata log if this controller
     /// becomes the cluster's first active controller.
@@ -190,11 +191,14 @@ impl Active {
         self.deactivate("the process is shutting down");
     }
 
-    /// Tries to become the active controller for `term`, unless the term has ended. On failure, the
-    /// caller retries after a backoff and the next quorum change.
+    /// Tries to become the active controller, provided that this controller is still the Raft
+    /// leader in `term`. Returns whether it succeeded. On failure, the caller retries after a
+    /// backoff, once the quorum's state has changed.
     async fn activate(&self, term: Term) -> bool {
         let quorum = &self.inner.quorum;
-        // Apply all entries of earlier leaders first, to learn the next controller epoch.
+        // Wait until all metadata log entries written by earlier Raft leaders are applied. The new
+        // controller epoch is the latest one plus one, and those entries may contain the latest
+        // one.
         let barrier = self.while_leading(term, quorum.read_barrier());
         if !matches!(barrier.await, Some(Ok(()))) || quorum.leading() != Some(term) {
             return false;
@@ -313,8 +317,8 @@ impl Active {
         }
     }
 
-    /// Returns the current time, as used for broker session timeouts and for the controller's
-    /// decisions.
+    /// Returns the current time from this controller's clock. It is used for broker session
+    /// timeouts and when handling requests.
     #[cfg_attr(feature = "mutations", without(
         SessionsByWallClock => {
             let now = self.inner.clock.now();
@@ -335,8 +339,8 @@ impl Active {
         &self.inner.metrics
     }
 
-    /// Returns the record of when clients last needed `__consumer_offsets` or `__transaction_state`
-    /// to be created. The health check uses it.
+    /// Returns the tracker that notes when clients last needed `__consumer_offsets` or
+    /// `__transaction_state` to be created. The cluster health check reads it.
     pub(crate) fn demand(&self) -> &Demand {
         &self.inner.demand
     }

@@ -18,7 +18,8 @@ const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// If two periodic ticks are further apart than this, the controller is considered to have stalled:
 /// its process was paused or it had no quorum.
 const STALL_THRESHOLD: Duration = Duration::from_millis(250);
-/// How many partitions get their preferred leader back at once.
+/// The maximum number of partitions whose leadership is moved back to the preferred leader in one
+/// batch of metadata changes.
 const REBALANCE_PARTITIONS: usize = 1_000;
 /// Maximum number of operations, such as fencing one broker, that one periodic tick performs.
 const TICK_DECISIONS: usize = 64;
@@ -76,8 +77,9 @@ impl Active {
         });
     }
 
-    /// Gives leadership back to preferred leaders, some partitions at a time. Returns whether there
-    /// may be more of them.
+    /// Moves leadership back to the preferred leader in at most `REBALANCE_PARTITIONS` partitions.
+    /// Returns whether more partitions may need this, in which case the caller should call it
+    /// again.
     pub(crate) fn rebalance(&self) -> bool {
         let mut given = 0;
         self.with_state(|state, _| {
@@ -101,7 +103,8 @@ impl Active {
         given >= REBALANCE_PARTITIONS
     }
 
-    /// Gives leadership back to brokers that have returned and are in sync.
+    /// Makes brokers that were restarted, unfenced or undrained the leaders again of the partitions
+    /// for which they are the preferred leader, once they have been in sync for long enough.
     pub(crate) fn return_leaders(&self, returns: &mut LeaderReturn) {
         self.with_state(|state, now| {
             if state.waiting >= MAX_WAITING {
@@ -178,7 +181,7 @@ impl Active {
         silent
     }
 
-    /// Records that a broker with which this controller has no contact also refuses connections at
+    /// Notes that a broker with which this controller has no contact also refuses connections at
     /// its address, so its process is probably gone.
     pub(crate) fn refused(&self, broker: BrokerId, epoch: BrokerEpoch) {
         self.with_state(|state, now| state.heartbeats.refused(broker, epoch, now));

@@ -48,7 +48,9 @@ enum DecideError {
 }
 
 impl Active {
-    /// Proposes queued entries in order, keeping up to `MAX_IN_FLIGHT` in flight.
+    /// Proposes the queued metadata log entries to Raft in order, without waiting for each to be
+    /// applied. It takes another entry from the queue only while fewer than `MAX_IN_FLIGHT`
+    /// proposals are outstanding.
     pub(super) async fn propose_entries(self, term: Term, wake: Arc<Notify>) {
         let mut in_flight = FuturesOrdered::new();
         let mut parts = VecDeque::new();
@@ -123,9 +125,10 @@ impl Active {
         };
         state.waiting -= entry.waiters.len();
         if outcome.offset != entry.offset {
-            // The entry landed at another offset than predicted, because an internal Raft entry
-            // came first. Recompute the state of the pending entries: broker epochs are log
-            // offsets, so the predicted ones are wrong too.
+            // The metadata log entry got a different offset than predicted, because an internal
+            // Raft entry came first. The offsets predicted for the entries that are still pending
+            // are then wrong too, and so are the broker epochs derived from them. Recompute the
+            // metadata image that those entries will produce.
             state.reproject(&self.inner.quorum.image(), outcome.offset + 1);
         } else if state.in_flight.is_empty() && state.queued.is_empty() {
             state.projected = MetadataImage::clone(&self.inner.quorum.image());

@@ -1,4 +1,5 @@
-//! The state of an active controller: its pending entries, and the image that they will produce.
+//! The state of an active controller: the metadata log entries that it has created but not yet
+//! applied, and the metadata image that will result from applying them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

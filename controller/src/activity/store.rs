@@ -28,11 +28,12 @@ const MAX_PERIODS: usize = 1_000;
 /// The maximum number of takeovers (reports that a broker became a partition's leader) to keep. It
 /// equals the default size of the event history.
 const MAX_TAKEOVERS: usize = 20_000;
-/// A broker whose last report is at most this old is expected to report again.
+/// A broker counts as live, and its next traffic report is waited for, if its last report is at
+/// most this old.
 const EXPECTED_WITHIN_MS: i64 = 1_500;
 
-/// Records in, bytes in, bytes out and failed writes. Floats halve the memory, and their precision
-/// is enough for rates.
+/// The traffic in one time interval: records in, bytes in, bytes out and failed writes. `f32` takes
+/// half the memory of a 64-bit integer, and is precise enough for computing rates.
 type Counts = [f32; 4];
 type TakeoverKey = (TopicId, PartitionIndex, LeaderEpoch);
 
@@ -60,7 +61,8 @@ struct BrokerTraffic {
     periods: VecDeque<Range<i64>>,
     total: BTreeMap<i64, Counts>,
     topics: BTreeMap<(i64, TopicId), Counts>,
-    /// Per-topic intervals before this time have been evicted to bound memory.
+    /// The time from which per-topic traffic counts are available. Older ones have been evicted to
+    /// bound memory.
     topics_since: i64,
 }
 
@@ -100,7 +102,8 @@ impl Store {
         }
     }
 
-    /// Drops the traffic that is older than an hour, and the brokers that have reported none since.
+    /// Drops the traffic counts that are older than an hour, and forgets the brokers that have sent
+    /// no report in that hour.
     pub fn expire(&mut self, now: Timestamp) {
         let oldest = now.0 - RETENTION_MS;
         self.brokers.retain(|_, traffic| {
@@ -136,8 +139,8 @@ impl Store {
         self.takeovers.get(&(topic_id, partition, epoch)).copied()
     }
 
-    /// Returns the time up to which all live brokers have reported. Totals after that time would be
-    /// too low, because some reports have not arrived yet.
+    /// Returns the time up to which all live brokers have reported their traffic. Cluster-wide
+    /// totals after that time would be too low, because some reports have not arrived yet.
     pub fn complete_until(&self, now: Timestamp) -> i64 {
         let ends = self
             .brokers
@@ -206,7 +209,8 @@ impl BrokerTraffic {
         }
     }
 
-    /// Returns the counts of each interval that the broker has reported at least partly.
+    /// Returns this broker's traffic counts in each of the time intervals, for one topic or for
+    /// all. An element is `None` if the broker's reports cover no part of that interval.
     fn counts(&self, intervals: Intervals, topic: Option<TopicId>) -> Vec<Option<Counts>> {
         let Intervals { from, step, count } = intervals;
         let to = from + step * count as i64;

@@ -1,4 +1,5 @@
-//! Decides what the caller of a request may do, and records it in the audit log.
+//! Decides whether the caller of an admin API request may perform an operation, and writes such
+//! decisions to the audit log.
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    /// Runs a handler, during which [`Self::current`] returns these rights.
+    /// Runs a request handler. While it runs, [`Self::current`] returns this caller's permissions.
     pub(super) async fn scope<T>(self, handler: impl Future<Output = T>) -> T {
         ACCESS.scope(self, handler).await
     }
@@ -55,7 +56,8 @@ impl Access {
         self.security.mode == Some(AuthorizerMode::Enforce)
     }
 
-    /// Whether the operation may proceed. Nothing is audited, so this suits the filtering of lists.
+    /// Whether the caller may perform the operation on the resource. Nothing is written to the
+    /// audit log, so use this to filter the items of a list.
     pub(super) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         !self.is_enforced() || self.authorize(operation, resource).is_allowed()
     }

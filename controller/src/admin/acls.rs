@@ -105,7 +105,8 @@ pub(super) async fn delete(
     Ok(changes(deleted, request.dry_run))
 }
 
-/// Checks one operation against the ACLs, and names the deciding rule.
+/// Checks whether the ACLs allow a principal to perform an operation, and returns the rule that
+/// decided the result.
 #[utoipa::path(post, operation_id = "checkAcls", tag = "acls", path = "/api/v1/acls/check", request_body = AclCheck,
     responses((status = 200, body = AclDecision)))]
 pub(super) async fn check(

@@ -18,7 +18,9 @@ use super::problem::{ApiError, ProblemCode};
 /// The path below which the files are served.
 const PREFIX: &str = "/page/";
 
-/// Allows only the page's own files and requests, and forbids turning strings into markup.
+/// The web page's `Content-Security-Policy` header. It lets the page load files from and send
+/// requests to this controller only. It also requires Trusted Types, so that scripts cannot insert
+/// plain strings as HTML.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self' data: blob:; connect-src 'self'; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'";
@@ -81,7 +83,8 @@ impl Asset {
         let headers = [
             (header::CONTENT_TYPE, self.media_type),
             (header::ETAG, etag.as_str()),
-            // Browsers must revalidate, so that an upgrade never mixes old and new modules.
+            // Make browsers revalidate their cached files, so that after an upgrade the web page
+            // never runs a mix of old and new JavaScript modules.
             (header::CACHE_CONTROL, "no-cache"),
             (header::VARY, "Accept-Encoding"),
             (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),

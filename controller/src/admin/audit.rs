@@ -1,4 +1,4 @@
-//! `GET /audit`: the recent refusals and anonymous logins of all nodes.
+//! `GET /audit`: the recent denied requests, failed logins and anonymous logins of all nodes.
 
 use std::cmp::Reverse;
 use std::time::Duration;

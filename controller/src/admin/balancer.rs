@@ -28,7 +28,8 @@ use super::context::Json;
 use super::extract::{NoParameters, Path, Query};
 use super::problem::ApiError;
 
-/// The maximum number of partitions listed for each blocker.
+/// The maximum number of partitions listed as examples for each reason why the balancer cannot move
+/// replicas.
 const SAMPLE: usize = 10;
 
 /// Returns the balancer's running and planned replica moves, and anything that blocks them.

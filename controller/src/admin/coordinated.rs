@@ -70,7 +70,8 @@ pub(super) async fn list<T: Coordinated>(
     })
 }
 
-/// Matches a state name case-insensitively and returns Kafka's spelling.
+/// Looks up the requested group or transaction state in `states`, ignoring case, and returns it as
+/// Kafka spells it.
 pub(super) fn state(
     requested: &str,
     states: &'static [&'static str],

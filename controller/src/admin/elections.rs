@@ -133,8 +133,8 @@ pub(super) async fn elect(
     Ok(Json(ElectionReport { items }))
 }
 
-/// Estimates data loss by comparing the new leaders' epoch start offsets with the old leaders' last
-/// reports.
+/// Estimates how many records each unclean election lost, by comparing the offset at which the new
+/// leader's epoch starts with the offsets that the old leader last reported.
 async fn estimate_losses(
     admin: &Admin,
     image: &MetadataImage,

@@ -25,12 +25,14 @@ use super::problem::{ApiError, ProblemCode};
 use super::session_store::Session;
 use super::{Admin, is_public};
 
-/// The principal of a forwarded request, in Base64 because a name may hold any character.
+/// The header that carries the caller's principal when a request is forwarded to the active
+/// controller. The value is in Base64, because a principal's name may contain any character.
 const HEADER_PRINCIPAL: &str = "x-kuorum-principal";
 /// The IP address of a forwarded request's client.
 const HEADER_ADDRESS: &str = "x-kuorum-address";
 
-/// The sender of a request. Every request that needs a login has it as an extension.
+/// The sender of an admin API request. It is attached as a request extension to every request that
+/// needs a login.
 #[derive(Clone, Debug)]
 pub(super) struct Caller {
     pub identity: Identity,
@@ -176,7 +178,9 @@ pub(super) fn cookie_name(admin: &Admin) -> String {
     format!("kuorum_session_{}", admin.config.node_id)
 }
 
-/// Returns the live session that the request's cookie names. `Authorization` takes precedence.
+/// Returns the unexpired session whose id is in the request's cookie. The cookie is ignored if the
+/// request has an `Authorization` header, or came over an unencrypted connection other than
+/// loopback.
 fn session(admin: &Admin, peer: &Peer, headers: &HeaderMap) -> Option<Session> {
     let is_private = peer.encrypted || peer.address.ip().to_canonical().is_loopback();
     if !is_private || headers.contains_key(header::AUTHORIZATION) {

@@ -187,7 +187,8 @@ macro_rules! paths {
             }))+
         }
 
-        /// The OpenAPI attributes of the handlers. [`openapi`] adds the parts they share.
+        /// The OpenAPI description generated from the attributes of the request handlers.
+        /// [`openapi`] adds the parts that all handlers share, such as the error responses.
         #[derive(Debug, OpenApi)]
         #[openapi(
             info(title = "Kuorum admin API"),
@@ -354,8 +355,8 @@ impl Admin {
     }
 }
 
-/// Returns the error for a reply variant that does not match its command, which would be a bug in
-/// `control`.
+/// Returns the internal error for when the controller's decision logic (`control`) answers a
+/// command with the wrong kind of reply. That can only be a bug.
 fn mismatched() -> ApiError {
     ApiError::kafka(
         ErrorCode::UnknownServerError,

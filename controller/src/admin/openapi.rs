@@ -97,7 +97,8 @@ fn describe_permission(operation: &mut Operation, permission: Permission) {
     operation.description = Some(description.trim_start().to_owned());
 }
 
-/// Adds the shared responses to an operation and fills in their schemas.
+/// Completes the OpenAPI description of one endpoint: adds the error responses that endpoints have
+/// in common, and fills in their schemas.
 fn complete(operation: &mut Operation, path: &str, is_change: bool) {
     if let Some(body) = &mut operation.request_body
         && OPTIONAL_BODY_PATHS.contains(&path)

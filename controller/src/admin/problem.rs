@@ -172,7 +172,8 @@ impl ApiError {
         self
     }
 
-    /// Attributes the error's detail message to a field.
+    /// Marks the request field at `pointer` (a JSON Pointer into the body) as the cause of this
+    /// error, reusing the error's message for that field.
     #[must_use]
     pub(super) fn in_field(self, pointer: impl Into<String>) -> Self {
         let detail = self.0.detail.clone();
@@ -247,7 +248,8 @@ impl IntoResponse for ApiError {
     }
 }
 
-/// A code in words: `TOPIC_ALREADY_EXISTS` → `Topic already exists`.
+/// Converts an error code to a readable title: `TOPIC_ALREADY_EXISTS` becomes `Topic already
+/// exists`.
 fn title(code: &str) -> String {
     let mut words = code.to_ascii_lowercase().replace('_', " ");
     if let Some(first) = words.get_mut(0..1) {

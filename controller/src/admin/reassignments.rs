@@ -127,7 +127,8 @@ pub(super) async fn run(
             let message = message.unwrap_or_else(|| result.outcome.code().name().to_owned());
             refused = match message.split_once(": ") {
                 Some(("throttle", detail)) => {
-                    // A throttle error is identical for all partitions, so report it once.
+                    // An invalid `throttle` in the request gives the same error for every
+                    // partition, so report it only once.
                     return Err(refused.field("/throttle", detail));
                 }
                 Some(("replicas", detail)) if named => {

@@ -22,7 +22,8 @@ const DEFAULT_PAGE_SIZE: usize = 50;
 const MAX_PAGE_SIZE: usize = 500;
 /// The maximum number of partitions that one request reads. This limits the size of the page token.
 const MAX_PARTITIONS: usize = 256;
-/// How many records the brokers send for one page, over all partitions.
+/// The maximum number of records to fetch from the brokers in order to build one page. It is
+/// divided evenly among the partitions that are read.
 const MAX_CANDIDATES: usize = 4_096;
 
 /// For each partition with records left to read, the offset at which to continue. `None` means the
@@ -87,7 +88,8 @@ pub(super) async fn list(
     Ok(Json(page))
 }
 
-/// Validates a query. Returns the page size, and the parts of the scan that all pages share.
+/// Validates a query for records. Returns the page size, and a read request for the brokers that
+/// has only the fields set which are the same for every page.
 fn check(query: &RecordQuery, partitions: usize) -> Result<(usize, RecordScan), ApiError> {
     let invalid = |detail: &str| ApiError::new(ProblemCode::InvalidQuery, detail);
     let page_size = query.page_size.unwrap_or(DEFAULT_PAGE_SIZE);
@@ -148,7 +150,8 @@ fn from_hex(hex: &str) -> Option<Vec<u8>> {
         .collect()
 }
 
-/// Merges the partitions' records by timestamp, and moves `positions` past those that are returned.
+/// Merges the records read from several partitions into one page, ordered by timestamp. Advances
+/// each partition's offset in `positions` past the records that are in the page.
 fn merge(
     scanned: Vec<ScannedPartition<TopicRecord>>,
     scan: &RecordScan,

@@ -189,7 +189,8 @@ async fn forward(
     }
 }
 
-/// Waits until a controller other than `previous` leads, and then for `DEPOSED_GRACE`.
+/// Waits until a controller other than `previous` is the leader. It then waits another
+/// `DEPOSED_GRACE`, to give `previous` time to answer a request that was forwarded to it.
 async fn replaced(admin: &Admin, previous: ControllerId) {
     let mut changes = admin.quorum.changes();
     while admin

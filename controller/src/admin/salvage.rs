@@ -196,7 +196,8 @@ fn names(brokers: &[i32]) -> String {
     names.join(", ")
 }
 
-/// Event ids of the retained unclean elections, keyed by topic id, partition and leader epoch.
+/// The event id of each unclean election that is still in the event history, keyed by topic id,
+/// partition and leader epoch.
 type Causes = HashMap<(String, PartitionIndex, i32), i64>;
 
 fn causes(admin: &Admin) -> Causes {
@@ -329,7 +330,8 @@ pub(super) struct SegmentQuery {
     max_bytes: Option<u64>,
 }
 
-/// Downloads the raw record batches as a segment that Kafka's log tools can read.
+/// Downloads salvaged records (records saved from truncation after an unclean election) as a log
+/// segment file that Kafka's log tools can read.
 #[utoipa::path(get, operation_id = "getSalvageSegment", tag = "salvage", path = "/api/v1/salvage/{id}/segment", params(("id" = String, Path), SegmentQuery), responses(
     (status = 200, description = "Record batches", content_type = "application/octet-stream"),
     (status = 409)))]
@@ -425,8 +427,9 @@ async fn replay_into(
         })?,
         (None, Some(topic)) => topic,
         (None, None) => {
-            // If no broker has the salvaged records either, return that error rather than the one
-            // about the deleted topic.
+            // The records' original topic has been deleted, and the request names no other target
+            // topic. If the salvaged records were not found on any broker either, report that error
+            // instead.
             found?;
             return Err(ApiError::kafka(
                 ErrorCode::UnknownTopicId,
@@ -481,9 +484,9 @@ async fn replay_into(
         Ok(progress) => progress,
         Err(error) => {
             let why = error.to_string();
-            // The replay of the salvaged records could not start. If this request created the
-            // replay, mark it as stopped. If an earlier request created it, leave it to be resumed
-            // later.
+            // The task that writes the salvaged records to the target topic (the replay) could not
+            // start. If this request created the replay, mark it as stopped. If an earlier request
+            // created it, leave it to be resumed later.
             if begins {
                 let reached = reserved.acknowledged;
                 admin.replays.give_up(&name, target.id, reached, &why).await;

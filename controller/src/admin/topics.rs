@@ -77,7 +77,8 @@ pub(super) async fn create(
     Body(request): Body<CreateTopic>,
 ) -> Result<Response, ApiError> {
     access.require_on_cluster_or_topic(Operation::Create, &request.name)?;
-    // The Kafka protocol uses −1 for the default. In this API the field is omitted instead.
+    // Reject −1 too, although the Kafka protocol uses it to ask for the default partition count. In
+    // this API, the caller gets the default by omitting the field.
     if request.partitions.is_some_and(|count| count < 1) {
         return Err(ApiError::kafka(
             ErrorCode::InvalidPartitions,

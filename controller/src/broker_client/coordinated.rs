@@ -1,7 +1,7 @@
 //! Queries coordinators for consumer groups and transactions.
 //!
-//! Each coordinator gets one request. Partitions that no coordinator reported on are listed as
-//! missing.
+//! Each coordinator gets one request. If no coordinator reports on some partition of
+//! `__consumer_offsets` or `__transaction_state`, the result lists that partition as missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub trait Coordinated: DeserializeOwned {
     /// higher number is used.
     fn version(&self) -> i64;
 
-    /// Records which broker reported this group or transaction, and so is its coordinator.
+    /// Notes which broker reported this group or transaction, and so is its coordinator.
     fn set_coordinator(&mut self, broker: BrokerId);
 }
 
@@ -55,7 +55,8 @@ pub trait Coordinated: DeserializeOwned {
 pub struct Merged<T> {
     /// The entities, by name.
     pub items: BTreeMap<String, T>,
-    /// The brokers that did not respond to this controller or to a coordinator.
+    /// The brokers that did not respond, either to this controller or to a coordinator that queried
+    /// them while preparing its own response.
     pub unreachable: BTreeSet<BrokerId>,
     /// The partitions of the internal topic that no coordinator reported on.
     pub missing: BTreeSet<PartitionIndex>,

@@ -53,7 +53,10 @@ impl BrokerClient {
         };
         loop {
             let merged: Merged<Group> = self.coordinated(image, &query).await;
-            // A coordinator that filled its page may have more groups after the last of them.
+            // A coordinator that returned a full page may have more groups. Count each
+            // coordinator's groups and note the last name that it returned. The next query
+            // continues after the lowest such name among the full pages, so that no group is
+            // skipped.
             let mut pages: BTreeMap<Option<i32>, (usize, &String)> = BTreeMap::new();
             for (name, group) in &merged.items {
                 let page = pages.entry(group.coordinator).or_insert((0, name));

@@ -21,7 +21,8 @@ use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId, TopicId};
 use super::BrokerClient;
 use super::coordinated::partitions_of;
 
-/// How long a coordinator may be late in aborting a timed-out transaction.
+/// How long after a transaction's timeout its coordinator still has to abort it, before the
+/// transaction is reported as hanging.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// The result of a search for hanging transactions.
@@ -34,8 +35,9 @@ pub struct Hanging {
     pub missing: BTreeSet<PartitionIndex>,
 }
 
-/// What the transaction coordinators know about a list of producers. `of` has one element per
-/// producer, in the order of the query.
+/// What the transaction coordinators know about the producers that they were asked about. `of`
+/// holds each producer's transaction, in the order in which the producers were listed, or `None` if
+/// no coordinator reported the producer.
 struct Holders {
     of: Vec<Option<ProducerTransaction>>,
     unreachable: BTreeSet<BrokerId>,
@@ -49,8 +51,9 @@ fn overdue(transaction: &ProducerTransaction) -> Option<Duration> {
     (transaction.state == "Ongoing" && late > GRACE).then_some(late)
 }
 
-/// Returns why the transaction hangs and the command that ends it, or `None` if its coordinator
-/// will complete it.
+/// Returns why an open transaction is hanging, and the CLI command with which an operator can abort
+/// it. Returns `None` if its coordinator will complete it. `holder` is the coordinator's state for
+/// the transaction's producer, if any coordinator has one.
 fn diagnose(holder: Option<&ProducerTransaction>, location: &str) -> Option<(String, String)> {
     let here = || format!("kuorum transactions abort {location}");
     match holder {
@@ -78,7 +81,8 @@ fn quoted(name: &str) -> String {
 }
 
 impl BrokerClient {
-    /// Returns the hanging transactions, based on the leaders' latest cached reports.
+    /// Returns the hanging transactions. It takes the open transactions without recent writes from
+    /// the partition leaders' cached reports, and checks them against the transaction coordinators.
     pub async fn hanging(&self, image: &MetadataImage) -> Hanging {
         let silent = self.filter_reports(image, |report| {
             let silent = &report.silent_transactions;

@@ -10,7 +10,8 @@ use kuorum_protocol::BrokerId;
 use super::{BrokerClient, QueryResult};
 
 impl BrokerClient {
-    /// Reports the listeners at their connection limit, listing at most `sample` of them.
+    /// Returns a health problem if any broker's listener has reached its connection limit. At most
+    /// `sample` such listeners are listed as examples.
     pub async fn full_listeners(
         &self,
         image: &MetadataImage,

@@ -41,14 +41,17 @@ pub use salvage::{LocatedItem, SalvageSurvey, history_of};
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum response size.
 const MAX_RESPONSE_BYTES: usize = 8 * 1024 * 1024;
-/// Maximum number of cached partition reports. The cache is used when a partition has no leader.
+/// Maximum number of cached partition reports, each of which is the state of one partition as its
+/// leader last reported it. The cache lets the admin API show the last known state of a partition
+/// that has no leader.
 const MAX_CACHED_REPORTS: usize = 20_000;
 
 /// The reports gathered from partition leaders.
 #[derive(Clone, Debug, Default)]
 pub struct Survey {
-    /// Reports by partition. The duration is the age of a cached report, used when the partition
-    /// has no leader.
+    /// Each partition's state as reported by its leader. If a partition has no leader, this is the
+    /// cached report of its last leader, and the duration is that report's age. For a fresh report
+    /// the duration is `None`.
     pub reports: BTreeMap<PartitionIndex, (PartitionReport, Option<Duration>)>,
     /// The brokers that did not respond.
     pub unreachable: BTreeSet<BrokerId>,
@@ -136,7 +139,8 @@ impl BrokerClient {
         survey
     }
 
-    /// Caches fresh reports and fills in cached ones for leaderless partitions.
+    /// Caches the partition reports that leaders have just returned in `survey`. For each partition
+    /// without a leader, adds the cached report of its last leader to `survey`.
     fn update_cache(
         &self,
         topic_id: TopicId,
@@ -195,8 +199,8 @@ impl BrokerClient {
         self.filter_reports(image, |report| report.damaged_offset)
     }
 
-    /// Returns the partitions whose current leader last reported record timestamps that cannot be
-    /// milliseconds.
+    /// Returns the partitions whose current leader's latest report says that record timestamps
+    /// appear to be in a unit other than milliseconds.
     pub fn wrong_unit_timestamps(
         &self,
         image: &MetadataImage,

@@ -341,7 +341,8 @@ mod tests {
                 &[(1, 200, &[(3, 10)]), (2, 180, &[(5, 10)])],
                 &[("a.3", 200, &[1], &[1]), ("a.5", 180, &[2], &[2])],
             ),
-            // Two copies diverge in the middle, and a shorter one is a prefix of both.
+            // The copies on brokers 1 and 2 diverge at offset 25, so they are listed separately.
+            // Broker 3's shorter copy is a prefix of both, and is listed with the longer one.
             (
                 &[
                     (1, 30, &[(3, 10)]),
@@ -350,7 +351,8 @@ mod tests {
                 ],
                 &[("a.3", 30, &[1], &[1]), ("a.5", 40, &[2, 3], &[2])],
             ),
-            // An epoch that starts at the end of the shorter copy does not make the copies diverge.
+            // Broker 2's copy starts a new leader epoch exactly where broker 1's copy ends. The
+            // copies agree on all offsets that both have, so they are listed as one.
             (
                 &[(1, 25, &[(3, 10)]), (2, 40, &[(3, 10), (5, 25)])],
                 &[("a", 40, &[1, 2], &[2])],

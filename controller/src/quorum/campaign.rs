@@ -37,7 +37,9 @@ struct MemberState {
     /// The voters: one set normally, or the old and the new set during a membership change.
     voters: Vec<Vec<ControllerId>>,
     others: Vec<(ControllerId, Voter)>,
-    /// The directory id that the Raft membership records for this controller's id.
+    /// The id of the metadata directory that the Raft membership lists for this controller's node
+    /// id. It differs from this controller's own directory id if this controller is replacing an
+    /// earlier one with the same node id.
     recorded: Option<DirectoryId>,
     /// If this controller is being removed from the quorum, the log id of the joint configuration
     /// (old and new voters together) that precedes its removal. Set only while the removal is in
@@ -155,7 +157,8 @@ impl Campaign {
     async fn campaign(&self, member: &MemberState) {
         if self.would_win(member).await {
             tracing::info!("no contact with a leader: starting an election");
-            // If openraft has stopped, its monitoring task reports that.
+            // Ignore an error. It means that openraft has stopped, which the task that monitors
+            // openraft reports.
             let _ = self.raft.trigger().elect().await;
         }
     }

@@ -26,7 +26,8 @@ pub enum ChangeError {
     /// The quorum would lose its majority.
     #[error("{0}")]
     VoterNeeded(String),
-    /// The controller at the given address does not answer, or cannot become this member.
+    /// The controller at the given address does not answer, or cannot serve as the quorum member
+    /// that the request names.
     #[error("{0}")]
     Unsuitable(String),
     #[error(transparent)]
@@ -36,7 +37,8 @@ pub enum ChangeError {
 impl From<ChangeError> for RpcError {
     fn from(error: ChangeError) -> Self {
         let code = match &error {
-            // Kafka answers with this code while an earlier change is pending.
+            // Kafka also returns REQUEST_TIMED_OUT if an earlier change of the voters is still
+            // pending.
             ChangeError::InProgress(_) => ErrorCode::RequestTimedOut,
             ChangeError::VoterNeeded(_) | ChangeError::Unsuitable(_) => ErrorCode::InvalidRequest,
             ChangeError::Refused(refusal) => refusal.code,
@@ -53,7 +55,7 @@ pub(super) struct Members {
     pub voters: Vec<BTreeSet<ControllerId>>,
     /// The voters and the learners.
     pub nodes: BTreeMap<ControllerId, Voter>,
-    /// The offset of the entry that records the membership.
+    /// The offset of the Raft log entry that holds this list of voters and learners.
     pub offset: i64,
     pub is_committed: bool,
 }
@@ -110,7 +112,8 @@ pub(super) enum Step {
     RemoveLearner(ControllerId),
     RemoveVoter(ControllerId),
     SetAddress(ControllerId, Voter),
-    /// Ends a joint configuration with its new set of voters.
+    /// Completes a change of voters: switches Raft from the joint configuration (old and new voters
+    /// together) to these new voters alone.
     LeaveJoint(BTreeSet<ControllerId>),
 }
 
@@ -158,8 +161,8 @@ pub(super) fn address_to_check(
 }
 
 impl Facts<'_> {
-    /// Returns the Raft membership changes that begin `change`. The list is empty if they have
-    /// already been made.
+    /// Returns the Raft membership operations, such as adding a learner, that start the requested
+    /// change of voters. The list is empty if they have already been carried out.
     pub fn plan(&self, change: &VoterChange) -> Result<Vec<Step>, ChangeError> {
         let (id, members) = (change.id(), self.members);
         let learner = members.learner().filter(|_| members.is_committed);

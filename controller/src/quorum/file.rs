@@ -39,7 +39,8 @@ pub(crate) const DURABLE: Kind = Kind {
     magic: "KUORUM-DURABLE-END",
     version: 1,
 };
-/// A permanent marker that describes log corruption. A controller refuses to start if it exists.
+/// A file that is written when the Raft log is found to be corrupt, and that describes the
+/// corruption. A controller refuses to start while this file exists.
 pub(crate) const DAMAGE: Kind = Kind {
     name: "damage",
     magic: "KUORUM-DAMAGE",

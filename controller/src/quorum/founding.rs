@@ -137,7 +137,8 @@ impl Quorum {
     async fn initialise(&self, members: BTreeMap<ControllerId, Voter>) {
         match self.inner.raft.initialize(members).await {
             Ok(()) => tracing::info!("bootstrapped the quorum"),
-            // A vote or entries arrived in the meantime, so the quorum already exists.
+            // This controller has voted or received log entries in the meantime, so another
+            // controller has already created the quorum and there is nothing to do.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => tracing::error!("cannot bootstrap the quorum: {error}"),
         }

@@ -43,7 +43,8 @@ const LOG_DIRECTORY: &str = "__cluster_metadata-0";
 /// to be fsynced. Beyond the index in that file, log recovery cannot tell corruption from a write
 /// torn by a crash.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
-/// Appended to errors when a controller has lost data that it acknowledged.
+/// The sentence that is appended to error messages if this controller has lost Raft data that it
+/// had acknowledged to other controllers.
 const CANNOT_REJOIN: &str = "This controller cannot rejoin the quorum with this directory";
 const NO_SNAPSHOT: &str = "no snapshot covers the entries to be removed";
 const WRITER: &str = "writer of the metadata log";
@@ -139,7 +140,7 @@ enum Job {
     SaveVote(Vote, oneshot::Sender<io::Result<()>>),
     /// Removes the entries from this index on.
     Truncate(u64, oneshot::Sender<io::Result<()>>),
-    /// Removes the entries up to and including this one.
+    /// Removes the log's entries up to and including the one with this log id.
     Purge(LogId, oneshot::Sender<io::Result<()>>),
     /// Writes the index up to which the log is fsynced to the `durable-end` file.
     Mark(oneshot::Sender<io::Result<()>>),
@@ -184,8 +185,9 @@ impl<D: Dir> LogStore<D> {
         if log_dir.create()? {
             log_dir.sync_parent()?;
         }
-        // Recover from the log start, or from the last known fsynced index if that is lower. It can
-        // be lower after a power failure during a snapshot install: the new log start is written to
+        // Choose the offset from which to recover the log: the stored log start, or the index up to
+        // which the log is known to be fsynced if that is lower. It can be lower after a power
+        // failure while a snapshot was being installed, because the new log start is written to
         // disk first, and the old, shorter log is reset only afterwards.
         let sure = start.min(Offset(marked as i64));
         let known = CheckpointedState {
@@ -323,7 +325,7 @@ impl<D: Dir> LogStore<D> {
         self.submit(Job::Mark).await
     }
 
-    /// The first index in the log, and the one after the last.
+    /// Returns the index of the log's first entry, and the index just after its last entry.
     pub(crate) fn bounds(&self) -> (u64, u64) {
         let state = self.shared.state.lock();
         (
@@ -522,7 +524,8 @@ fn flush_and_notify<D: Dir>(
     flushed.log_io_completed(result);
 }
 
-/// Copies an `io::Error`, which is not `Clone`, for a second waiter.
+/// Copies an `io::Error`, which is not `Clone`, so that the same error can be reported in more than
+/// one place.
 fn copy_of(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }
@@ -698,7 +701,8 @@ fn decode(batch: &bytes::Bytes) -> io::Result<Entry> {
     })
 }
 
-/// The newest entries, so that replication and the state machine rarely read the disk.
+/// An in-memory cache of the newest Raft log entries, so that replication and the state machine
+/// rarely read the disk.
 #[derive(Default)]
 struct Tail {
     entries: VecDeque<(Entry, usize)>,
@@ -821,7 +825,8 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
         I::IntoIter: OptionalSend,
     {
         self.shared.supervisor.panic_if_injected(CORE);
-        // The timestamp is only for people and tools. No logic depends on it.
+        // The timestamp of the record batches is only for people and tools that inspect the log. No
+        // logic depends on it.
         let now = self.shared.clock.now().wall;
         let batches: io::Result<Vec<_>> = entries
             .into_iter()

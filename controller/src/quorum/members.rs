@@ -16,8 +16,9 @@ use openraft::ChangeMembers;
 use super::change::{ChangeError, Facts, Members, Step, address_to_check};
 use super::{ControllerId, ControllerInfo, Probe, Quorum, Term};
 
-/// Timeout for asking a controller who it is. A change must fit in the time that a broker waits
-/// for a forwarded request.
+/// Timeout for fetching another controller's identity during a change of the quorum's voters. It is
+/// short, because the whole change must finish before a broker that forwarded the request stops
+/// waiting for the response.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(600);
 /// How long a membership change waits for the previous change to finish its last step.
 const TURN_TIMEOUT: Duration = Duration::from_millis(200);

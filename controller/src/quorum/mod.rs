@@ -71,7 +71,8 @@ const MACHINE: &str = "state machine of the quorum";
 /// Name of the task that starts elections.
 const CAMPAIGN: &str = "quorum election timer";
 
-/// How long, in election timeouts, a follower keeps reporting a leader after last hearing from it.
+/// For how many election timeouts after last hearing from the leader a follower still names it as
+/// the current leader. After that, the follower says that it knows no leader.
 const LEADER_MEMORY: u32 = 4;
 
 /// Threads for Raft itself.
@@ -108,7 +109,8 @@ pub struct QuorumConfig {
     pub kept_events: usize,
     /// How long a learner may take to catch up.
     pub learner_timeout: Duration,
-    /// The addresses to try when a member does not answer at its recorded one.
+    /// Controller addresses from the config file. They are tried when a quorum member does not
+    /// answer at the address that the Raft membership has for it.
     pub addresses: Vec<Configured>,
 }
 
@@ -183,7 +185,8 @@ pub struct Status {
     /// This member's role: `leader`, `follower`, `candidate`, `learner` or `shutdown`.
     pub role: &'static str,
     pub leader: Option<ControllerId>,
-    /// The first index in the log here, and the one after the last.
+    /// The index of the first entry in this member's Raft log, and the index just after its last
+    /// entry.
     pub log: (u64, u64),
     /// The index after the last applied entry.
     pub applied_end: i64,
@@ -194,7 +197,8 @@ pub struct Status {
     pub learners: BTreeMap<ControllerId, Voter>,
     /// Whether a change of the members is under way.
     pub is_changing: bool,
-    /// The index after the last entry each member is known to have; only on the leader.
+    /// For each member, the index just after the last log entry that it is known to have
+    /// replicated. Only the leader has this information.
     pub matched: BTreeMap<ControllerId, Option<i64>>,
 }
 
@@ -326,7 +330,8 @@ impl Quorum {
             Arc::new(raft_config(&identity, &config)?),
         );
         let (raft_network, raft_log) = (network.clone(), log.clone());
-        // openraft spawns its tasks on the runtime it is created in.
+        // Create the Raft node on Raft's dedicated runtime, if there is one, because openraft
+        // spawns its tasks on the runtime in which it is created.
         let making =
             async move { Raft::new(id, raft_config, raft_network, raft_log, machine).await };
         let raft = match &runtime {
@@ -346,7 +351,8 @@ impl Quorum {
         };
         campaign.elect_if_alone().await;
         {
-            // Run on Raft's runtime, because connections stay on the runtime that opened them.
+            // Spawn these tasks on Raft's runtime. The election task opens connections to the other
+            // controllers, and a connection is always driven by the runtime that opened it.
             let threads = runtime.as_ref().map(Runtime::handle).cloned();
             let threads = threads.unwrap_or_else(Handle::current);
             let _there = threads.enter();
@@ -668,8 +674,8 @@ fn raft_config(identity: &Identity, config: &QuorumConfig) -> io::Result<openraf
         // openraft's election timer has no pre-vote, so `campaign` replaces it.
         enable_elect: false,
         install_snapshot_timeout: millis(config.install_snapshot_timeout),
-        // A member that lags behind the retained log gets a snapshot. Any other member gets
-        // entries.
+        // Send a snapshot only to a member that needs entries older than those that the log
+        // retains. Any other member catches up from the log.
         replication_lag_threshold: config.snapshot_entries + config.kept_entries,
         snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
         snapshot_max_chunk_size: 1024 * 1024,

@@ -1,7 +1,7 @@
 //! Pre-vote rules, free of I/O: when to start an election and when to grant a pre-vote.
 //!
-//! Invariant: a higher term deposes the leader, so no member starts one until a majority has
-//! granted its pre-vote.
+//! Invariant: a member starts an election, which raises the term, only after a majority has granted
+//! its pre-vote. Otherwise the higher term could force a healthy leader to step down.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -15,7 +15,8 @@ use super::file::{PURGED, VOTE};
 use super::types::{LogId, SnapshotMeta, StoredMembership, Vote};
 use super::{Identity, LogStore, StateMachine, Threads, Voter};
 
-/// Returns the image after the last entry in `dir`, committed or not, and the time of that entry.
+/// Loads the snapshot in `dir` and applies all log entries after it, committed or not. Returns the
+/// resulting metadata image, and the time of the last entry.
 pub(crate) async fn read<D: Dir>(
     dir: &D,
     clock: Clock,

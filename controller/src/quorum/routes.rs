@@ -41,7 +41,8 @@ impl Routes {
         }
     }
 
-    /// Returns the configured addresses, other than `recorded`, at which member `id` may run.
+    /// Returns the addresses from the config file at which member `id` might be reached.
+    /// `recorded`, its address in the Raft membership, is left out.
     pub fn alternatives(&self, id: ControllerId, recorded: &str) -> Vec<&str> {
         let fits =
             |(owner, address): &&Configured| owner.is_none_or(|it| it == id) && address != recorded;
@@ -52,7 +53,8 @@ impl Routes {
             .collect()
     }
 
-    /// Returns the configured address at which the member last answered, or else the recorded one.
+    /// Returns the address from the config file at which the member last answered. If there is
+    /// none, returns `recorded`, its address in the Raft membership.
     pub fn last_answered(&self, id: ControllerId, recorded: &str) -> String {
         let answered = self
             .routes
@@ -73,8 +75,9 @@ impl Routes {
         if others.is_empty() || now < *route.unanswered_since.get_or_insert(now) + PATIENCE {
             return usual;
         }
-        // Send every second request to the recorded address, because a member that restarts usually
-        // comes back there.
+        // The member has stopped answering, so try the addresses from the config file in turn.
+        // Still send every second request to its address in the Raft membership (`recorded`),
+        // because a member that restarts usually comes back there.
         route.turn += 1;
         match route.turn.is_multiple_of(2) {
             true => recorded.to_owned(),

@@ -1,7 +1,8 @@
-//! Requests a snapshot once many records have been applied since the last one.
+//! Requests a Raft snapshot once many metadata records have been applied since the last one.
 //!
-//! openraft counts entries, which hold from one record to hundreds. A restart replays the log after
-//! the snapshot, so the number of records decides how long it takes.
+//! openraft's own snapshot policy counts log entries, but an entry holds anything from one record
+//! to hundreds. A restart replays all records after the snapshot, so it is the number of records
+//! that must be limited to keep restarts fast.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use kuorum_transport::Clock;
 use super::Published;
 use super::types::Raft;
 
-/// About 20 MB of log, which is Kafka's default distance between snapshots.
+/// A snapshot is requested once this many metadata records have been applied since the last one.
+/// That is about 20 MB of log, which is Kafka's default amount between snapshots.
 const RECORDS: usize = 50_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -43,11 +43,13 @@ const EVENT_BYTES: usize = 16 * 1024 * 1024;
 /// stay free to send heartbeats.
 const MAX_INLINE_RECORDS: usize = 2_000;
 
-/// The applied state, shared with the rest of the process.
+/// The results of applying the Raft log, such as the metadata image and the event history. The
+/// state machine updates them, and the rest of the process reads them.
 #[derive(Debug)]
 pub struct Published {
     image: ArcSwap<MetadataImage>,
-    /// The offset after the last applied entry, including Raft's blank entries.
+    /// The offset after the last applied log entry. The empty entry that Raft appends when a leader
+    /// is elected counts too.
     applied_end: watch::Sender<i64>,
     recent: Mutex<Recent>,
     /// The events derived from the applied entries.
@@ -146,7 +148,8 @@ impl Published {
         self.applied_end.subscribe()
     }
 
-    /// Searches the applied records that are still in memory, newest entry first.
+    /// Calls `find` on the recently applied metadata records that are still in memory, starting
+    /// with the newest log entry, and returns its first result that is not `None`.
     pub fn find_recent<R>(&self, find: impl FnMut(&MetadataRecord) -> Option<R>) -> Option<R> {
         let recent = self.recent.lock();
         let entries = recent.entries.iter().rev();
@@ -191,7 +194,8 @@ impl Published {
         events: Vec<Event>,
         end: i64,
     ) {
-        // Push events first, so that tasks woken by the new end offset see them.
+        // Add the events to the event history before publishing the new end offset, so that tasks
+        // woken by that offset find them.
         self.history.lock().push(events);
         let mut recent = self.recent.lock();
         for (entry, size) in entries {
@@ -208,7 +212,8 @@ impl Published {
         self.applied_end.send_replace(end);
     }
 
-    /// Records a written snapshot, unless a later one is already recorded.
+    /// Remembers `info` as the description of the latest snapshot on disk, unless a snapshot with a
+    /// higher end offset is already known.
     fn note_snapshot(&self, info: SnapshotInfo) {
         let mut known = self.snapshot.lock();
         if known.is_none_or(|known| known.end <= info.end) {
@@ -241,7 +246,8 @@ pub struct StateMachine<D: Dir> {
     /// all of the batch's entries from the log.
     before_parts: Option<(Option<LogId>, StoredMembership)>,
     published: Arc<Published>,
-    /// The stored snapshot, shared with the builder of the next one.
+    /// Holds the latest snapshot. It is shared with openraft's snapshot builder, which writes the
+    /// next snapshot while the state machine keeps applying entries.
     snapshots: Arc<SnapshotStore>,
     supervisor: Supervisor,
     max_events: usize,

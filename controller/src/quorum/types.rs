@@ -50,6 +50,7 @@ pub struct Voter {
 pub struct Outcome {
     /// The entry's offset in the metadata log.
     pub offset: i64,
-    /// Whether the entry came from a deposed controller and was ignored.
+    /// Whether the log entry was ignored, because its records were created by a controller that had
+    /// already been replaced as the active one.
     pub skipped: bool,
 }

@@ -43,8 +43,8 @@ use crate::quorum::{PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PA
 pub const RELAY: &str = "/relay";
 /// The largest body a broker may send.
 const BODY_BYTES: usize = 4 * 1024 * 1024;
-/// The largest body of a Raft request: a piece of a snapshot as JSON numbers, or one oversized
-/// entry.
+/// The maximum body size of a Raft request. It must fit a snapshot chunk, whose bytes are encoded
+/// as an array of JSON numbers, or a single very large log entry.
 const RAFT_BODY_BYTES: usize = 64 * 1024 * 1024;
 /// How long one request may take, streams excepted.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -93,7 +93,9 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
         .merge(streams)
         .nest_service(RELAY, relayed)
         .layer(middleware::from_fn_with_state(rpc.clone(), headers::check))
-        // No header checks here, because peers' identities are unknown before the quorum exists.
+        // This route is added after the middleware, so the sender and recipient headers are not
+        // checked for it. Controllers call it to learn each other's identities before the quorum
+        // exists, and so cannot fill in those headers yet.
         .route(PATH_IDENTITY, get(raft::identity))
         .with_state(rpc)
 }

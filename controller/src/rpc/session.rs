@@ -31,7 +31,8 @@ pub(super) async fn open(
     };
     let opened_under = *epoch.borrow_and_update();
     let beats = stream! {
-        // Moved into the stream, so that the session is dropped with the response body.
+        // Move `session` into the stream, so that it is dropped together with the response body.
+        // That is how the controller learns that the broker's connection has closed.
         let _session = session;
         loop {
             yield Ok::<_, Infallible>(Bytes::from_static(b"\n"));

@@ -9,8 +9,8 @@ use tempfile::TempDir;
 use crate::ports::Reservation;
 use crate::settings::{Host, ONE_REPLICA, Settings, Sources, dialable};
 
-/// The difference between consecutive ports of the node, as in the local cluster that `make up`
-/// starts.
+/// A development node listens on several ports, which are this far apart. The local cluster that
+/// `make up` starts uses the same spacing.
 const PORT_STEP: u16 = 10;
 
 /// The addresses of a development node, and the resources that it holds while it runs.
@@ -25,8 +25,9 @@ pub struct DevNode {
 }
 
 impl DevNode {
-    /// Picks the ports and the directory. Port 0 picks free ports, and without `data` the directory
-    /// is deleted on drop. Environment variables are not read, because those in a developer's shell
+    /// Chooses the ports and the data directory of a development node, and builds its settings. If
+    /// `port` is 0, free ports are chosen. If `data` is `None`, a temporary directory is used and
+    /// deleted on drop. Environment variables are not read, because those in a developer's shell
     /// may be meant for other clusters.
     pub fn plan(port: u16, data: Option<&Path>, overrides: &[String]) -> Result<(Self, Settings)> {
         let highest = u16::MAX - 4 * PORT_STEP;

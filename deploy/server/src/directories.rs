@@ -14,7 +14,8 @@ use rustix::fs::Access;
 
 use crate::settings::{METADATA_DIRECTORY, Settings};
 
-/// A file that every node of Apache Kafka keeps, and Kuorum does not.
+/// A file that Apache Kafka writes on every node and that Kuorum never writes. Its presence shows
+/// that a directory holds Apache Kafka's data.
 const KAFKA_QUORUM_STATE: &str = "__cluster_metadata-0/quorum-state";
 
 /// What a directory holds.
@@ -29,8 +30,8 @@ enum State {
 #[derive(Debug)]
 struct Survey(Vec<(PathBuf, State)>);
 
-/// Checks the directories before a start, and formats them if all are empty and the settings
-/// allow it.
+/// Checks the node's log and metadata directories before it starts. Formats them if all are empty
+/// and the settings allow it.
 pub(crate) fn prepare(settings: &Settings) -> Result<()> {
     let survey = Survey::take(settings, settings.cluster_id.as_deref())?;
     match (survey.first_formatted(), survey.first_empty()) {

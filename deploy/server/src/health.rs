@@ -1,4 +1,5 @@
-//! A health check for images that have neither a shell nor `curl`.
+//! A health check built into the server binary, for container images that have neither a shell nor
+//! `curl`.
 
 use std::time::Duration;
 

@@ -161,7 +161,7 @@ fn execute(command: Command) -> Result<()> {
     }
 }
 
-/// Runs a node until a signal arrives or a role fails.
+/// Runs a node until it receives a stop signal, or its broker or controller fails.
 fn run(settings: Settings, dev: Option<&DevNode>) -> Result<()> {
     let loggers = start_logging(&settings, dev.is_some())?;
     descriptors::raise();

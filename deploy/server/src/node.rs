@@ -23,10 +23,12 @@ use crate::{directories, ports};
 /// stuck on a hung disk must not keep the process alive.
 const THREADS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the broker waits for the only controller to elect itself before it starts anyway.
+/// If this node is the cluster's only controller, how long to wait for it to become active before
+/// starting the node's broker anyway.
 const ELECTION_WAIT: Duration = Duration::from_secs(1);
 
-/// A running node. Its methods that are not `async` block, and must be called outside of a runtime.
+/// A running node: a broker, a controller or both. Its synchronous methods block the thread, so
+/// they must not be called from inside a tokio runtime.
 #[derive(Debug)]
 pub struct Node {
     broker: Option<Role<Broker>>,
@@ -47,7 +49,8 @@ struct Role<T> {
     runtime: RoleRuntime,
 }
 
-/// A runtime that does not wait for its threads for ever when it is dropped.
+/// The tokio runtime of the node's broker or controller. Unlike a plain runtime, when dropped it
+/// waits only a limited time for its threads to end.
 #[derive(Debug)]
 struct RoleRuntime {
     handle: Handle,
@@ -142,7 +145,7 @@ impl Node {
         self.broker.as_ref().map(|broker| &broker.runtime.handle)
     }
 
-    /// Waits until clients can use the broker. Returns at once if there is none.
+    /// Waits until clients can use this node's broker. Returns at once if the node runs no broker.
     pub async fn ready(&self) {
         if let Some(broker) = &self.broker {
             broker.role.ready().await;

@@ -71,7 +71,8 @@ pub(crate) fn check(settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// Returns the address that a listener would be bound to.
+/// Checks that a listener can be bound to `address` by briefly binding a socket to it, and returns
+/// the resolved socket address.
 fn probe(address: &ListenAddress) -> io::Result<SocketAddr> {
     let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {

@@ -93,8 +93,8 @@ impl Class {
         for (low, high) in self.0.clone() {
             for (first, last) in [(b'A', b'Z'), (b'a', b'z')] {
                 let (low, high) = (low.max(first.into()), high.min(last.into()));
-                // Flipping this bit turns an upper-case ASCII letter into lower case, and the
-                // reverse.
+                // In ASCII, the upper and lower case of a letter differ only in bit 0x20, so
+                // flipping that bit gives the same range of letters in the other case.
                 self.0
                     .extend((low <= high).then_some((low ^ 0x20, high ^ 0x20)));
             }

@@ -139,7 +139,9 @@ enum Phase {
     Stable,
 }
 
-/// The initial rebalance delay, which avoids one rebalance per member when a group starts.
+/// The state of the delay before an empty group's first rebalance
+/// (`group.initial.rebalance.delay.ms`). Members that start at about the same time then join in one
+/// rebalance, instead of causing one each.
 #[derive(Clone, Debug)]
 struct InitialDelay {
     /// The length of each extension.
@@ -279,7 +281,8 @@ impl<T> Classic<T> {
             .map(|(id, member)| (id.as_str(), member))
     }
 
-    /// Returns the topics that the members subscribe to, or `None` if that cannot be known.
+    /// Returns the topics that the members subscribe to. Returns `None` if this is not a group of
+    /// consumers, or if a member's subscription cannot be decoded.
     pub(crate) fn subscriptions(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type() != Some(subscription::CONSUMER) {
             return None;
@@ -462,7 +465,9 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Replaces a restarted static member's old id, and fences the old instance.
+    /// Handles JoinGroup from a static member that has restarted. Changes its member id from `old`
+    /// to `member_id`, and answers any request still pending under the old id with
+    /// FENCED_INSTANCE_ID.
     #[allow(clippy::too_many_arguments)] // The replaced member's id is one extra argument.
     fn replace_static_member(
         &mut self,
@@ -506,9 +511,10 @@ impl<T> Classic<T> {
         if may_skip {
             joined.skip_assignment = self.leader.as_deref() == Some(member_id);
         } else {
-            // A client without `skip_assignment` would compute a new assignment if it saw itself
-            // named as leader. Report the leader id from before the replacement, which cannot be
-            // this member's new id.
+            // A client too old to understand `skip_assignment` would compute a new assignment if
+            // the response named it as leader. So name the leader as it was before this static
+            // member got its new member id. The client then sees an id other than its own, and acts
+            // as a follower.
             joined.leader = leader_before.unwrap_or_default();
             joined.members.clear();
         }
@@ -749,7 +755,9 @@ impl<T> Classic<T> {
         }
     }
 
-    /// Handles the result of writing a generation's assignment.
+    /// Called when the write of a generation's assignment to the log has finished. On success, the
+    /// group becomes stable and the waiting SyncGroup requests get their assignments. On failure,
+    /// they get the error and a new rebalance starts.
     pub(crate) fn assigned(
         &mut self,
         generation: i32,
@@ -819,9 +827,9 @@ impl<T> Classic<T> {
         Some(&mut member.commit_connection)
     }
 
-    /// Checks an offset commit. It must come from a member of the current generation, or have no
-    /// generation while the group is empty. In that case the member id is ignored, because
-    /// librdkafka generates one even if it never joins.
+    /// Checks whether `who` may commit offsets. It must be a member of the current generation,
+    /// unless the group is empty and the request has no generation. The member id of such a request
+    /// is ignored, because librdkafka generates one even if it never joins the group.
     pub(crate) fn may_commit(&mut self, who: &Committer, now: Now) -> Result<(), ErrorCode> {
         if who.generation < 0 && matches!(self.phase, Phase::Empty) {
             return Ok(());

@@ -36,7 +36,8 @@ pub(crate) struct Member<T> {
     pub waiting: Waiting<T>,
     /// The time at which the session expires. It is ignored while a request is pending.
     pub deadline: Monotonic,
-    /// The latest connection on which the member committed offsets.
+    /// The id of the newest connection on which the member has committed offsets. Used to recognize
+    /// a late commit from an older connection.
     pub commit_connection: u64,
 }
 
@@ -59,7 +60,9 @@ impl<T> Member<T> {
         self.deadline = now + self.session_timeout;
     }
 
-    /// Returns when the member expires, if a timer applies.
+    /// Returns when the member will be removed from the group for inactivity. Returns `None` while
+    /// it waits for a JoinGroup or SyncGroup response, except that a new member's first JoinGroup
+    /// has its own deadline.
     pub fn expires(&self) -> Option<Monotonic> {
         match self.waiting {
             Waiting::Nothing => Some(self.deadline),
@@ -90,7 +93,8 @@ impl<T> Member<T> {
         self.protocols.iter().any(|spoken| spoken.name == protocol)
     }
 
-    /// Restores a member from its record, with a new session.
+    /// Restores a member from its entry in the group's log record. Its session timeout starts again
+    /// at `now`.
     pub fn of_record(value: &MemberValue, protocol: Option<&str>, now: Monotonic) -> Self {
         let session_timeout = from_millis(value.session_timeout_ms);
         Self {
@@ -110,7 +114,8 @@ impl<T> Member<T> {
         }
     }
 
-    /// Builds the member's record, with an assignment that may not be in effect yet.
+    /// Builds the member's entry for the group's log record. `assignment` is passed in because a
+    /// new assignment is written to the log before the member adopts it.
     pub fn to_record(
         &self,
         member_id: &str,

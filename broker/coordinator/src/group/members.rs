@@ -128,7 +128,8 @@ impl<T> Members<T> {
         self.len() == 0
     }
 
-    /// Returns the topics that the members subscribe to, or `None` if that cannot be known.
+    /// Returns the topics that the members subscribe to. Returns `None` for a classic group that is
+    /// not a group of consumers, or in which a member's subscription cannot be decoded.
     pub(crate) fn subscriptions(&self) -> Option<BTreeSet<String>> {
         match self {
             Self::Classic(members) => members.subscriptions(),

@@ -154,8 +154,9 @@ impl<T> Group<T> {
             .push((tombstone.into_iter().chain(records).collect(), then));
     }
 
-    /// Writes the records of a change to a KIP-848 group. Also downgrades the group to the classic
-    /// protocol if only classic members remain and they are ready.
+    /// Queues the log records of a change to a KIP-848 group for writing. If only members that use
+    /// the classic protocol remain, all in the same epoch and with no partitions to revoke, also
+    /// converts the group to a classic group, provided that the migration policy allows it.
     pub(super) fn record(
         &mut self,
         changes: Changes,

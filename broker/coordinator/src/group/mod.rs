@@ -179,7 +179,8 @@ impl<T> Group<T> {
         forgotten.collect()
     }
 
-    /// Returns tombstones for all offsets and the classic group record.
+    /// Returns the tombstones that delete all of the group's offsets from the log and, for a
+    /// classic group, its membership record.
     pub(crate) fn forget_all(&self) -> Vec<Entry> {
         let offsets = self.offsets.partitions();
         let mut entries =
@@ -188,10 +189,10 @@ impl<T> Group<T> {
         entries
     }
 
-    /// Returns tombstones for expired offsets. Retention counts from when the last member left, or
-    /// from the commit for standalone consumers. In a group with members, only the offsets of
-    /// topics that no member subscribes to expire. Offsets that an open transaction may change
-    /// never expire.
+    /// Returns tombstones for the group's expired offsets. An offset expires `retention` after it
+    /// was committed or after the group's last member left, whichever is later, unless its commit
+    /// set its own expiry time. An offset does not expire while a member subscribes to its topic,
+    /// or while an open transaction may change it.
     pub(crate) fn expired(&self, now: Timestamp, retention: Duration) -> Vec<Entry> {
         let retention = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
         let is_over = |since: Timestamp| now.0.saturating_sub(since.0) >= retention;

@@ -87,7 +87,8 @@ impl Offsets {
         }
     }
 
-    /// Stages an offset that takes effect when its producer's transaction commits.
+    /// Stores an offset that `producer` sent inside a transaction. It stays pending, and becomes
+    /// the group's committed offset only if that transaction commits.
     pub(crate) fn stage(
         &mut self,
         producer: ProducerId,
@@ -100,7 +101,8 @@ impl Offsets {
         staged.push((producer, value));
     }
 
-    /// Commits or discards the offsets that a producer has staged.
+    /// Ends `producer`'s transaction. The offsets that it sent in the transaction become the
+    /// group's committed offsets if `committed` is true, and are discarded otherwise.
     pub(crate) fn end(&mut self, producer: ProducerId, committed: bool) {
         self.topics.retain(|_, partitions| {
             partitions.retain(|_, entry| {

@@ -96,7 +96,8 @@ pub struct ClassicMetadata {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Current {
     pub epoch: i32,
-    /// The previous epoch, in case the member missed the response with the new one.
+    /// The member's previous epoch. A heartbeat may still carry it if the member missed the
+    /// response that gave it the new epoch.
     pub previous_epoch: i32,
     pub assigned: Partitions,
     /// Partitions pending revocation. No other member receives them until they are revoked.

@@ -114,7 +114,8 @@ impl<T> Shard<T> {
         group.migration_obstacle(&*self.topics, now, &self.settings.consumer)
     }
 
-    /// Sends responses once the group's pending writes, on which they depend, are committed.
+    /// Sends `responses`, but only after the changes to the group that are applied in memory and
+    /// still being written have been committed, because the responses may reflect those changes.
     pub(super) fn respond_in_order(
         &mut self,
         group: &str,

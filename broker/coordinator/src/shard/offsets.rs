@@ -54,9 +54,10 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Whether this commit may be a delayed request, because the member has already committed on a
-    /// newer connection. After a coordinator failover the member's newest connection is unknown.
-    /// This then returns true for the member's first commit, and false when the member retries it.
+    /// Whether an offset commit may be a delayed request, because its member has already committed
+    /// on a newer connection. Also updates the member's newest known connection. After a
+    /// coordinator failover no connection is known, so the member's first commit counts as possibly
+    /// delayed, and its retry does not.
     fn is_superseded(&mut self, group: &str, who: &Committer) -> bool {
         let group = self.groups.get_mut(group);
         let Some(newest) = group.and_then(|group| group.members.commit_connection(&who.member_id))
@@ -216,9 +217,10 @@ impl<T> Shard<T> {
         Ok(deleted.unwrap_or_default())
     }
 
-    /// Deletes the offsets that belong to deleted topics. If a topic of the same name exists again,
-    /// an offset's topic id shows whether it belongs to the old one. An offset without a topic id
-    /// is then deleted only if the name is in `deleted`.
+    /// Deletes the committed offsets of topics that have been deleted. If a topic has been
+    /// recreated under the same name, the topic id stored with an offset shows whether the offset
+    /// belongs to the old topic. If the offset has no topic id, it is deleted only if the topic's
+    /// name is in `deleted`.
     pub fn forget_deleted(&mut self, deleted: &BTreeSet<String>, fx: &mut Effects<T>) {
         let topics = Arc::clone(&self.topics);
         let is_there = |name: &str, offset: &CommittedOffset| match topics.find(name) {

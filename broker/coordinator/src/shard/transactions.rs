@@ -14,8 +14,9 @@ use crate::step::{Effects, Then};
 use crate::transaction::Producer;
 
 impl<T> Shard<T> {
-    /// Commits offsets in a transaction, which the caller must have verified as open. Fails for a
-    /// member that was removed from the group.
+    /// Handles TxnOffsetCommit: writes offsets that take effect only if `producer`'s transaction
+    /// commits. The caller must have verified that the transaction is open. Fails if `who` has been
+    /// removed from the group.
     #[allow(
         clippy::too_many_arguments,
         reason = "each argument is a separate part of the request"

@@ -68,7 +68,8 @@ pub struct Init {
     pub fresh: Option<ProducerId>,
 }
 
-/// Adds partitions to a transaction. The first one starts the transaction.
+/// A request to add partitions to a producer's transaction. If no transaction is open, it starts
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Add {
     pub producer: Producer,
@@ -92,7 +93,8 @@ pub enum Response {
     Producer(Producer),
     /// The partitions are part of the transaction.
     Added,
-    /// The caller must retry with an unused producer id.
+    /// The request needs a new producer id. The caller must allocate one and submit the request
+    /// again with it.
     NeedsId,
 }
 
@@ -168,15 +170,16 @@ impl Transaction {
         let is_last = expected.epoch == self.last_epoch;
         match expected.id == self.producer.id {
             true => is_last || expected.epoch == self.producer.epoch,
-            // Also accept the previous producer id if its epochs ran out. The producer may have
-            // missed the response that gave it the new id.
+            // A producer gets a new producer id when it has used the last epoch of its old one.
+            // Accept the old id too, because the producer may have missed the response that gave it
+            // the new one.
             false => is_last && expected.id == self.previous_id && expected.epoch >= LAST_EPOCH,
         }
     }
 
-    /// Whether `producer` has the id that replaces the current one when its epochs are exhausted.
-    /// The producer learns that id when its transaction is prepared, but can use it only once the
-    /// transaction is complete.
+    /// Whether `producer` has the producer id that is about to replace the current id, which has
+    /// run out of epochs. The producer learns the new id as soon as its transaction's outcome is
+    /// decided, but can use it only once the transaction's markers are written.
     fn is_next(&self, producer: Producer) -> bool {
         self.next_id != ProducerId::NONE && producer.id == self.next_id
     }
@@ -294,9 +297,9 @@ impl Transaction {
         let is_over = !self.state.is_prepared() && self.state.outcome().is_some();
         let is_again = match asks.id == current.id {
             true => asks.epoch.0.checked_add(1) == Some(current.epoch.0),
-            // If the request's producer id is not the current one, it is a retry only if the
-            // original EndTxn used up that id's last epoch, which caused the switch to the current
-            // id.
+            // The request's producer id is not the current one. It can still be a retry, if the
+            // original EndTxn used the last epoch of the previous producer id, so that the
+            // coordinator switched to the current id at epoch 0.
             false => {
                 is_over
                     && (asks.id, asks.epoch) == (self.previous_id, LAST_EPOCH)
@@ -307,8 +310,9 @@ impl Transaction {
             return Decision::refuse(ErrorCode::InvalidProducerIdMapping);
         }
         match self.state.outcome() {
-            // The request looks like a retry because it is one epoch behind. But a newer producer
-            // or an operator caused that epoch bump, so this producer is fenced.
+            // The request is one epoch behind, as a retried EndTxn would be. But the epoch was
+            // bumped by a newer producer or by an operator, not by this producer's own EndTxn, so
+            // this producer is fenced.
             Some(_) if is_again && asks.epoch != self.last_epoch => {
                 Decision::refuse(ErrorCode::ProducerFenced)
             }
@@ -414,7 +418,7 @@ impl Transaction {
         self.producer.epoch = raised(self.producer.epoch);
     }
 
-    /// Returns the producer that [`Self::fence`] fenced.
+    /// Returns the id and epoch that the producer had before [`Self::fence`] bumped the epoch.
     pub(super) fn fenced(&self) -> Producer {
         let epoch = ProducerEpoch(self.producer.epoch.0 - 1);
         Producer {

@@ -27,14 +27,15 @@ pub struct Fenced {
 /// Why a producer was fenced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceReason {
-    /// The transaction was aborted after this timeout, in milliseconds. The producer may continue
-    /// in the next epoch.
+    /// The transaction exceeded its timeout, given here in milliseconds, and was aborted. The
+    /// producer may continue with the next producer epoch.
     TimedOut(i32),
     /// Another producer initialized the same transactional id, which aborted the open transaction.
     TakenOver,
     /// An operator aborted the transaction.
     Aborted,
-    /// The producer sent a request after it had lost its transactional id.
+    /// The producer sent a request after it had already been fenced, so that it no longer owns its
+    /// transactional id.
     StaleRequest,
 }
 

@@ -96,13 +96,14 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     pub producer: Producer,
-    /// The producer id with which the last transaction ended. If a new id has replaced it since,
-    /// this identifies retries that still carry the old one.
+    /// The producer id with which the last transaction ended. If the producer has since been given
+    /// a new id, a request that carries this old one can still be recognized as a retry.
     pub previous_id: ProducerId,
     /// The producer id to switch to after this transaction, because the current id's epochs are
     /// exhausted.
     pub next_id: ProducerId,
-    /// The producer's previous epoch, in case it missed the response with the current one.
+    /// The producer's previous epoch. A retried request still carries it if the producer missed the
+    /// response that gave it the current epoch.
     pub last_epoch: ProducerEpoch,
     /// The transaction timeout.
     pub timeout_ms: i32,

@@ -32,8 +32,9 @@ const EXPIRY_BATCH_SIZE: usize = 1000;
 /// act on.
 pub type Effects<T> = machine::Effects<T, Response, Event>;
 
-/// Requests that wait for the previous operation. Those that add partitions for the same producer
-/// are merged.
+/// A request that waits until the previous operation on its transactional id has finished. Several
+/// requests that add partitions for the same producer are merged into one, which then has several
+/// `tokens` to respond to.
 #[derive(Clone, Debug)]
 struct Waiting<T> {
     request: Request,
@@ -48,7 +49,8 @@ enum Then<T> {
     /// Process the request again. It was blocked by an open transaction, which this write has
     /// started to abort.
     Retry(Waiting<T>),
-    /// Report the producer as fenced, and respond to any abort requests.
+    /// Report that the producer was fenced for the given reason. If the transaction was aborted on
+    /// request, also respond to the requests that the tokens identify.
     Fence(FenceReason, Vec<T>),
     Nothing,
 }
@@ -64,7 +66,8 @@ struct Pending<T> {
 /// The state of one transactional id.
 #[derive(Clone, Debug)]
 struct IdState<T> {
-    /// The committed state. `None` before the first record and after a tombstone.
+    /// The state of this transactional id according to the committed records in
+    /// `__transaction_state`. `None` before its first record and after its tombstone.
     known: Option<Transaction>,
     is_being_written: bool,
     waiting: Vec<Waiting<T>>,
@@ -86,8 +89,8 @@ impl<T> Default for IdState<T> {
     }
 }
 
-/// The transactional ids of one partition, while this broker leads it. `T` identifies a pending
-/// request.
+/// The transaction coordinator's state for one partition of `__transaction_state`, kept while this
+/// broker leads that partition. `T` identifies a request that awaits its response.
 #[derive(Clone, Debug)]
 pub struct Shard<T> {
     settings: Settings,
@@ -274,7 +277,9 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Resumes processing for an id after its write was committed or rejected.
+    /// Called after a state change of the transactional id `id` was committed to the log or
+    /// rejected. Requests transaction markers if the change decided a transaction's outcome, then
+    /// processes the requests that were waiting.
     fn settle(&mut self, id: &str, is_written: bool, now: Now, fx: &mut Effects<T>) {
         let Some(entry) = self.ids.get_mut(id) else {
             return;
@@ -305,7 +310,8 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Requests markers for every partition of a transaction whose outcome is committed.
+    /// Asks the caller to write a commit or abort marker to every partition of `id`'s transaction.
+    /// The decision to commit or abort must already be replicated in `__transaction_state`.
     fn request_markers(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
         let Some(entry) = self.ids.get_mut(id) else {
             return;
@@ -326,7 +332,8 @@ impl<T> Shard<T> {
         self.finish(id, now, fx);
     }
 
-    /// Records that a partition has written the producer's marker, or no longer exists.
+    /// Called when one partition of `id`'s transaction has written its commit or abort marker, or
+    /// needs none because the partition no longer exists.
     pub fn marked(
         &mut self,
         id: &str,

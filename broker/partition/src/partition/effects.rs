@@ -18,7 +18,8 @@ pub type ProduceToken = oneshot::Sender<Result<(), ProduceError>>;
 #[must_use]
 #[derive(Debug)]
 pub struct Effects<T = ProduceToken> {
-    /// Waiting produces that have completed, in offset order.
+    /// The produce requests that have finished waiting for replication, each with its result, in
+    /// offset order.
     pub completed: Vec<(T, Result<(), ProduceError>)>,
     /// An ISR proposal to send to the controllers. The reply goes to `Partition::isr_decided`.
     pub propose_isr: Option<IsrProposal>,
@@ -63,11 +64,11 @@ pub struct Truncation {
     pub epoch: Option<LeaderEpoch>,
     /// The epoch of the leader that caused the truncation.
     pub leader_epoch: LeaderEpoch,
-    /// The removed records predate the partition's last unclean election, so some may have been
-    /// committed.
+    /// Whether the truncated records were written before the partition's last unclean leader
+    /// election. If so, some of them may have been committed.
     pub unclean: bool,
-    /// Committed records were removed without an unclean election, which only a damaged disk
-    /// explains.
+    /// Whether committed records were truncated although there was no unclean leader election. That
+    /// can happen only if a disk has lost or changed data.
     pub unexplained: bool,
 }
 

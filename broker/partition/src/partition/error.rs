@@ -97,7 +97,8 @@ pub enum ReadError {
     /// caller as a replica.
     #[error("the requested leader epoch is newer than the current one")]
     UnknownLeaderEpoch,
-    /// A later incarnation of the fetching broker is registered.
+    /// The fetch carries an outdated broker epoch: the fetching broker has registered again since,
+    /// for example after a restart.
     #[error("a later incarnation of the broker is registered")]
     StaleBrokerEpoch,
     /// The offset is below the log start or beyond the log end. A Fetch response to a *replica*
@@ -105,8 +106,9 @@ pub enum ReadError {
     /// that offset restarts its log there.
     #[error("outside of the log, which is [{log_start}, {log_end}]")]
     OffsetOutOfRange { log_start: Offset, log_end: Offset },
-    /// A new leader does not know the true high watermark yet (LEADER_NOT_AVAILABLE in ListOffsets
-    /// up to v4).
+    /// This replica has only just become leader, and its high watermark may still be below the one
+    /// that the previous leader reported. ListOffsets up to v4 returns this as
+    /// LEADER_NOT_AVAILABLE.
     #[error("the high watermark is not known yet")]
     OffsetNotAvailable,
     /// The data on disk is corrupt.

@@ -17,7 +17,8 @@ use kuorum_storage::{
 use super::produce::outcome;
 use super::{Effects, Partition, ProduceError, Role};
 
-/// One replica's entries for its directory's checkpoint files.
+/// The offsets of one replica that are saved in its log directory's checkpoint files, from which
+/// the broker reads them when it next starts.
 #[derive(Clone, Copy, Debug)]
 pub struct Checkpoint {
     pub high_watermark: Offset,
@@ -60,9 +61,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Prepares the log for a checkpoint and returns the entries to write. Preparation is skipped
-    /// if the flushed end has not moved since the last checkpoint. Write the entries, then call
-    /// [`Self::finish_checkpoint`] with the prepared point.
+    /// Returns this replica's offsets for the checkpoint files. If the log's flushed end has moved
+    /// since the last checkpoint, also prepares a new recovery point, the offset from which the log
+    /// is checked after a crash. The caller must write the files, then pass that point to
+    /// [`Self::finish_checkpoint`].
     pub fn begin_checkpoint(&mut self, fx: &mut Effects<T>) -> Checkpoint {
         let has_moved = self.checkpointed != Some(self.log_view().flushed_end);
         let prepared = match self.role {
@@ -99,7 +101,7 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Records that the checkpoint containing `point` is durable.
+    /// Called once the checkpoint file that contains the recovery point `point` is durable.
     pub fn finish_checkpoint(&mut self, point: RecoveryPoint, fx: &mut Effects<T>) {
         self.checkpointed = Some(point.offset);
         if matches!(self.role, Role::Failed(_)) {
@@ -182,7 +184,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.finish_compaction(round)
     }
 
-    /// Swaps in a compacted segment. Returns `false` if log changes have invalidated it.
+    /// Replaces part of the log with the segment that compaction produced from it. Returns `false`
+    /// if the replica has failed, or if the log has since changed so that the new segment is no
+    /// longer valid.
     pub fn install_compacted(&mut self, compacted: Compacted<D>, fx: &mut Effects<T>) -> bool {
         if matches!(self.role, Role::Failed(_)) {
             return false;
@@ -231,8 +235,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.fail(failure, fx);
     }
 
-    /// Fails the replica because its log is being deleted. Remaining references must not write to a
-    /// path that a new log may reuse.
+    /// Marks the replica as failed because its log is being deleted. Code that still holds a
+    /// reference to the replica then cannot write to the log's directory, whose path a new log may
+    /// reuse.
     pub fn retire(&mut self, fx: &mut Effects<T>) {
         let deleted = StorageFailure {
             what: "use",

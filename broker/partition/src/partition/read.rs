@@ -233,8 +233,9 @@ impl<D: Dir, T> Partition<D, T> {
             }
         };
         if spec.from >= until {
-            // A leader that is cut off from the cluster will get no new records, so make the
-            // consumer refresh its metadata.
+            // The consumer has read all available records, and a leader that is cut off from the
+            // cluster will get no new ones. Return `NotLeader`, so that the consumer refreshes its
+            // metadata and finds the new leader.
             if is_cut_off && matches!(spec.reader, Reader::Consumer { .. }) {
                 return Err(ReadError::NotLeader(LeaderHint {
                     leader: None,

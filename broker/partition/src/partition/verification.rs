@@ -13,11 +13,14 @@ use kuorum_storage::{AppendError, Dir};
 
 use super::{Appended, Effects, Partition, ProduceError};
 
-/// Maximum number of producers with a pending verification. An evicted producer must be verified
+/// The maximum number of producers whose transaction this partition is verifying with the
+/// transaction coordinator at one time. A producer that is evicted at this limit must be verified
 /// again.
 const MAX_PENDING: usize = 10_000;
 
-/// A token for one verification with the transaction coordinator, like Kafka's `VerificationGuard`.
+/// Identifies one check with the transaction coordinator that a producer's transaction includes
+/// this partition (KIP-890). It is issued before the check and presented again when the batch is
+/// appended, like Kafka's `VerificationGuard`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard(u64);
 
@@ -96,7 +99,7 @@ impl Verifications {
         self.pending.remove(&id);
     }
 
-    /// Drops verifications that have been idle for `expiration_ms`.
+    /// Drops the pending transaction verifications that have been idle for `expiration_ms`.
     pub(super) fn expire(&mut self, now: Now, expiration_ms: i64) {
         self.pending
             .retain(|_, pending| now.wall.millis_since(pending.at) < expiration_ms);
@@ -104,9 +107,10 @@ impl Verifications {
 }
 
 impl<D: Dir, T> Partition<D, T> {
-    /// Starts a verification for a batch that begins a transaction, and returns the token for
-    /// [`Self::append_verified`]. Returns `None` if none is needed or the batch will be rejected
-    /// anyway. If `has_own_epoch`, each transaction has its own producer epoch and starts at
+    /// Called before asking the transaction coordinator to verify a batch that begins a transaction
+    /// in this partition. Returns the guard to pass to [`Self::append_verified`] afterwards, or
+    /// `None` if the batch needs no verification or will be rejected anyway. `has_own_epoch` means
+    /// that the producer gets a new epoch for each transaction, so that the first batch must have
     /// sequence 0.
     pub fn to_verify(
         &mut self,

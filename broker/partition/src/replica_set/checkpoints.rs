@@ -54,7 +54,8 @@ impl<S: Shell> ReplicaSet<S> {
         let Some(_round) = self.checkpoints.try_lock_for(LOCK_TIMEOUT) else {
             return;
         };
-        // Include directories without replicas, so that their stale entries are cleared.
+        // Also write checkpoint files for log directories that have no replicas, so that entries
+        // left by their former replicas are cleared.
         let working = self.log_dirs.directories().into_iter();
         let working = working.filter(|(directory, works)| *works && !self.hangs(*directory));
         let mut directories: BTreeMap<DirectoryId, Checkpoints<S::Hosted>> = working

@@ -56,10 +56,11 @@ impl<S: Shell> ReplicaSet<S> {
             name: stray.name,
             bytes: stray.bytes,
         });
-        // Detect logs that were found at startup but could not be opened. They appear in neither
-        // `logs` nor `strays` but may have records, so they are reported through `some_offline`.
-        // Skip this check once a stray log has been restored, because the restore may have closed a
-        // healthy log that had the same name.
+        // A log that was found at startup but could not be opened is in neither `logs` nor
+        // `strays`, although it may have records. Report that such a log exists by setting
+        // `some_offline`. Skip this check once a stray log has been put back into use, because
+        // doing so may have closed a healthy log of the same name, which would then look like one
+        // that failed to open.
         let is_unlisted = |found: &FoundLog<S::Dir>| {
             let is_closed = |id| self.get((id, found.partition)).is_none();
             restored.is_empty() && found.topic_id.is_some_and(is_closed)
@@ -94,8 +95,9 @@ impl<S: Shell> ReplicaSet<S> {
         let (topic, partition) = (stray.topic.as_str(), stray.partition);
         let namesakes = self.select(|key, it| key.1 == partition && &*it.topic == topic);
         let namesakes: Vec<_> = namesakes.into_iter().map(|(key, _)| key).collect();
-        // Close the logs that have the same name. An empty metadata image does not show their topic
-        // as deleted, so `drop_replicas` renames them as strays instead of deleting them.
+        // Close any open log that has the same topic name and partition as the log being restored.
+        // `drop_replicas` deletes a log only if the metadata image shows its topic as deleted, so
+        // with an empty image it renames these logs and keeps their files.
         self.drop_replicas(shell, &MetadataImage::default(), &namesakes);
         let found = self.log_dirs.restore(stray.directory, &stray.name)?;
         let opened = found

@@ -26,7 +26,8 @@ pub struct Opened(BTreeMap<Key, (Arc<str>, Found)>);
 /// Evidence of data loss found when opening a log, to be reported to the controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Found {
-    /// The log is damaged, or ends before its high watermark.
+    /// Whether the log is damaged, or ends before its checkpointed high watermark and so has lost
+    /// committed records.
     is_short: bool,
     /// The machine has rebooted since the log was written, so data in the page cache may be lost.
     has_rebooted: bool,
@@ -46,7 +47,9 @@ impl Found {
         }
     }
 
-    /// Returns the log state to report, given the topic's durability setting.
+    /// Returns what to report to the controllers about this log: that it is intact, may have lost
+    /// records, or may have lost records and is empty. A reboot counts as a possible loss only if
+    /// the topic acknowledges writes from the page cache.
     fn state<D: Dir>(self, log: &Log<D>, durability: Durability) -> LogState {
         let has_lost = self.is_short || (self.has_rebooted && durability == Durability::PageCache);
         match (has_lost, Self::is_empty_log(log)) {
@@ -97,15 +100,17 @@ impl<S: Shell> ReplicaSet<S> {
         Opened(opened)
     }
 
-    /// Opens one log. Returns `None` if its disk failed. The log is then offline with its
-    /// directory, which the registration omits.
+    /// Opens one log that was found on disk, and returns any evidence that it has lost records.
+    /// Returns `None` if its disk failed. The whole log directory is then offline, and the broker
+    /// leaves that directory out when it registers with the controllers.
     pub(super) fn open_one(
         &self,
         shell: &S,
         found: &FoundLog<S::Dir>,
         topic_id: TopicId,
     ) -> Option<Found> {
-        // Expire nothing until the metadata supplies the retention settings.
+        // The topic's retention settings are not known until the cluster metadata arrives. Until
+        // then, delete no segments and expire no producer ids.
         let keeps_all = LogConfig {
             delete: false,
             producer_id_expiration_ms: i64::MAX,
@@ -186,8 +191,9 @@ impl<S: Shell> ReplicaSet<S> {
         }
     }
 
-    /// Returns the log states to report to the controllers, for both the opened replicas and those
-    /// that are assigned to this broker but missing.
+    /// Returns, for each replica, whether its log is intact or may have lost records, to be
+    /// reported to the controllers. Covers the logs opened at startup, and the replicas that are
+    /// assigned to this broker but have no log.
     pub fn log_states(&self, shell: &S, opened: &Opened, image: &MetadataImage) -> LogStates {
         let mut states = LogStates::default();
         for ((topic_id, index), (topic, found)) in &opened.0 {

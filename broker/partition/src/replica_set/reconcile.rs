@@ -33,8 +33,8 @@ pub struct RemainingWork<H> {
     pub deleted: Vec<PendingDeletion>,
     /// New replicas.
     pub created: Vec<Arc<H>>,
-    /// Replicas that were not updated because their disk is hung, so that the call could have
-    /// blocked. The caller must update them separately.
+    /// Replicas to which the metadata change was not applied, because their disk is hung and
+    /// accessing them could block. The caller must update them separately.
     pub skipped: Vec<Key>,
 }
 
@@ -47,8 +47,9 @@ enum Disposal {
 }
 
 impl<S: Shell> ReplicaSet<S> {
-    /// Applies a metadata change: deletes removed replicas, creates logs, and updates settings and
-    /// roles. Without a delta, processes the whole image.
+    /// Brings this broker's replicas in line with the cluster metadata in `image`: deletes removed
+    /// replicas, creates logs for new ones, and updates settings and roles. `delta` says what has
+    /// changed since the previous image. Without it, every partition is processed.
     pub fn apply(
         &self,
         shell: &S,
@@ -87,8 +88,9 @@ impl<S: Shell> ReplicaSet<S> {
         unassigned.retain(|(key, (location, hosted))| {
             !self.hangs(location.directory)
                 && image.partition(key.0, key.1).is_none_or(|partition| {
-                    // Removing a replica bumps the leader epoch. If the replica has seen a later
-                    // epoch than the image has, the image is stale, and the replica is kept.
+                    // The controllers bump a partition's leader epoch when they remove one of its
+                    // replicas. So if this replica has already seen a later leader epoch than the
+                    // one in `image`, then `image` is stale, and the replica must be kept.
                     let known_end = shell.with(hosted, |replica, _| replica.known_end());
                     known_end <= partition.leader_epoch
                 })
@@ -127,7 +129,9 @@ impl<S: Shell> ReplicaSet<S> {
                 };
                 replica.go_offline(&nobody, fx);
                 moved.is_none_or(|moved| {
-                    // A replica that was just opened does not have its topic's salvage policy yet.
+                    // The call below may first copy the replica's records aside for recovery
+                    // ("salvage"). Set the topic's policy for that now, because a replica that was
+                    // just opened does not have it yet.
                     replica.set_salvage_policy(self.settings(image, &location.topic).salvage);
                     replica.leave_permanently(moved.last_unclean_epoch, now, fx)
                 })
@@ -150,8 +154,8 @@ impl<S: Shell> ReplicaSet<S> {
         // Clear these logs' checkpoint entries, which would be wrong for a later topic of the same
         // name. If this fails, `LogDirs::create_log` clears them when the name is reused.
         self.checkpoint(shell);
-        // Rename the logs' directories now to free their names, because the next metadata change
-        // may assign the same partition to this broker again.
+        // Rename the removed replicas' log directories now, so that their names are free if the
+        // next metadata change assigns the same partition to this broker again.
         nameless
             .into_iter()
             .filter_map(|(key, location, disposal)| self.take_name(key, &location, disposal))
@@ -221,8 +225,9 @@ impl<S: Shell> ReplicaSet<S> {
         missing: &[Assigned],
     ) -> Vec<Arc<S::Hosted>> {
         let created = in_parallel(self.threads, missing, |(key, topic, partition)| {
-            // Do not recreate a replica whose directory has failed or may be unreadable
-            // (KAFKA-16234).
+            // The metadata places this replica in a log directory that has failed or may be
+            // unreadable. Its records may still be there, so do not create an empty log in another
+            // directory (KAFKA-16234).
             if let Some(directory) = partition.directory(self.me)
                 && self.log_dirs.may_be_offline(directory)
             {

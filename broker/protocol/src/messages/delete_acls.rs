@@ -15,7 +15,8 @@ message! {
         resource_type_filter: i8 [0..],
         /// The resource name to match; null for any.
         resource_name_filter: Option<String> [0..],
-        /// The resource pattern type to match; 3 means literal.
+        /// The resource pattern type that an ACL must have, as Kafka's numeric code. The default,
+        /// 3, selects ACLs for an exact (literal) resource name.
         pattern_type_filter: i8 [1..] = 3,
         /// The principal to match; null for any.
         principal_filter: Option<String> [0..],

@@ -33,7 +33,8 @@ message! {
 
     /// The result for one topic.
     DeletableTopicResult {
-        /// The topic name; null if only an unknown id was given.
+        /// The topic name; null if the request named the topic only by its id, and no topic has
+        /// that id.
         name: Option<String> [1..] null [6..],
         /// The topic id.
         topic_id: Uuid [6..],

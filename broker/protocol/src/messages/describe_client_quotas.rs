@@ -7,8 +7,9 @@ message! {
     DescribeClientQuotasRequest (DescribeClientQuotas) {
         /// The filters, which must all match.
         components: Vec<ComponentData> [0..],
-        /// Whether to leave out quota entities that have an entity type (`user`, `client-id` or
-        /// `ip`) for which the request has no filter.
+        /// Whether to return only quota entities whose every part (`user`, `client-id` or `ip`) has
+        /// a filter in `components`. If so, a filter on only a user does not match a quota for that
+        /// user combined with a client id.
         strict: bool [0..],
     }
 

@@ -55,9 +55,9 @@ message! {
         partition_index: i32 [1..],
         /// The total size of the log's segments, in bytes.
         partition_size: i64 [1..],
-        /// How many offsets this log lags. A current log is compared with the high watermark. A
-        /// future log (a copy being moved to this directory) is compared with the log that it will
-        /// replace.
+        /// How many offsets this log is behind. The replica's current log is measured against the
+        /// partition's high watermark. A future log (a copy being built here to move the replica to
+        /// this directory) is measured against the end of the current log.
         offset_lag: i64 [1..],
         /// Whether this is a future log, which will replace the log in another directory.
         is_future_key: bool [1..],

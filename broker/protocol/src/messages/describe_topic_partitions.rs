@@ -70,9 +70,11 @@ message! {
         replica_nodes: Vec<i32> [0..],
         /// The in-sync replicas.
         isr_nodes: Vec<i32> [0..],
-        /// The eligible leader replicas (ELR); null if they are not tracked.
+        /// The eligible leader replicas (ELR, KIP-966): replicas outside the ISR that still have
+        /// all committed records, and so can safely become leader. Null if they are not tracked.
         eligible_leader_replicas: Option<Vec<i32>> [0..],
-        /// The last known eligible leader replicas (ELR, KIP-966); null if they are not tracked.
+        /// Replicas that were eligible leader replicas (ELR, KIP-966) until an unclean shutdown, in
+        /// which they may have lost records. Null if they are not tracked.
         last_known_elr: Option<Vec<i32>> [0..],
         /// The offline replicas.
         offline_replicas: Vec<i32> [0..],

@@ -28,7 +28,8 @@ message! {
         isolation_level: i8 [4..],
         /// The fetch session; 0 for none (KIP-227).
         session_id: i32 [7..],
-        /// The session's epoch; −1 for no session, 0 for a new one.
+        /// The fetch session's epoch, which numbers the requests in the session; −1 to use no
+        /// session, 0 to start a new one.
         session_epoch: i32 [7..] = -1,
         /// The topics.
         topics: Vec<FetchTopic> [4..],
@@ -122,7 +123,9 @@ message! {
         last_stable_offset: i64 [4..] = -1,
         /// The log start offset.
         log_start_offset: i64 [5..] = -1,
-        /// Where the fetcher's log diverges from this log, if it does (KIP-595).
+        /// Set if the fetcher's log has diverged from the leader's. Holds a leader epoch and the
+        /// offset at which it ends in the leader's log, which tell the fetcher where to truncate
+        /// (KIP-595).
         diverging_epoch: EpochEndOffset [12..] tag 0,
         /// The current leader, if it is not this broker.
         current_leader: LeaderIdAndEpoch [12..] tag 1,

@@ -5,9 +5,10 @@ use crate::message::message;
 message! {
     /// A ListGroups request.
     ListGroupsRequest (ListGroups) {
-        /// Only groups in these states; empty for all (KIP-518).
+        /// Lists only the groups that are in one of these states; empty to list all (KIP-518).
         states_filter: Vec<String> [4..],
-        /// Only groups of these types; empty for all (KIP-848).
+        /// Lists only the groups of these types, such as `classic` or `consumer`; empty to list all
+        /// (KIP-848).
         types_filter: Vec<String> [5..],
     }
 

@@ -5,13 +5,15 @@ use crate::message::message;
 message! {
     /// A ListTransactions request.
     ListTransactionsRequest (ListTransactions) {
-        /// Only transactions in these states; empty for all.
+        /// Lists only the transactions that are in one of these states; empty to list all.
         state_filters: Vec<String> [0..],
-        /// Only transactions of these producers; empty for all.
+        /// Lists only the transactions that have one of these producer ids; empty to list all.
         producer_id_filters: Vec<i64> [0..],
-        /// Only transactions open for longer than this many milliseconds; −1 for all (KIP-994).
+        /// Lists only the transactions that have been open for longer than this many milliseconds;
+        /// −1 to list all (KIP-994).
         duration_filter: i64 [1..] = -1,
-        /// Only ids that this regular expression matches; null or empty for all (KIP-1152).
+        /// Lists only the transactional ids that match this regular expression; null or empty to
+        /// list all (KIP-1152).
         transactional_id_pattern: Option<String> [2..],
     }
 

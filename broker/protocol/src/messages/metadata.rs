@@ -90,7 +90,8 @@ message! {
     MetadataResponseTopic {
         /// The error code, or 0.
         error_code: i16 [0..],
-        /// The topic name; null if only an unknown id was given.
+        /// The topic name; null if the request named the topic only by its id, and no topic has
+        /// that id.
         name: Option<String> [0..] null [12..],
         /// The topic id.
         topic_id: Uuid [10..],

@@ -7,7 +7,7 @@ message! {
     /// An OffsetForLeaderEpoch request.
     OffsetForLeaderEpochRequest (OffsetForLeaderEpoch) {
         /// The follower's broker id, or −1 for a consumer. In versions that lack this field it
-        /// defaults to −2.
+        /// defaults to −2, Kafka's id for a debugging client.
         replica_id: i32 [3..] = -2,
         /// The topics.
         topics: Vec<OffsetForLeaderTopic> [2..],

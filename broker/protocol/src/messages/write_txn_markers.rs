@@ -20,7 +20,9 @@ message! {
         transaction_result: bool [1..],
         /// The partitions in the transaction, by topic.
         topics: Vec<WritableTxnMarkerTopic> [1..],
-        /// The leader epoch of the coordinator's partition of `__transaction_state`.
+        /// The transaction coordinator's epoch, which is the leader epoch of the
+        /// `__transaction_state` partition that it manages. A partition uses it to reject markers
+        /// from a deposed coordinator.
         coordinator_epoch: i32 [1..],
         /// The `transaction.version` feature level that the transaction used (KIP-1228). It
         /// defaults to 0 in request versions that lack this field.

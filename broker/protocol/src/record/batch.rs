@@ -223,7 +223,8 @@ impl<'a> BatchView<'a> {
         self.attributes() & attributes::DELETE_HORIZON != 0
     }
 
-    /// The last offset minus the base offset. Unchanged when compaction removes the last records.
+    /// The batch's last offset minus its base offset. The value stays the same even if compaction
+    /// removes the records at the end of the batch.
     pub fn last_offset_delta(&self) -> i32 {
         i32::from_be_bytes(field(self.bytes, LAST_OFFSET_DELTA))
     }

@@ -273,8 +273,9 @@ impl CompressionError {
     }
 }
 
-/// The input that a codec library has not consumed yet. It is used to detect bytes after the end of
-/// the compressed data, which some libraries silently ignore and others reject.
+/// The part of the compressed input that the decompression library has not read yet. Anything left
+/// in it after decompression is trailing garbage. That is checked here because some libraries
+/// silently ignore such bytes, while others reject them.
 #[derive(Clone, Debug)]
 struct Rest<'a>(Rc<Cell<&'a [u8]>>);
 

@@ -167,7 +167,8 @@ impl<'a> RawRecord<'a> {
         out.extend_from_slice(self.headers);
     }
 
-    /// Decodes the headers, in order. Invalid UTF-8 in a name becomes replacement characters.
+    /// Decodes the record's headers, in order. Invalid UTF-8 in a header's name is replaced with
+    /// U+FFFD.
     fn owned_headers(&self, source: &Bytes) -> Vec<(String, Option<Bytes>)> {
         // `read` has already checked that `header_count` headers, of at least two bytes each, fit
         // in the input. A forged count therefore cannot cause a huge allocation.
@@ -321,10 +322,9 @@ pub fn find_record(
     Ok(None)
 }
 
-/// The number of bytes that each record header is assumed to cost. A compressed batch may have at
-/// most as many headers as its decompression limit divided by this value. A header can be as small
-/// as two bytes, so a limit on bytes alone would allow batches that take far too much time and
-/// memory to decode.
+/// Limits the number of record headers in a compressed batch: it may have at most one header for
+/// this many bytes of its decompression limit. A header can be as small as two bytes, so the byte
+/// limit alone would admit millions of headers, which take far too much time and memory to decode.
 const HEADER_COST: usize = 256;
 
 /// Streams the records of a compressed batch without ever holding a whole record in memory.
@@ -338,7 +338,8 @@ pub(crate) struct StreamedRecords<'a> {
 }
 
 impl StreamedRecords<'_> {
-    /// Returns the next record, or `None` after the last one that the header declares.
+    /// Returns the next record, or `None` once as many records have been read as the batch header
+    /// declares.
     fn read_next(&mut self) -> Result<Option<RecordHead>, RecordError> {
         let (codec, index) = (self.codec, self.index);
         let broken = |error: io::Error| CompressionError::from_io(codec, error);

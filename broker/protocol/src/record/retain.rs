@@ -35,9 +35,10 @@ fn payload<'a>(batch: &BatchView<'a>) -> Result<Cow<'a, [u8]>, RecordError> {
     })
 }
 
-/// Calls `look` with every record and its offset.
+/// Calls the callback `look` with the offset and contents of each record in `batch`.
 ///
 /// # Errors
+///
 /// If the records cannot be read.
 pub fn for_each_record(
     batch: &BatchView<'_>,

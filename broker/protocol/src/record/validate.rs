@@ -29,7 +29,8 @@ pub enum TimestampType {
 pub struct ProduceLimits {
     /// `max.message.bytes`: the maximum size of a batch after compression.
     pub max_message_bytes: usize,
-    /// The version of the Produce request; zstd needs 7 (KIP-110).
+    /// The version of the Produce request. Batches compressed with zstd are accepted only from
+    /// version 7 on (KIP-110).
     pub produce_version: i16,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
@@ -96,8 +97,9 @@ pub enum InvalidBatch {
     /// The data does not contain a complete batch.
     #[error("the request contains no complete record batch for this partition")]
     NoBatch,
-    /// The magic byte is not 2. Kafka reports a magic above 2 as corruption, which producers retry.
-    /// Kuorum returns this error for it as well, because a retry would not help.
+    /// The batch's magic byte (its format version) is not 2. For a value above 2, Kafka returns
+    /// CORRUPT_MESSAGE, which makes producers retry. Kuorum does not treat that case as corruption,
+    /// because a retry would not help.
     #[error("record format {0} is not accepted: format 2 is needed")]
     Magic(i8),
     /// Bytes follow the batch.
@@ -245,11 +247,13 @@ pub fn validate_produced<'a>(
     validate_within(bytes, limits, &mut budget)
 }
 
-/// Validates one of several batches that share a decompression budget of `budget` bytes, and
-/// subtracts this batch's usage from it.
+/// Validates a produced batch when several batches share one limit on their total decompressed
+/// size. `budget` is the number of bytes that remain of that limit, and is reduced by what this
+/// batch uses.
 ///
 /// # Errors
-/// As [`validate_produced`]. Exceeding `budget` is reported as too large.
+///
+/// As [`validate_produced`]. A batch that exceeds `budget` is reported as too large.
 pub fn validate_within<'a>(
     bytes: &'a [u8],
     limits: &ProduceLimits,

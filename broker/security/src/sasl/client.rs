@@ -35,8 +35,8 @@ enum State {
 }
 
 impl Client {
-    /// Returns the first message. `nonce` comes from [`crate::nonce`]. Only OAUTHBEARER uses
-    /// `token`.
+    /// Starts a SASL login. Returns the client's state machine and the first message to send.
+    /// `nonce` is the random value for SCRAM, from [`crate::nonce`]. Only OAUTHBEARER uses `token`.
     pub fn start(
         options: &ClientSasl,
         token: Option<&Secret>,

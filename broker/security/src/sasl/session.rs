@@ -74,7 +74,8 @@ pub enum Step {
     /// The password check needs a slow key derivation. Run it outside the async runtime, and pass
     /// its result to [`Session::resume`].
     Derive(Derivation),
-    /// Reload the issuer's keys if the refresh policy allows, then pass the same message again.
+    /// The bearer token cannot be verified with the cached signing keys of its issuer. Reload those
+    /// keys if the refresh policy allows it, then pass the same SASL message to the session again.
     RefreshKeys,
 }
 
@@ -97,7 +98,8 @@ pub struct Session {
     state: State,
     principal: Principal,
     mechanism: Option<Mechanism>,
-    /// After a handshake of version 0, tokens travel in frames without a Kafka header.
+    /// Whether the client used SaslHandshake v0. It then sends its SASL messages as raw frames
+    /// without a Kafka header, instead of in SaslAuthenticate requests.
     raw_tokens: bool,
     login: Option<(Mechanism, Login)>,
     expires_ms: Option<i64>,
@@ -128,7 +130,8 @@ impl Session {
         }
     }
 
-    /// `User:ANONYMOUS` until the first exchange succeeds.
+    /// Returns the authenticated principal. On a SASL listener, that is `User:ANONYMOUS` until the
+    /// first login succeeds.
     pub fn principal(&self) -> &Principal {
         &self.principal
     }
@@ -256,7 +259,8 @@ impl Session {
         }
     }
 
-    /// The state is set to `Failed` on entry, so that every early return leaves the session failed.
+    /// Processes one SASL message, given the session's previous `state`. The caller has already
+    /// replaced `self.state` with `Failed`, so that every early return leaves the session failed.
     fn advance(
         &mut self,
         state: State,

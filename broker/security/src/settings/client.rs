@@ -51,7 +51,9 @@ fn client_sasl(get: Lookup<'_>) -> Result<ClientSasl, ConfigError> {
         ConfigError::new("sasl.mechanism", reason)
     })?;
     let options = jaas_options(get)?;
-    // Passwords are not trimmed: librdkafka and quoted JAAS values keep their spaces.
+    // Reads a required setting from the property `key`, or else from the JAAS option `option`. The
+    // value is not trimmed, because spaces are part of a password in librdkafka and in quoted JAAS
+    // values.
     let required = |key: &str, option: &str| {
         let value = get(key).filter(|value| !value.is_empty()).map(Secret::new);
         value

@@ -40,7 +40,8 @@ pub fn tls_options(get: Lookup<'_>) -> Result<TlsOptions, ConfigError> {
             .flat_map(|suites| suites.split(':'))
             .map(str::to_owned)
             .collect(),
-        // An empty value turns the host name check off. An absent value leaves it on.
+        // As in Kafka, setting the endpoint identification algorithm to an empty value turns the
+        // host name check off, while omitting the setting leaves it on.
         verify_host_name: choice(get, name_check, &[("https", true), ("none", false)])?
             .unwrap_or_else(|| get(name_check).is_none()),
         verify_certificate: choice(get, "enable.ssl.certificate.verification", &booleans)?
@@ -126,8 +127,8 @@ fn protocols(get: Lookup<'_>) -> Result<Vec<TlsVersion>, ConfigError> {
         match name.to_ascii_uppercase().as_str() {
             "TLSV1.2" => versions.push(TlsVersion::Tls12),
             "TLSV1.3" => versions.push(TlsVersion::Tls13),
-            // Older config files list these obsolete versions. They are skipped, as Java has
-            // disabled them too.
+            // Older config files list these obsolete protocol versions. Ignore them instead of
+            // reporting an error, since Java has disabled them too.
             "TLSV1" | "TLSV1.1" | "SSLV3" | "SSLV2HELLO" => {}
             _ => {
                 return Err(ConfigError::new(

@@ -115,7 +115,7 @@ impl Context {
             .await
     }
 
-    /// Returns the source of producer ids, if the caller may produce idempotently.
+    /// Returns the allocator of producer ids, if the caller is authorized to produce idempotently.
     pub fn producer_ids(&self) -> Result<&ProducerIds, ErrorCode> {
         let allowed = self.authorize_idempotent_write();
         allowed.map(|_| &*self.services.producer_ids)
@@ -272,7 +272,7 @@ impl TransactionAccess<'_> {
         transactions.act(self.id, |shard, _, _| shard.get(self.id).cloned())
     }
 
-    /// Passes a request to the coordinator on this broker.
+    /// Passes a request for this transactional id to this broker's transaction coordinator.
     pub async fn request(
         &self,
         request: transaction::Request,
@@ -283,7 +283,9 @@ impl TransactionAccess<'_> {
             .await
     }
 
-    /// Verifies or adds partitions at the id's coordinator, on whichever broker that is.
+    /// Asks the transaction coordinator to verify that `partitions` are in the producer's
+    /// transaction, or to add them to it, depending on `mode`. The coordinator of this
+    /// transactional id may be on another broker.
     pub async fn verify(
         &self,
         producer: Producer,

@@ -28,7 +28,8 @@ impl<T> Allowed<T> {
         Allowed(value)
     }
 
-    /// Like [`Self::with`], for a value that is built from this one.
+    /// Converts the authorized value into another value, which counts as authorized too, as with
+    /// [`Self::with`].
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Allowed<U> {
         Allowed(convert(self.0))
     }
@@ -131,8 +132,9 @@ impl Context {
         Err(ErrorCode::ClusterAuthorizationFailed)
     }
 
-    /// Whether a response may include the resource. Omitting it is not a denial, so nothing is
-    /// audited.
+    /// Whether the caller may perform `operation` on `resource`. Use this to decide which resources
+    /// a response lists. Leaving one out does not count as a denial, so nothing is written to the
+    /// audit log.
     pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.is_node || (self.authorizer).allows(&self.principal, self.address, operation, resource)
     }

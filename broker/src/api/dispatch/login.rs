@@ -27,7 +27,8 @@ pub(super) enum Login {
 }
 
 impl Login {
-    /// Returns a new connection's principal, whether it is a node, and its login state.
+    /// Determines who is on a new connection. Returns the principal, whether the peer is a broker
+    /// or controller of this cluster, and the connection's login state.
     pub(super) fn start(services: &BrokerServices, peer: &Peer) -> (Principal, bool, Self) {
         let anonymous = |login| (Principal::anonymous(), false, login);
         let Some(listener) = services.authenticator.listener(&peer.listener) else {
@@ -72,8 +73,9 @@ impl Login {
     }
 }
 
-/// Records a login that needs no SASL, by certificate or anonymous. Anonymous connections are
-/// recorded only in the audit log, where an operator can see which clients still lack credentials.
+/// Records the result of a login that needs no SASL. A login by certificate goes to the metrics and
+/// the audit log. An anonymous connection goes only to the audit log, where an operator can see
+/// which clients still lack credentials.
 fn record(services: &BrokerServices, peer: &Peer, identity: &Identity) {
     let anonymous = Principal::anonymous();
     let result = match identity {

@@ -169,7 +169,8 @@ impl SaslLogin {
         }
     }
 
-    /// Handles a token that follows SaslHandshake v0. That version has no way to send an error.
+    /// Handles a SASL message that arrives without a Kafka header, as they do after SaslHandshake
+    /// v0. That version has no way to send an error to the client.
     pub(super) async fn raw_token(
         &mut self,
         services: &BrokerServices,
@@ -185,8 +186,8 @@ impl SaslLogin {
         }
     }
 
-    /// Handles this step of the SASL login. Returns the response, and the error to log if there is
-    /// one.
+    /// Handles one request of the SASL login. Returns the response for the client and, if the
+    /// request failed, the error to log.
     fn handshake(
         &mut self,
         services: &BrokerServices,
@@ -204,8 +205,8 @@ impl SaslLogin {
         (response, result.err().map(|error| error.to_string()))
     }
 
-    /// Handles this step of the SASL login. Returns the response, and the error to log if there is
-    /// one.
+    /// Handles one request of the SASL login. Returns the response for the client and, if the
+    /// request failed, the error to log.
     async fn authenticate(
         &mut self,
         services: &BrokerServices,

@@ -24,7 +24,8 @@ pub struct Meter {
     request_time: Option<Limit>,
     mutations: Option<QuotaClient>,
     is_metadata: bool,
-    /// The start of the handling time that has not been recorded yet.
+    /// The time from which the request's handling time has yet to be counted against the
+    /// `request_percentage` quota.
     running_since: Mutex<Instant>,
     is_time_checked: AtomicBool,
 }
@@ -68,8 +69,9 @@ impl Meter {
                 Request::DeleteTopics(_) => mutations(version >= 5),
                 Request::CreatePartitions(_) => mutations(version >= 3),
                 // A Metadata request can auto-create topics, so `controller_mutation_rate` applies.
-                // The creation may be refused for exceeding the quota whatever the request's
-                // version, because the topic is then reported as unknown and every client retries.
+                // Unlike for the requests above, the creation may be refused for exceeding the
+                // quota in every request version. That needs no special error code: the topic is
+                // reported as unknown, and every client retries.
                 Request::Metadata(_) => mutations(true),
                 _ => None,
             },
@@ -92,15 +94,16 @@ impl Meter {
 
     /// Returns the size limit that the quota puts on a fetch.
     pub fn max_fetch_bytes(&self) -> Option<usize> {
-        // Limit a fetch to a fifth of the burst size, which is the amount that an idle client may
-        // use at once. The limit is needed because the fetch that exceeds the quota is still
-        // served, and usage is forgotten after eleven seconds. Fetches of a whole burst would let
-        // the average rate exceed the quota by up to a third.
+        // Limit a fetch to a fifth of the amount that an idle client may use at once. The fetch
+        // that exceeds the quota is still served, and its bytes stop counting after eleven seconds.
+        // Without this limit, a client that fetched the whole amount each time could therefore
+        // exceed its quota by up to a third on average.
         Some((Rate::max_burst(self.fetched_bytes?.per_second) / 5.0) as usize)
     }
 
-    /// Counts the records that a fetch has read. If the client is throttled, it counts nothing and
-    /// returns false, and the response must be empty.
+    /// Counts the `bytes` that a fetch has read against the client's quota, and returns whether
+    /// they may be sent. If the client is throttled, nothing is counted, and the response must
+    /// contain no records.
     pub fn admit_fetch(&self, bytes: usize) -> bool {
         self.check_time();
         let is_throttled = self.throttle_time_ms() > 0;
@@ -151,7 +154,9 @@ impl Meter {
         i32::try_from(self.pause.remaining().as_micros().div_ceil(1000)).unwrap_or(i32::MAX)
     }
 
-    /// Records the handling time since the last call, and returns the throttle time.
+    /// Counts the handling time since the last call against the client's `request_percentage`
+    /// quota. Returns the throttle time in milliseconds, which is 0 if the client has no such
+    /// quota.
     fn record_time(&self) -> i32 {
         let Some(limit) = self.request_time else {
             return 0;

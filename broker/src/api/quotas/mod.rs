@@ -25,8 +25,8 @@ use crate::metrics::quotas::Throttles;
 pub use meter::{Meter, timed};
 
 const MAX_BUCKETS: usize = 100_000;
-/// A client's rate is dropped after being unused for this long, since all its samples have expired
-/// by then.
+/// A client's recorded quota usage is dropped once the client has been idle for this long, since
+/// all of its usage samples have expired by then.
 const IDLE_MS: i64 = 12_000;
 
 /// The recent usage of all clients that have a quota.
@@ -101,7 +101,8 @@ impl Quotas {
     }
 }
 
-/// The time until which a connection is not read. Clones share it.
+/// The time until which the broker reads no requests from a throttled connection. All clones share
+/// the same value.
 #[derive(Clone, Debug, Default)]
 pub struct Pause(Arc<Mutex<Option<Instant>>>);
 

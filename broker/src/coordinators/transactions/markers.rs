@@ -39,15 +39,17 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The retry interval for markers that could not be written.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A transaction that is to be committed or aborted and still needs its markers. It also identifies
-/// the coordinator, by its `__transaction_state` partition and leader epoch.
+/// A transaction whose outcome, commit or abort, is decided, but whose markers still have to be
+/// written. `coordinator` is the `__transaction_state` partition and the leader epoch of the
+/// coordinator that is responsible for it.
 #[derive(Debug)]
 pub struct Decided {
     pub coordinator: (PartitionIndex, LeaderEpoch),
     pub markers: Markers,
 }
 
-/// A subset of a transaction's partitions that still need its marker.
+/// A transaction, and some of its partitions to which its commit or abort marker still has to be
+/// written.
 #[derive(Debug)]
 struct Part {
     of: Arc<Decided>,
@@ -198,7 +200,8 @@ impl MarkerSender {
         }
     }
 
-    /// Queues markers under the current leaders of their partitions.
+    /// Adds each unwritten transaction marker to the queue in `outbox` for the broker that
+    /// currently leads its partition.
     fn sort(&self, outbox: &mut Outbox, parts: Vec<Part>) {
         let image = self.metadata.image();
         for part in parts {
@@ -254,7 +257,8 @@ impl MarkerSender {
         let is_lost = |image: &MetadataImage| image.broker(to).is_none_or(|broker| broker.fenced);
         let answer = tokio::select! {
             answer = self.peers.ask(to, VERSION, &request, REQUEST_TIMEOUT) => answer,
-            // The broker was fenced or removed, so its partitions have other leaders now.
+            // Stop waiting if the destination broker is fenced or removed. Its partitions then get
+            // other leaders, so return all the markers to be sent again.
             _ = self.metadata.wait_until(is_lost, REQUEST_TIMEOUT) => return parts,
         };
         let answer = match answer {

@@ -63,13 +63,15 @@ impl Verifier {
             }
             Some(leader) => {
                 let request = request(id, producer, &partitions, mode);
-                // Partitions missing from the response keep this retriable error.
+                // Start with a retriable error for every partition. It remains the result of any
+                // partition for which the coordinator returns none.
                 let unknown = Err(ErrorCode::CoordinatorNotAvailable);
                 let mut verdicts = same_for_all(&partitions, unknown);
                 let is_lost = |image: &MetadataImage| leader_of(image, id) != Some(leader);
                 let answer = tokio::select! {
                     answer = self.peers.ask(leader, VERSION, &request, WRITE_TIMEOUT) => answer,
-                    // The coordinator has moved, and the client will retry.
+                    // Stop waiting if another broker becomes the coordinator. `verdicts` still has
+                    // a retriable error for every partition, so the client will retry.
                     _ = self.metadata.wait_until(is_lost, WRITE_TIMEOUT) => return verdicts,
                 };
                 match answer {

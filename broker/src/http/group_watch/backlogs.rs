@@ -32,7 +32,8 @@ const MAX_BATCHES: usize = 10_000;
 /// previous one, and the old previous one is dropped.
 const GENERATION: (usize, Duration) = (100_000, Duration::from_secs(10 * 60));
 
-/// A partition, its leader epoch, and a committed offset.
+/// Identifies a cached count of unread records: the partition, its leader epoch, and the group's
+/// committed offset from which the count starts.
 pub(super) type Key = (replica_set::Key, LeaderEpoch, Offset);
 
 /// An unfinished count of unread records, which has not reached the offset `until`.

@@ -45,7 +45,8 @@ pub(super) struct Chosen {
 pub(super) struct Reset {
     pub group: String,
     pub to: To,
-    /// The offset, timestamp or shift amount, depending on `to`.
+    /// The argument of the reset: an offset, a timestamp or the number of offsets to shift by,
+    /// depending on the kind of reset in `to`.
     #[serde(default)]
     pub value: i64,
     /// Defaults to all partitions for which the group has committed offsets.
@@ -68,7 +69,8 @@ pub(super) struct Step {
     pub remark: Option<String>,
 }
 
-/// Returns the new offset, if any, and an optional remark for the operator.
+/// Plans an offset reset for one partition. Returns the offset to commit, or `None` to leave it
+/// unchanged, and an optional remark for the operator.
 fn planned(
     (to, value): (To, i64),
     committed: Option<i64>,
@@ -294,7 +296,8 @@ impl GroupWatch {
             .map_err(|error| self.refused(group, error))
     }
 
-    /// Builds the error for a write that failed although the earlier checks passed.
+    /// Builds the admin API's error for an offset reset or group deletion that the coordinator
+    /// refused although the earlier checks passed, for example because a member has just joined.
     fn refused(&self, group: &str, error: ErrorCode) -> RpcError {
         match error {
             ErrorCode::GroupIdNotFound => no_group(group),

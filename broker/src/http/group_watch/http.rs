@@ -25,7 +25,8 @@ use crate::http::common::{
 
 /// Maximum number of groups per response.
 const GROUPS: usize = 1_001;
-/// Maximum size of a request body, which is a list of partition queries at its largest.
+/// Maximum size of a request body. The largest bodies are other brokers' lists of partition offset
+/// queries.
 const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 
 /// Returns the consumer group routes.

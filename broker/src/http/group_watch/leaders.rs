@@ -41,7 +41,8 @@ const YIELD_INTERVAL: usize = 64;
 pub(super) struct OffsetsQuery {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// A committed offset, from which to count unread records.
+    /// A group's committed offset. If it is set, the leader also counts the unread records from
+    /// this offset onwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Offset>,
     /// A timestamp for which to find the first offset.
@@ -67,8 +68,8 @@ pub(super) struct PartitionOffsets {
     pub start: Offset,
     /// The high watermark.
     pub end: Offset,
-    /// The unread records from the queried committed offset on. Leaders that run an earlier release
-    /// do not count them.
+    /// The number of records from the committed offset in the query onwards. `None` if the leader
+    /// did not count them; leaders that run an earlier Kuorum release never do.
     #[serde(default)]
     pub unread: Option<Unread>,
     /// The timestamp of the first unread record. `None` if there is none or it is unknown.
@@ -78,8 +79,9 @@ pub(super) struct PartitionOffsets {
 }
 
 impl PartitionOffsets {
-    /// Returns the unread records from `next`, which must be the queried offset. Falls back to an
-    /// estimate from the offsets.
+    /// Returns the number of unread records from offset `next` onwards. `next` must be the
+    /// committed offset that was sent in the query. If the leader sent no count, estimates it as
+    /// the distance to the end offset.
     pub fn unread_from(self, next: Offset) -> Unread {
         let offsets = (self.end.0 - next.max(self.start).0).max(0);
         self.unread.unwrap_or(Unread {
@@ -100,7 +102,7 @@ impl PartitionOffsets {
     }
 }
 
-/// Records that a `read_committed` consumer would receive.
+/// The number of records that a `read_committed` consumer has yet to receive from a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Unread {
     pub records: i64,

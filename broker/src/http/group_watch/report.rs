@@ -85,7 +85,8 @@ pub(super) fn queries(group: &Overview) -> Vec<OffsetsQuery> {
     partitions(group).into_iter().map(offsets_query).collect()
 }
 
-/// The distance from the committed offset to the end, if it is known.
+/// Returns the partition's end offset minus the group's committed offset, or `None` if that lag
+/// cannot be determined.
 fn offset_lag(committed: Option<&CommittedOffset>, place: PartitionOffsets) -> Option<i64> {
     match committed {
         // After an unclean election the log may end before the committed offset. Where the consumer
@@ -205,8 +206,8 @@ pub struct Member {
     pub client_host: String,
     #[serde(rename = "type")]
     pub kind: &'static str,
-    /// The assigned partitions by topic. `None` if the group uses its own assignment format for
-    /// something other than partitions.
+    /// The member's assigned partitions, by topic. `None` if the group is not made of ordinary
+    /// consumers, and its assignments are in a custom format that does not list partitions.
     pub assignment: Option<Vec<Assigned>>,
 }
 

@@ -53,7 +53,8 @@ pub(super) async fn partitions(
     found
 }
 
-/// Returns the offsets that can be read, and the position at which the scan starts. Blocks.
+/// Returns the partition's readable offsets, from the log start to the high watermark, and the
+/// offset at which the scan starts. This may block on disk I/O.
 fn locate(
     hosted: &Arc<Hosted>,
     request: &RecordScan,
@@ -82,8 +83,8 @@ fn locate(
     })
 }
 
-/// Batches read from the log, and the offset ranges of the open or aborted transactions that they
-/// may belong to.
+/// The batches from one read of the log. Also holds the producer and offset range of each open or
+/// aborted transaction that some of these batches may belong to.
 #[derive(Default)]
 struct Chunk {
     batches: Bytes,
@@ -134,9 +135,11 @@ impl Chunk {
 struct Scan<'a, R> {
     request: &'a RecordScan,
     read: R,
-    /// The unused part of this partition's share of [`SCAN_BYTES`].
+    /// How many more bytes of this partition the scan may examine. It starts as the partition's
+    /// share of [`SCAN_BYTES`].
     unscanned: usize,
-    /// The unused part of this partition's share of [`RESPONSE_BYTES`].
+    /// How many more bytes of this partition's records fit in the response. It starts as the
+    /// partition's share of [`RESPONSE_BYTES`].
     room: usize,
     found: ScannedPartition<RecordView>,
 }
@@ -270,7 +273,8 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
         })
     }
 
-    /// Passes on the matching records of a batch. Returns `None` if it cannot be decoded.
+    /// Decodes a batch, and calls `matched` with each record that is in `offsets` and has the
+    /// requested key, if one was requested. Returns `None` if the batch cannot be decoded.
     fn decode(
         &mut self,
         batch: &BatchView<'_>,

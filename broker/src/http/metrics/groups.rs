@@ -88,7 +88,8 @@ metric_table! {
     }
 }
 
-/// Registers the per-group series, for one topic or all.
+/// Registers the metric series of each consumer group in `survey`, a snapshot of the groups. If
+/// `topic` is given, only that topic is covered.
 pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: Option<&str>) {
     let series = GroupSeries::default();
     series.register(registry);

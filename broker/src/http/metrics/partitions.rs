@@ -48,8 +48,8 @@ impl Page {
     }
 }
 
-/// Builds the page for the local replicas of one topic or all, plus the lag of the groups that this
-/// broker coordinates.
+/// Builds the `/metrics/partitions` response: the metrics of this broker's replicas, and the lag of
+/// the groups that it coordinates. If `topic` is given, only that topic is covered.
 pub fn scrape(
     services: &BrokerServices,
     topic: Option<&str>,

@@ -32,7 +32,8 @@ use crate::http::common::{
 const MAX_ITEMS: usize = 1_001;
 /// A producer counts as silent once it has not written for this long.
 const SILENT_MS: i64 = 60_000;
-/// Maximum number of silent transactions reported per partition.
+/// Maximum number of open transactions reported per partition whose producer has not written for
+/// `SILENT_MS`.
 const MAX_SILENT: usize = 1_000;
 
 pub(super) fn routes() -> Router<Weak<HttpServices>> {
@@ -106,8 +107,9 @@ async fn producers(State(services): WeakServices, Query(query): Query<ProducersQ
     reply(producers.ok_or_else(not_the_leader))
 }
 
-/// Aborts the transaction that starts at an offset, in this partition only. The controllers have
-/// already checked whether a coordinator still tracks it.
+/// Aborts a hanging transaction, identified by its start offset, by writing an abort marker to this
+/// partition only. The controllers have already checked whether a transaction coordinator still
+/// tracks the transaction.
 async fn abort(
     State(services): WeakServices,
     headers: HeaderMap,

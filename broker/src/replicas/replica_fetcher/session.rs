@@ -17,7 +17,8 @@ use kuorum_protocol::messages::fetch::NO_SESSION;
 pub(super) struct FetcherSession<R> {
     following: HashMap<Key, R>,
     session: i32,
-    /// Partitions with a pending fetch. Every followed partition is either here or in `idle`.
+    /// The partitions for which a fetch has been sent to the leader and not answered yet, each with
+    /// the token that identifies that fetch. Every followed partition is either here or in `idle`.
     open: HashMap<Key, Ticket>,
     idle: BTreeSet<Key>,
     /// The unanswered fetches of earlier sessions, by session id. Their responses are still
@@ -82,14 +83,15 @@ impl<R> FetcherSession<R> {
         self.idle.iter().map(|key| (key, &self.following[key]))
     }
 
-    /// Records that a fetch is being sent for the partition.
+    /// Notes that a fetch is being sent for the partition.
     pub(super) fn open(&mut self, key: Key, ticket: Ticket) {
         assert!(self.idle.remove(&key), "one pending fetch per partition");
         self.open.insert(key, ticket);
     }
 
-    /// Marks a partition's pending fetch in `session` as answered. Returns the replica and the
-    /// token that identifies the request it made.
+    /// Marks the partition's outstanding fetch in the fetch session `session` as answered. Returns
+    /// the replica and the `Ticket` by which the replica recognizes that fetch, or `None` if no
+    /// such fetch is outstanding.
     pub(super) fn close(&mut self, session: i32, key: Key) -> Option<(&R, Ticket)> {
         let ticket = if session == self.session {
             let ticket = self.open.remove(&key)?;

@@ -116,8 +116,9 @@ impl Shell for Hosts {
     fn on_assigned(&self, hosted: &Arc<Hosted>, image: &MetadataImage, partition: &PartitionImage) {
         hosted.note_throttle(image, partition, self.me);
         match partition.leader {
-            // This new replica must not fetch yet, because an AlterReplicaLogDirs request may still
-            // move it to another directory. This method is called again when that wait ends.
+            // This new follower must not fetch yet, because an AlterReplicaLogDirs request may
+            // still move it to another log directory. This method is called again once that request
+            // has arrived or the wait for it has timed out.
             Some(leader)
                 if leader != self.me && hosted.awaits_dir_request.load(Ordering::Relaxed) => {}
             Some(leader) if leader != self.me => {

@@ -22,13 +22,13 @@ const DIR_REQUEST_WAIT: Duration = Duration::from_secs(2);
 pub type DirRequest = (String, PartitionIndex, String);
 
 impl ReplicaManager {
-    /// Records the requested directories, and recreates replicas that are in another directory and
-    /// have not started fetching. Returns the results in request order.
+    /// Stores the requested directory of each replica. A replica that is in another directory and
+    /// has not started fetching is recreated there. Returns the results in request order.
     ///
     /// # Errors
     /// LOG_DIR_NOT_FOUND or KAFKA_STORAGE_ERROR if the directory is unknown or offline.
     /// REPLICA_NOT_AVAILABLE if the replica does not exist yet; it will be created in that
-    /// directory. POLICY_VIOLATION if that preference cannot be recorded. INVALID_REQUEST, with a
+    /// directory. POLICY_VIOLATION if the request cannot be stored. INVALID_REQUEST, with a
     /// logged warning, if the replica is in another directory and cannot be moved.
     pub async fn place(self: &Arc<Self>, requests: Vec<DirRequest>) -> Vec<Result<(), ErrorCode>> {
         let this = Arc::clone(self);
@@ -96,7 +96,8 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// Starts the timeout for new replicas that are waiting for AlterReplicaLogDirs.
+    /// Starts a timer for the replicas in `new` that delay their first fetch in case an
+    /// AlterReplicaLogDirs request moves them. When it expires, they start to fetch anyway.
     pub(super) fn await_dir_requests(self: &Arc<Self>, new: &[Arc<Hosted>]) {
         let waiting = new
             .iter()
@@ -118,7 +119,8 @@ impl ReplicaManager {
         });
     }
 
-    /// Starts fetching for the replicas that are still waiting for AlterReplicaLogDirs.
+    /// Ends the wait for an AlterReplicaLogDirs request for the replicas in `keys`. Those that were
+    /// still waiting start to fetch from their leaders.
     pub(super) fn stop_awaiting_dirs(self: &Arc<Self>, keys: &[Key]) {
         let image = self.applied.lock();
         for key in keys {

@@ -19,7 +19,8 @@ use tracing::{debug, warn};
 pub const DIRECTORY: &str = ".catalogue";
 /// The name that a damaged index is moved to.
 const DAMAGED: &str = ".catalogue-damaged";
-/// Maximum size of a value, because sled rewrites a whole page of values at a time.
+/// The maximum size of one value in the sled database; larger data is split over several keys.
+/// Values are kept small because sled rewrites a whole page of them at a time.
 const VALUE_BYTES: usize = 32 * 1024;
 const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
@@ -35,8 +36,9 @@ pub struct Catalogue {
 #[derive(Debug, Serialize, Deserialize)]
 struct Row {
     version: u16,
-    /// The description of the saved records that this summary was computed from. If the records now
-    /// stored under the same name have a different description, the summary is computed again.
+    /// The metadata of the saved copy of truncated records from which this cache entry was
+    /// computed. If the copy that is now on disk under the same name has different metadata, the
+    /// cache entry is outdated and is computed again.
     item: Item,
     summary: Summary,
 }

@@ -182,8 +182,8 @@ impl Salvage {
         self.report(topic_id, partition, failed);
     }
 
-    /// Indexes new items as they appear and applies retention every `interval`, until `stop` is
-    /// cancelled.
+    /// Runs until `stop` is cancelled. Indexes each newly saved copy of truncated records as it
+    /// appears, and every `interval` deletes the copies that exceed their retention limits.
     pub async fn run(
         self: Arc<Self>,
         metadata: Arc<MetadataCache>,
@@ -209,8 +209,9 @@ impl Salvage {
         }
     }
 
-    /// Scans the directories and summarizes new items. Given an `image`, also deletes the items
-    /// that exceed its retention limits.
+    /// Scans the salvage directories, and adds newly saved copies of truncated records to the
+    /// index. If a metadata `image` is given, also deletes the copies that exceed the retention
+    /// limits in its topic configs.
     pub fn scan(&self, image: Option<&MetadataImage>) {
         let mut catalogue = self.catalogue.lock();
         let mut found: BTreeMap<String, Entry> = BTreeMap::new();
@@ -246,8 +247,8 @@ impl Salvage {
         }
     }
 
-    /// Returns the items that exceed the age, size or count limits, oldest first, each with the
-    /// reason.
+    /// Returns the saved copies of truncated records that must be deleted because of the age, size
+    /// or count limits, oldest first, each with the reason.
     fn too_many(&self, image: &MetadataImage) -> Vec<(ItemId, &'static str)> {
         let now = self.clock.now().wall;
         let entries = self.entries.read();
@@ -332,7 +333,8 @@ impl Salvage {
         self.entries.read().get(&id.to_string()).cloned()
     }
 
-    /// Returns up to `limit` items whose names sort after `after`, in name order.
+    /// Returns up to `limit` saved copies of truncated records, in name order, starting after the
+    /// name `after`.
     pub fn list(&self, after: &str, limit: usize) -> Vec<Entry> {
         let entries = self.entries.read();
         let behind = entries.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
@@ -374,12 +376,13 @@ fn count(catalogue: &mut Option<Catalogue>, dir: &AnyDir, item: Item) -> io::Res
     })
 }
 
-/// Builds a producer batch from an item's records, starting at index `from`, which is also its base
-/// sequence. The batch holds about `max_bytes` before compression, and at least one record. Returns
-/// `None` past the last record.
+/// Builds a producer batch from a saved copy of truncated records, starting at record number
+/// `from`, which also becomes the batch's base sequence. The batch holds about `max_bytes` before
+/// compression, and at least one record. Returns `None` if `from` is past the last record.
 ///
 /// # Errors
-/// If the item cannot be read.
+///
+/// If the saved records cannot be read.
 pub fn batch_from(
     entry: &Entry,
     from: u64,

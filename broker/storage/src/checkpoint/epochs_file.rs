@@ -46,7 +46,7 @@ impl EpochsFile {
         &self.known
     }
 
-    /// Records that `epoch` starts at `start`.
+    /// Notes that `epoch` starts at `start`.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.known.assign(epoch, start) {
             self.accurate_below = self.accurate_below.min(start);

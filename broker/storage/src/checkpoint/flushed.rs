@@ -60,7 +60,7 @@ impl Flushed {
         Ok(())
     }
 
-    /// Records that the checkpoints are up to date, and removes the truncation floor file, which is
+    /// Notes that the checkpoints are up to date, and removes the truncation floor file, which is
     /// only needed to override checkpoints that predate a truncation.
     pub(crate) fn checkpointed<D: Dir>(&mut self, dir: &D) -> io::Result<()> {
         self.checkpoint_limit = self.end;

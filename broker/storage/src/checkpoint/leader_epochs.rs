@@ -63,14 +63,14 @@ impl LeaderEpochs {
         at.checked_sub(1).map(|at| self.entries[at])
     }
 
-    /// Records that `epoch` starts at `start`, removing entries whose epoch or start offset is not
+    /// Notes that `epoch` starts at `start`, removing entries whose epoch or start offset is not
     /// lower. Returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;
         }
         if let Some(last) = self.entries.last() {
-            // The latest epoch continues, so keep its start offset.
+            // The cache already ends with this epoch, so keep the start offset that it has for it.
             if last.epoch == epoch && last.start <= start {
                 return false;
             }

@@ -109,8 +109,8 @@ impl Mark {
 pub(crate) struct Start {
     /// The first offset that may be read.
     pub(crate) at: Offset,
-    /// The log start offset as stored in the `log-start` file. It is lower than `at` if the start
-    /// has since been raised only in memory.
+    /// The log start offset as stored in the `log-start` file. It is lower than the current log
+    /// start offset, `at`, if that has since been raised only in memory.
     pub(crate) marked: Offset,
 }
 

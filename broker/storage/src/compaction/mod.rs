@@ -122,8 +122,9 @@ impl<D: Dir> Compaction<D> {
         self.is_due || (self.has_expired && self.may_remove_tombstones)
     }
 
-    /// Keeps all tombstones, however old. An offline replica may still have the records that they
-    /// delete, and would bring those back.
+    /// Makes this compaction keep all tombstones, however old. Use it while a replica is offline:
+    /// that replica may still have the deleted records, and without the tombstones it would never
+    /// delete them.
     #[must_use]
     pub fn with_all_tombstones(self) -> Self {
         Self {
@@ -192,7 +193,8 @@ impl<D: Dir> Compaction<D> {
         })
     }
 
-    /// Returns the offset range that removing `batch` would leave empty, with its leader epoch.
+    /// Returns the range of offsets that `batch` occupies, with the batch's leader epoch. If
+    /// compaction removes the batch, an empty batch must cover this range.
     fn gap_of(&self, batch: &BatchView<'_>) -> Gap {
         Gap {
             base: batch.base_offset(),
@@ -201,7 +203,9 @@ impl<D: Dir> Compaction<D> {
         }
     }
 
-    /// Returns whether a batch can be dropped entirely once all its records are superseded.
+    /// Returns whether compaction may drop a batch without reading it once newer records with the
+    /// same keys have replaced all of its records. It may not drop a control batch or a producer's
+    /// last batch this way.
     fn can_drop_unread(&self, header: &BatchView<'_>) -> bool {
         !header.is_control() && !self.outcomes.is_last_of_its_producer(header)
     }

@@ -76,7 +76,7 @@ impl DiskActivity {
         self.is_hung.load(Ordering::Relaxed)
     }
 
-    /// Records whether the watchdog considers the disk hung.
+    /// Notes whether the watchdog considers the disk hung.
     pub fn set_hung(&self, is_hung: bool) {
         self.is_hung.store(is_hung, Ordering::Relaxed);
     }

@@ -312,7 +312,8 @@ fn read_journal(home: &Path) -> io::Result<Vec<Line>> {
     };
     let mut lines = Vec::new();
     for text in BufReader::new(file).lines() {
-        // The last line may be incomplete, in which case its change was never made.
+        // A crash may have left the journal's last line incomplete. It is safe to ignore, because a
+        // file system change is only made after its line has been written.
         match serde_json::from_str(&text?) {
             Ok(line) => lines.push(line),
             Err(_) => break,
@@ -664,7 +665,8 @@ impl DirFile for ChaosFile {
         self.real.read_at(buf, at)
     }
 
-    /// While a read fault is active, behaves as if nothing were in the page cache.
+    /// While a read fault is being injected for this file, fails with `WouldBlock`, as if the data
+    /// were not in the page cache.
     fn read_at_once(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         match &self.chaos {
             Some(chaos) if chaos.is_disturbed("read", &self.path) => {
@@ -825,7 +827,9 @@ pub fn cut_power(home: &Path, seed: u64, everything: bool) -> io::Result<PowerCu
     Ok(cut)
 }
 
-/// Opens the files whose contents will be restored, before any directory change is undone.
+/// Opens the files under `root` that have an unsynced write or resize in `pending`, and returns
+/// them by inode number. Call it before undoing any directory change, which could remove their
+/// paths.
 fn open_all(root: &Path, pending: &[(u64, Line)]) -> io::Result<HashMap<u64, File>> {
     let wanted: BTreeSet<u64> = pending
         .iter()

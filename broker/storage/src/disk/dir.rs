@@ -180,8 +180,8 @@ pub trait DirFile: Send + Sync + Debug + 'static {
         let mut bytes = Vec::with_capacity(wanted);
         while bytes.len() < wanted {
             let begin = bytes.len();
-            // Zero one chunk at a time, so that it is still in the CPU cache when the read
-            // overwrites it.
+            // Grow and zero the buffer one chunk at a time, so that each chunk is still in the CPU
+            // cache when the read overwrites it.
             bytes.resize(wanted.min(begin + NONBLOCKING_CHUNK), 0);
             let read = match self.read_at_once(&mut bytes[begin..], at + begin as u64) {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => None,

@@ -17,8 +17,8 @@ pub struct DirHealth {
 }
 
 impl DirHealth {
-    /// Creates a `DirHealth` that is already in the failed state. A log uses it to stay failed even
-    /// if its directory stays online.
+    /// Creates a `DirHealth` that is already in the failed state. A log that has failed on its own
+    /// uses this to keep reporting `failure`, even though its log directory stays online.
     pub(crate) fn failed(failure: StorageFailure) -> Self {
         Self {
             failure: Mutex::new(Some(failure)),

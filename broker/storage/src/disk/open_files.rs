@@ -22,16 +22,16 @@ use crate::error::{Removed, is_removed, is_shortage};
 
 /// Log files may use a quarter of the process's descriptor limit. Connections get half of it.
 const LIMIT_DIVISOR: u64 = 4;
-/// [`OpenFiles::close_unused`] closes a file once this many scans of the descriptor cache have
-/// found it unused.
+/// A file's descriptor is closed once this many calls of [`OpenFiles::close_unused`], which scans
+/// the descriptor cache, have found that the file was not used.
 const UNUSED_ROUNDS: u8 = 12;
 /// A file must be synced before its descriptor is closed. One scan for idle files syncs at most
 /// this many, since each sync can be slow.
 const SYNCS_PER_ROUND: usize = 256;
 /// The number of files to close when the system runs out of descriptors.
 const EVICTION_BATCH: usize = 16;
-/// The delay between attempts to get a descriptor when the cache has nothing to close. `PAUSES`
-/// limits the attempts.
+/// The delay before retrying when the process is out of file descriptors and the descriptor cache
+/// has no file that it can close. `PAUSES` is the maximum number of such delays.
 const PAUSE: Duration = Duration::from_millis(10);
 const PAUSES: usize = 100;
 
@@ -371,9 +371,9 @@ impl CachedFile {
             changed
         });
         changed.map_err(|error| match is_removed(&error) {
-            // For a read, a removed file is a transient error. But the broker never writes to a
-            // file that it has deleted, so for a write it is a real failure. Convert it to an error
-            // that does not count as transient.
+            // The file was deleted and could not be reopened. A read treats that as a transient
+            // error. But the broker never writes to a file that it has deleted, so for a write it
+            // is a real failure. Convert it to an error that does not count as transient.
             true => {
                 let path = self.shared.path.display();
                 io::Error::new(io::ErrorKind::NotFound, format!("{path} is gone"))

@@ -22,7 +22,8 @@ const LOGGER: &str = "kuorum_storage::reclaim";
 /// while a socket may still be sending from that page.
 pub(crate) const STEP: u64 = 4 * 1024 * 1024;
 const STEP_PAUSE: Duration = Duration::from_millis(5);
-/// The queue capacity. When the queue is full, further files are freed at once.
+/// The maximum number of deleted files per device that can wait for their space to be freed
+/// gradually. When the queue is full, the space of further files is freed all at once.
 const QUEUE_CAPACITY: usize = 64;
 
 type Queue = SyncSender<(File, PathBuf)>;

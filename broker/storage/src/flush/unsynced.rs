@@ -48,7 +48,8 @@ impl<D: Dir> Dirty<D> {
             for name in [PARTITION_METADATA, START.name] {
                 match dir.open(name) {
                     Ok(file) => file.sync_data()?,
-                    // The metadata log belongs to no topic, so it has no partition metadata file.
+                    // The file may be missing: the cluster metadata log belongs to no topic, so it
+                    // has no `partition.metadata` file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(error),
                 }
@@ -84,7 +85,8 @@ impl<D: Dir> Unsynced<D> {
         }
     }
 
-    /// Adds files other than the active segment's to the next flush, along with a directory sync.
+    /// Makes the next flush sync `files` and the log's directory. The active segment's log file
+    /// need not be added, because every flush syncs it.
     pub(crate) fn add_files(&mut self, files: impl IntoIterator<Item = Arc<D::File>>) {
         self.next.files.extend(files);
         self.add_names();
@@ -98,7 +100,7 @@ impl<D: Dir> Unsynced<D> {
         }
     }
 
-    /// Records that a file was created or renamed, so that the next flush syncs the directory.
+    /// Notes that a file was created or renamed, so that the next flush syncs the directory.
     pub(crate) fn add_names(&mut self) {
         self.next.names = self.next.names.max(Names::Files);
     }

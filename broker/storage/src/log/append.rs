@@ -226,8 +226,8 @@ impl<D: Dir> Log<D> {
         self.segments.len() == 1 && self.segments.active().size == 0
     }
 
-    /// Writes validated batches at the log end, with as many in each write as fit into the active
-    /// segment.
+    /// Writes the validated batches in `bytes` at the log end, rolling segments as needed.
+    /// Consecutive batches that fit into the active segment are written with a single call.
     fn write_run(&mut self, bytes: &[u8]) -> Result<(), StorageFailure> {
         let written = self.try_write_run(bytes);
         written.map_err(|cause| self.fail_unless_transient("append", cause))

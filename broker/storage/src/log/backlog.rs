@@ -1,8 +1,8 @@
-//! Counts the records that a consumer has yet to read, from batch headers. Markers, aborted records
-//! and removed offsets are not counted.
+//! Counts the records that a consumer has yet to read, using batch headers. Transaction markers,
+//! records of aborted transactions and records removed by compaction are not counted.
 //!
-//! A count proceeds in bounded steps without the log's lock, and starts over when the log is
-//! truncated or compacted.
+//! Counting proceeds in steps of bounded size without the log's lock, and starts over when the log
+//! is truncated or compacted.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -59,14 +59,17 @@ impl Backlog {
         self.records + (until.0 - self.counted_to.0).max(0)
     }
 
-    /// Returns the timestamp of the first record, once found. If the backlog starts inside a large
-    /// batch, this is the timestamp of the batch's first record.
+    /// Returns the timestamp of the consumer's first unread record, or `None` if counting has not
+    /// found one yet. If the consumer's position is inside a large batch, this is the timestamp of
+    /// the batch's first record instead.
     #[must_use]
     pub fn first_timestamp(&self) -> Option<Timestamp> {
         self.first_timestamp
     }
 
-    /// Adds a batch of committed records, which may begin before the backlog does.
+    /// Adds a batch's records to the count of the consumer's unread records. The batch must not be
+    /// aborted. If it begins before the consumer's position, the records before that position are
+    /// not counted.
     fn add(&mut self, log: &impl DirFile, header: &BatchHeader) -> Result<(), SegmentError> {
         let batch = header.view();
         let count = i64::from(batch.record_count());

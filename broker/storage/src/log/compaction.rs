@@ -24,8 +24,8 @@ impl<D: Dir> Log<D> {
         self.cleaned
     }
 
-    /// Returns how much of the currently cleanable range is dirty, or `None` if the topic is not
-    /// compacted.
+    /// Returns how many bytes of the segments that can be compacted now have not been compacted
+    /// before. Returns `None` if the topic is not compacted.
     pub fn dirty_bytes(&self, until: Offset, now: Timestamp) -> Option<DirtyBytes> {
         self.config
             .compact
@@ -87,7 +87,7 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Records when a segment's tombstones expire, as found by `scan`. Returns `false` if the
+    /// Notes when a segment's tombstones expire, as found by `scan`. Returns `false` if the
     /// segment may have changed during the scan.
     pub fn finish_horizon_scan(&mut self, scan: &HorizonScan<D>, horizon: Horizon) -> bool {
         let is_current = self.usable().is_ok()
@@ -110,7 +110,8 @@ impl<D: Dir> Log<D> {
         let plan = self.plan(until, now);
         let mut sources: Vec<_> = self.segments.iter().take(plan.count).collect();
         let has_expired = sources.iter().any(|it| it.horizon.has_passed(now));
-        // Removing a few tombstones does not justify rewriting the whole log.
+        // If expired tombstones in already compacted segments are the only reason to compact,
+        // rewrite just those segments instead of the whole log.
         let is_expiry_only = has_expired && !plan.is_due && !plan.has_expired_dirty;
         if is_expiry_only {
             sources.retain(|it| it.horizon.has_passed(now));
@@ -191,9 +192,10 @@ impl<D: Dir> Log<D> {
         }
         let mut from = CLEANED;
         if !others.is_empty() {
-            // Rename the compacted segment to the swap suffix, so that recovery completes the swap
-            // after a crash. Then remove the other merged segments before giving it its final name,
-            // or two segments would hold the same offsets.
+            // The compacted segment replaces several old ones. First rename it to the `.swap`
+            // suffix, so that recovery completes the replacement after a crash. Then remove the old
+            // segments in `others` before giving it its final name, or two segments would hold the
+            // same offsets.
             self.dir.rename(&name(LOG, CLEANED), &name(LOG, SWAP))?;
             self.dir.sync()?;
             for other in others {

@@ -13,7 +13,7 @@ use crate::error::LogError;
 use crate::recovery;
 
 impl<D: Dir> Log<D> {
-    /// Records that `epoch` starts at `start`, the log end. Called on becoming leader, even without
+    /// Notes that `epoch` starts at `start`, the log end. Called on becoming leader, even without
     /// any data (KAFKA-7415). The entry becomes durable with the epoch's first record.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         self.epochs.assign(epoch, start);

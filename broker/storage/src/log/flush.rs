@@ -122,7 +122,7 @@ impl<D: Dir> Log<D> {
         }
     }
 
-    /// Records that the checkpoint containing `point` is durable.
+    /// Notes that the checkpoint containing `point` is durable.
     ///
     /// # Errors
     /// `Storage`.

@@ -1,7 +1,9 @@
-//! The producer state of one log, and its snapshot files.
+//! The state of one log's idempotent and transactional producers, and the snapshot files that store
+//! it.
 //!
-//! A snapshot only speeds up recovery while the batches below it exist. Once they are deleted, it
-//! is the only record of their producers.
+//! As long as the batches before a snapshot's offset exist, the state can be rebuilt from them, and
+//! the snapshot merely speeds up recovery. Once they are deleted, the snapshot is the only record
+//! of their producers.
 
 use std::io;
 use std::sync::Arc;
@@ -127,7 +129,8 @@ pub(crate) fn replay<D: Dir>(
         let position = match segment.find(from) {
             Ok(Some(header)) => header.position,
             Ok(None) => continue,
-            // Corruption is reported later, when a read reaches it.
+            // The lookup hit corrupt data, so scan the segment from its beginning. The corruption
+            // is reported later, when a read reaches it.
             Err(SegmentError::Corrupt(_)) => 0,
             Err(SegmentError::Io(error)) => return Err(error),
         };

@@ -17,7 +17,8 @@ use crate::log::read_plan::{PlannedSegment, ReadPlan, UnvalidatedRead};
 use crate::segment::SegmentError;
 use crate::segment::extent::{FoundRecords, Wanted};
 
-/// The most corrupt offsets to report per log. Each is reported once.
+/// The maximum number of distinct offsets at which a log reports corruption. Each offset is
+/// reported only once.
 pub(super) const MAX_REPORTED_CORRUPTIONS: usize = 32;
 
 impl<D: Dir> Log<D> {

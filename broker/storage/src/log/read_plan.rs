@@ -28,7 +28,8 @@ pub(crate) struct PlannedSegment<D: Dir> {
 }
 
 impl<D: Dir> PlannedSegment<D> {
-    /// Captures `segment` for a read that starts at `from`.
+    /// Collects the file handles and the state of `segment` that a read starting at offset `from`
+    /// needs, so that the read can run without the log's lock.
     pub(crate) fn new(segment: &Segment<D>, from: Offset) -> io::Result<Self> {
         Ok(Self {
             extent: segment.extent(from.max(segment.base))?,

@@ -78,8 +78,8 @@ impl<D: Dir> Log<D> {
         }))
     }
 
-    /// Adds an index entry if `batch` aborts a transaction. This must happen before the marker
-    /// becomes visible in the log.
+    /// If `batch` is a marker that aborts a transaction, adds that transaction to the aborted
+    /// transaction index. This must happen before the marker becomes visible in the log.
     pub(super) fn index_aborted(&mut self, batch: &BatchView<'_>) -> io::Result<()> {
         let ended = self.producers.states.ended_by(batch);
         let Some(aborted) = ended.filter(|ended| !ended.committed) else {

@@ -196,8 +196,8 @@ impl<D: Dir> Log<D> {
         self.flushed.lower_floor(&self.dir, lowest)?;
         self.segments.remove_from(&self.dir, Offset(i64::MIN))?;
         self.unsynced.forget_files();
-        // The removals must be durable before the new segment is created, or a crash could leave
-        // both.
+        // Make the removal of the old segments durable before creating the new segment, or a crash
+        // could leave both the old segments and the new one.
         self.dir.sync()?;
         self.aborted.truncate(&self.dir, Offset(i64::MIN))?;
         self.start.settle(&self.dir, start, self.is_named())?;

@@ -108,8 +108,9 @@ impl<D: Dir> LogDirs<D> {
     }
 }
 
-/// Parses `TOPIC-PARTITION.NUMBER-stray`. A name of the maximum length may have been shortened, so
-/// its partition is unknown.
+/// Parses a directory name of the form `TOPIC-PARTITION.NUMBER-stray` into its topic and partition.
+/// Returns `None` for a name of the maximum length, because it may have been shortened to fit and
+/// so cannot be trusted.
 fn parse_stray_name(name: &str) -> Option<(&str, PartitionIndex)> {
     let (log, _) = name.strip_suffix(STRAY)?.rsplit_once('.')?;
     parse_directory_name(log).filter(|_| name.len() < MAX_NAME_BYTES && !name.contains('/'))

@@ -10,8 +10,8 @@ use crate::segment::SegmentError;
 use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::list::Segments;
 
-/// Opens the index and rebuilds from the log any entries lost to a power loss, corruption or file
-/// deletion. Also returns the number of bytes read.
+/// Opens the log's aborted transaction index. Entries that were lost to a power loss, corruption or
+/// a deleted file are rebuilt from the log's batches. Also returns the number of bytes read.
 pub(super) fn open<D: Dir>(
     dir: &D,
     entries: &[Entry],
@@ -42,8 +42,9 @@ pub(super) fn open<D: Dir>(
     Ok((aborted, read_bytes))
 }
 
-/// Returns the base offset of the segment that holds a marker, or `None` if the marker is gone. A
-/// snapshot may list a marker that compaction has since removed.
+/// Returns the base offset of the segment that holds the transaction marker at offset `marker`, or
+/// `None` if there is no marker there. A producer snapshot may list a marker that compaction has
+/// since removed.
 fn segment_of<D: Dir>(segments: &Segments<D>, marker: Offset) -> io::Result<Option<Offset>> {
     let segment = &segments.from(marker)[0];
     let found = match segment.find(marker) {

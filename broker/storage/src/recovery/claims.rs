@@ -15,8 +15,8 @@ pub(super) struct Claims {
     /// The log start offset.
     pub(super) start: Offset,
     /// The checkpointed log start offset. The log once had records up to this offset, so data was
-    /// lost if it now ends earlier. `start` does not allow that conclusion, because it may come
-    /// from the `log-start` file and be higher than what had been flushed.
+    /// lost if it now ends earlier. The `start` field cannot be used for this check, because it may
+    /// come from the `log-start` file and be higher than what had been flushed.
     reached: Offset,
     /// Recovery need not read below this offset.
     pub(super) recovery_point: Offset,

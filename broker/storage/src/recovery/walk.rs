@@ -18,15 +18,17 @@ use crate::segment::{DAMAGED, LOG, Segment, file_name};
 enum Ending {
     /// The batches end at the end of the file, or only zeros follow.
     Sound,
-    /// The tail was truncated, so later segments must be removed too.
+    /// Invalid data at the end of the segment was truncated, so all later segments must be removed
+    /// too.
     Cut,
     /// A batch's epoch disagrees with the epoch file or the previous batch. Nothing was truncated.
     OtherEpochs,
 }
 
 impl<D: Dir> Recoverer<'_, D> {
-    /// Scans the segments in order, stopping at the first that is not contiguous with its
-    /// predecessor. Returns `None` on a leader epoch mismatch.
+    /// Scans the segments with the base offsets `bases` in order and returns them, stopping at the
+    /// first that does not begin where the previous one ends. Returns `None` if a batch's leader
+    /// epoch disagrees with the epoch checkpoint file or with the previous batch.
     pub(super) fn walk_all(&mut self, bases: &[Offset]) -> io::Result<Option<Vec<Segment<D>>>> {
         let mut list: Vec<Segment<D>> = Vec::new();
         for (at, base) in bases.iter().enumerate() {
@@ -78,7 +80,8 @@ impl<D: Dir> Recoverer<'_, D> {
                 .offsets
                 .lookup(self.claims.recovery_point.plus(-1))?
         };
-        // Start at the batch that the index entry points to, if that batch is really there.
+        // Start the scan at the batch that the offset index entry points to, provided that the
+        // batch's last offset matches the entry. Otherwise start at the beginning of the segment.
         let landing = match begin_at {
             Some(entry) => {
                 segment.size = segment.allocated;
@@ -166,8 +169,9 @@ impl<D: Dir> Recoverer<'_, D> {
     ) -> io::Result<Ending> {
         let rest = remainder(&*segment.log, segment.size, file_end, expected)?;
         if rest.used == 0 {
-            // Only zeros follow the last batch, which is preallocated space. A sealed segment
-            // should have none, so a crash must have undone its trimming. Trim it again.
+            // Only zeros follow the last batch, which means unused preallocated space. That space
+            // is trimmed when a segment is rolled, so if this is not the last segment, a crash must
+            // have undone the trimming. Trim it again.
             if top.is_some() {
                 segment.trim()?;
             }
@@ -263,7 +267,8 @@ impl<D: Dir> Recoverer<'_, D> {
     fn trust_indexes(&self, segment: &mut Segment<D>, deep: bool) -> io::Result<bool> {
         let offsets = segment.offsets.is_plausible(segment.allocated, deep)?;
         let times = segment.times.is_plausible(deep)?;
-        // A segment with offset entries but no time entries has lost its time index.
+        // Entries are added to both indexes together, so if only one of them is empty, it has lost
+        // its entries.
         Ok(offsets && times && segment.offsets.last().is_some() == segment.times.last().is_some())
     }
 }

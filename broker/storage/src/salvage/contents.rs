@@ -21,7 +21,8 @@ use super::{Item, ItemId};
 use crate::disk::dir::{Dir, DirFile};
 use crate::segment::scan::{BatchHeader, Scan, Step};
 
-/// The minimum distance between sparse index entries ([`Mark`]), in bytes.
+/// The minimum distance in bytes between two entries ([`Mark`]) of the sparse index that is used to
+/// find a record among the batches that were saved before a truncation.
 const STRIDE: u64 = 256 * 1024;
 /// The approximate maximum number of entries in the sparse index of one saved range of records.
 const MARKS: u64 = 1_000;
@@ -38,7 +39,8 @@ pub struct Summary {
     pub last_timestamp: Option<Timestamp>,
     /// The aborted and unfinished transactions, whose records are skipped.
     pub skipped: Vec<Skipped>,
-    /// A sparse index of positions from which iteration can start, in ascending order.
+    /// A sparse index into the saved batches, in ascending order. It lets a reader start near a
+    /// given record instead of at the beginning.
     pub marks: Vec<Mark>,
     /// For each file of saved batches, the number of bytes before its first corruption, or its
     /// whole length if it has none.
@@ -67,7 +69,8 @@ pub struct Mark {
     pub position: u64,
 }
 
-/// One record, with its index and its batch's codec and leader epoch.
+/// One of the records that were saved before a truncation, with its position in the sequence of
+/// saved records and its batch's compression codec and leader epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Visit {
     pub index: u64,
@@ -134,8 +137,9 @@ impl<D: Dir> Contents<D> {
         })
     }
 
-    /// Finds each file's valid length, any corruption and the transactions to skip. Does not count
-    /// records.
+    /// Scans the files of saved batches, and returns a summary with each file's valid length, any
+    /// corruption, and the aborted or unfinished transactions, whose records must be skipped. Does
+    /// not count records.
     fn check(&self) -> io::Result<Summary> {
         let mut summary = Summary::default();
         let mut open: HashMap<ProducerId, Offset> = HashMap::new();

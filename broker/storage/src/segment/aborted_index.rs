@@ -215,7 +215,8 @@ impl<D: Dir> AbortedIndex<D> {
         }
     }
 
-    /// Removes the files whose markers are all below `start`.
+    /// Deletes the aborted transaction index files in which every transaction's abort marker is
+    /// below offset `start`.
     pub(crate) fn forget_below(&mut self, dir: &D, start: Offset) -> io::Result<()> {
         let gone = self.files.partition_point(|file| file.last.marker < start);
         for file in self.files.drain(..gone) {

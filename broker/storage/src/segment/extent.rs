@@ -167,8 +167,9 @@ impl Extent {
         Ok(Some(batch))
     }
 
-    /// Reads whole batches starting at `first`. Given a `sender`, returns a file range for
-    /// zero-copy sending instead, where that is safe and worthwhile.
+    /// Reads whole batches, starting with the batch `first`. `sender` is a handle to the log file
+    /// for zero-copy sending. If it is given, and zero-copy is safe and worthwhile, the result
+    /// holds a byte range of that file instead of the data.
     pub(crate) fn read<F: DirFile>(
         &self,
         log: &F,

@@ -14,7 +14,8 @@ use crate::disk::dir::DirFile;
 const HEADER_CHUNK: usize = 8 * 1024;
 /// The read size when whole batches are needed.
 const BATCH_CHUNK: usize = 256 * 1024;
-/// The read size when bypassing the page cache, where only large reads keep a disk busy.
+/// The number of bytes per read in a scan that bypasses the page cache. It is large because such a
+/// scan only reaches the disk's full throughput with large reads.
 const UNCACHED_CHUNK: usize = 2 * 1024 * 1024;
 
 /// A batch header with the batch's position and size in its file.
@@ -204,7 +205,8 @@ impl<'a, F: DirFile> Scan<'a, F> {
 /// A summary of the bytes after a file's last valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Remainder {
-    /// The length up to and including the last non-zero byte.
+    /// The number of bytes after the last valid batch, not counting trailing zeros, which are
+    /// preallocated space.
     pub(crate) used: u64,
     /// Whether these bytes contain a complete, valid batch.
     pub(crate) valid_batch: bool,

@@ -1,8 +1,9 @@
 //! The HTTP client for requests between nodes.
 //!
 //! Callers name a node by `host:port`, and the client decides how to reach it. Only connecting has
-//! a timeout here: callers set their own deadlines, and dropping a future or a body cancels the
-//! request. A TLS handshake that is cancelled this way is continued by the next request.
+//! a timeout here. Callers set their own deadlines, and cancel a request by dropping its future or
+//! its response body. If that interrupts a TLS handshake, the next request to the same node resumes
+//! the handshake.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -303,8 +304,8 @@ impl Dialer {
     async fn dial(self, uri: Uri) -> io::Result<TokioIo<Box<dyn Socket>>> {
         let address = uri.authority().map_or("", |authority| authority.as_str());
         let suspended = self.suspended().remove(address);
-        // If the resumed handshake fails, the peer may have restarted since, so try a new
-        // connection.
+        // Resume the TLS handshake that a cancelled request to this address left unfinished. If it
+        // fails, the peer may have restarted in the meantime, so go on to open a new connection.
         if let Some(handshake) = suspended
             && let Ok(socket) = self.finish(address, handshake).await
         {

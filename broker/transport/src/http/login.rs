@@ -147,7 +147,8 @@ impl Authenticator {
         })
     }
 
-    /// Checks a password or token, and records the result in the audit log. A failure is delayed.
+    /// Checks a password or token, and records the result in the audit log. If the check fails, the
+    /// error is not returned until `failed_login_delay` has passed since the start of the call.
     pub async fn log_in(
         &self,
         peer: &Peer,

@@ -1,4 +1,5 @@
-//! Limits how many connections of one address may be waiting for their first request.
+//! Limits how many HTTP connections from one IP address may be open without having sent their first
+//! request.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,7 +7,8 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio_util::sync::CancellationToken;
 
-/// The connections that have not completed TLS or their first request's headers.
+/// The HTTP connections that have not yet completed their TLS handshake, or have not yet sent all
+/// the headers of their first request.
 pub(super) struct PendingConnections {
     max_per_address: usize,
     /// Keyed by address and connection number, so that an address's oldest connection comes first.

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The burst allowance of the connection rate limit. After a quiet period, this much time's worth
-/// of connections may be accepted at once.
+/// How large a burst the connection rate limit allows. After a quiet period, as many connections
+/// may be accepted at once as the rate limit permits in this length of time.
 const BURST: Duration = Duration::from_secs(1);
 
-/// Connection limits that may span listeners. Clones share their counts.
+/// Limits on the number of connections per IP address and on the rate of new connections. Clones
+/// share their counters, so that one limit can cover several listeners.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimits {
     state: Arc<Mutex<State>>,
@@ -78,7 +79,8 @@ impl ConnectionLimits {
         state.rate = Rate::new(per_second);
     }
 
-    /// Adds a creation rate for one listener, which applies in addition to the shared one.
+    /// Adds a limit on new connections per second for one listener. It applies in addition to the
+    /// rate limit that all listeners share.
     #[must_use]
     pub fn with_listener_rate(mut self, per_second: Option<u32>) -> Self {
         self.listener_rate = per_second.map(|rate| Arc::new(Rate::new(rate).into()));

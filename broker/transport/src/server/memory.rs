@@ -85,7 +85,7 @@ impl Reservation {
         self.bytes
     }
 
-    /// Records that the request occupies `bytes` in total.
+    /// Notes that the request occupies `bytes` in total.
     pub(crate) fn grow_to(&mut self, bytes: usize) {
         if bytes > self.bytes {
             let used = &self.budget.0.used;

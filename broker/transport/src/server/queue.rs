@@ -12,7 +12,8 @@ use super::memory::Reservation;
 use super::service::Outcome;
 use crate::response::Response;
 
-/// Stop polling further responses once this many bytes are ready to send.
+/// Responses that are ready are collected into a single write. No further response is added once
+/// the collected ones reach this many bytes.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// The responses that a connection has yet to send, each with the size that it adds to the queue's

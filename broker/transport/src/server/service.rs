@@ -68,7 +68,8 @@ pub struct SessionLimits {
     /// Whether the peer is another broker or a controller. Its requests then count against the
     /// server's `node_memory` budget instead of `memory`.
     pub is_node: bool,
-    /// A lower limit than the server's `max_request_bytes`.
+    /// The maximum request size for this session, if it is to be lower than the server's
+    /// `max_request_bytes`.
     pub max_frame_bytes: Option<usize>,
     /// Whether frames shorter than a request header are accepted. After SaslHandshake v0, a client
     /// sends bare SASL tokens without a header.
@@ -76,8 +77,8 @@ pub struct SessionLimits {
     /// The end of a quota throttle (KIP-219). No request is read before this time, but responses
     /// are still sent.
     pub paused_until: Option<Instant>,
-    /// No request is read after this time. Outstanding responses are sent, and the connection is
-    /// closed.
+    /// When the session expires. After this time no further request is read, the outstanding
+    /// responses are sent, and the connection is closed.
     pub expires_at: Option<Instant>,
 }
 

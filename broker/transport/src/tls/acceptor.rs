@@ -25,7 +25,8 @@ use crate::tcp::linger;
 /// that starts with this byte would declare a request of over 350 MiB.
 const HANDSHAKE: u8 = 0x16;
 
-/// A fatal `protocol_version` alert, from which a plaintext client can tell that this port is TLS.
+/// The bytes of a fatal TLS `protocol_version` alert. It is sent to a client that connects in
+/// plaintext, so that the client can tell that this port requires TLS.
 const ALERT: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
 
 /// A connection and the subject of its peer's certificate.
@@ -112,14 +113,16 @@ async fn throttled<F: Future>(permits: &Semaphore, future: F) -> F::Output {
     let mut future = pin!(future);
     loop {
         let permit = permits.acquire().await;
-        // Yield while holding the permit, so that established connections get to run first and
-        // other handshakes have to wait for a permit.
+        // Yield to the runtime before doing the handshake's CPU-heavy work, so that established
+        // connections run first. Keep the semaphore permit meanwhile, so that it still limits how
+        // many handshakes are ready to run.
         tokio::task::yield_now().await;
         if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
             return output;
         }
         drop(permit);
-        // Suspend until this task is woken. The poll above registered its waker with `future`.
+        // Without holding a permit, wait until the handshake can make progress. Returning `Pending`
+        // once is enough, because polling `future` above arranged for this task to be woken then.
         let mut is_woken = false;
         poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
             true => Poll::Ready(()),

@@ -28,7 +28,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 static SYSTEM_ROOTS: LazyLock<Vec<CertificateDer<'static>>> =
     LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
 
-/// The state of the stores, for health checks and metrics.
+/// The state of the TLS key store and trust store, for health checks and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// The earliest expiry time among this side's certificate and its issuers.
@@ -314,7 +314,8 @@ fn load_identity(
             "it contains no certificate",
         ));
     }
-    // Of several certificates for one key or issuer, the one that expires last is used.
+    // Sort the certificates by expiry, latest first. If several match the private key or the same
+    // issuer, the one that expires last is then chosen.
     certificates.sort_by_key(|certificate| std::cmp::Reverse(certificate.expiry()));
     let mut problem = "it contains no private key".to_owned();
     for key in keys {

@@ -91,7 +91,8 @@ impl Suggest {
     }
 }
 
-/// Names the nodes whose records are missing from `report`.
+/// Returns a warning that lists the unreachable brokers and controllers whose audit records are
+/// missing from `report`, or `None` if every node responded.
 pub(crate) fn unreachable_nodes(report: &AuditReport) -> Option<String> {
     let (brokers, controllers) = (&report.unreachable_brokers, &report.unreachable_controllers);
     (!brokers.is_empty() || !controllers.is_empty()).then(|| {

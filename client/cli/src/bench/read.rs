@@ -74,7 +74,10 @@ impl Reader {
         }
     }
 
-    /// Consumes during the run, and afterwards until all acknowledged records are read.
+    /// Consumes records while the benchmark is producing them. When producing ends, `done` delivers
+    /// the sequence numbers of the acknowledged records, and consuming continues until those have
+    /// been read or the end of the topic is reached. Returns what was read, and those sequence
+    /// numbers.
     pub(super) async fn follow(
         &mut self,
         run: Run,

@@ -20,11 +20,12 @@ use crate::waiting;
 /// The size of the random buffer from which record values are sliced. It is larger than a batch, so
 /// that values within a batch do not repeat and cannot be compressed.
 const NOISE: usize = 2 << 20;
-/// The maximum number of pending records per partition. Normally the producer reaches its
-/// `buffer.memory` limit first.
+/// The maximum number of records per partition that the benchmark has sent and whose
+/// acknowledgements it still awaits. Normally the producer reaches its `buffer.memory` limit first.
 const MAX_IN_FLIGHT: usize = 1 << 20;
 
-/// A record's number, scheduled send time and pending delivery.
+/// A record that the benchmark has handed to the producer: its sequence number, its scheduled send
+/// time, and either a handle for awaiting its acknowledgement or the error from sending it.
 type Sent = (u64, Duration, Result<Delivery, ProduceError>);
 
 pub(super) struct Writer {

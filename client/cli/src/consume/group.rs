@@ -88,8 +88,8 @@ struct Progress {
     /// Each partition's end offset when it was first seen. `--exit` stops at these offsets, even if
     /// the log grows afterwards.
     ends: BTreeMap<TopicPartition, i64>,
-    /// The reason for having no partitions that was last printed, if any, so that it is not printed
-    /// again.
+    /// The explanation that was last printed for why this group member has no partitions assigned,
+    /// if any. It is kept so that the same one is not printed again.
     reported: Option<WaitReason>,
 }
 

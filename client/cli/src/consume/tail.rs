@@ -69,7 +69,8 @@ impl Search {
     }
 }
 
-/// Returns, for each partition, the offset of the `count`th record before its end.
+/// Returns, for each partition in `ends`, the offset at which its last `count` records before the
+/// given end offset begin.
 pub(super) async fn starts(
     mut config: ConsumerConfig,
     ends: &BTreeMap<TopicPartition, i64>,

@@ -1,5 +1,5 @@
-//! Probes that use the Kafka protocol to check the addresses that clients connect to, and the
-//! brokers' disks.
+//! The checks of `kuorum doctor` that use the Kafka protocol. They cover the addresses that clients
+//! connect to, and the brokers' disks.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -115,8 +115,8 @@ async fn accepts_and_ignores(address: &str) -> bool {
     matches!(error, Ok(Some(ErrorKind::WouldBlock | ErrorKind::TimedOut)))
 }
 
-/// Connects to a broker's advertised address. Returns a message if another broker or cluster
-/// responds.
+/// Connects to the address that broker `id` advertises. Returns a description of the problem if the
+/// responding broker has another id or belongs to another cluster, and otherwise `None`.
 async fn mismatch(
     cluster: &Cluster,
     id: i32,

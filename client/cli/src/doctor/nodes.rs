@@ -1,4 +1,5 @@
-//! Probes over HTTP: the admin API, and the clock and limits of each process.
+//! The checks of `kuorum doctor` that use HTTP. They test whether the admin API is reachable, and
+//! check the clock and the resource limits of each controller and broker.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

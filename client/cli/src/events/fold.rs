@@ -12,8 +12,8 @@ const MERGE_WINDOW_MS: i64 = 10_000;
 /// One event, or several similar events merged.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Line {
-    /// The newest of the merged events. Resuming the stream after its id therefore repeats none of
-    /// them.
+    /// The newest of the events merged into this line. The line shows this event's id, so a user
+    /// who resumes the event stream after that id sees none of the merged events again.
     pub(super) event: Event,
     /// The key by which similar events are merged: the event's message without the partition.
     /// `None` if the event cannot be merged.
@@ -102,9 +102,9 @@ pub(super) fn each(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     lines.collect()
 }
 
-/// Whether the output `lines` would stay the same if events older than `oldest_ms` were fetched
-/// too. An older event could only be merged into a line that starts within `MERGE_WINDOW_MS` of
-/// that time, so this is true if no such line accepts merges.
+/// Whether `lines` are final, given that events have been fetched back to the time `oldest_ms`.
+/// They are not if a line that accepts merges begins within `MERGE_WINDOW_MS` of that time, because
+/// an older event that has not been fetched yet might belong to that line.
 pub(super) fn are_complete(lines: &[Line], oldest_ms: i64) -> bool {
     let may_grow =
         |line: &Line| line.merge_key.is_some() && line.begun_ms - oldest_ms <= MERGE_WINDOW_MS;

@@ -31,7 +31,8 @@ pub(super) struct Reading {
     member_id: Option<String>,
 }
 
-/// How many offsets of a log are left to read, if that is known.
+/// Returns a group's lag in one partition: the number of offsets in the range `log` at or after the
+/// `committed` offset. Returns `None` if the lag cannot be known.
 fn left(log: &Range<i64>, committed: Option<i64>) -> Option<i64> {
     match committed {
         // The committed offset is past the end, so the consumer will reset to an unknown position.

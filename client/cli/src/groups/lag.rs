@@ -17,7 +17,7 @@ pub(super) struct Lag {
     /// Whether `records` is only an upper bound on the lag.
     #[serde(rename = "lag_estimated")]
     pub(super) estimated: bool,
-    /// The number of partitions with unknown lag, if available.
+    /// The number of partitions whose lag is unknown, or `None` if they were not counted.
     pub(super) unknown_partitions: Option<usize>,
 }
 

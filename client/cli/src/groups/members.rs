@@ -69,8 +69,8 @@ pub(super) fn name(member: &DescribedGroupMember) -> String {
     visible(&format!("{client} on {} ({id})", host(member))).into_owned()
 }
 
-/// Decodes the partitions of a consumer protocol assignment, ignoring the fields after them. The
-/// assignment is empty between generations.
+/// Decodes the partitions of a consumer protocol assignment, ignoring the fields after them. Empty
+/// bytes, which a member has while its group rebalances, mean no partitions.
 fn assigned(assignment: &Bytes) -> Result<Vec<TopicPartition>, WireError> {
     let mut partitions = Vec::new();
     if assignment.is_empty() {

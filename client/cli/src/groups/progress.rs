@@ -22,7 +22,8 @@ pub(super) struct Found<T> {
 }
 
 impl<T> Found<T> {
-    /// Returns the result, or an error if it came from a different cluster.
+    /// Returns the admin API's result, or an error if the admin API belongs to a different cluster
+    /// than the brokers, whose cluster id is `cluster_id`.
     pub(super) fn of(self, cluster_id: Option<String>) -> Result<T, Failure> {
         match cluster_id {
             Some(id) if id != self.cluster_id => Err(Failure::usage(format!(

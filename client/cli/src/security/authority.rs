@@ -85,7 +85,8 @@ fn host(text: &str) -> Result<String, String> {
 }
 
 pub(super) struct Authority {
-    /// The authority's certificate, or a trust store that contains it.
+    /// PEM text that contains this certificate authority's own certificate. It may be a whole trust
+    /// store that holds other certificates too.
     pub(super) pem: String,
     issuer: Issuer<'static, KeyPair>,
 }

@@ -52,7 +52,8 @@ impl Administrator {
         }
     }
 
-    /// Returns this user's `--add-scram` arguments, one per line.
+    /// Returns the values for the `--add-scram` option that create this user's credentials, one
+    /// line per SCRAM mechanism.
     pub(super) fn add_scram(&self) -> String {
         let lines = ScramMechanism::ALL.map(|mechanism| {
             let salt = random_salt();

@@ -113,8 +113,9 @@ impl Classic {
         is_settled && self.generation >= 0
     }
 
-    /// Returns whether to send heartbeats, because the coordinator expects them or the member needs
-    /// them to keep consuming.
+    /// Returns whether the member should send heartbeats now. It does while it has a generation,
+    /// except that during a JoinGroup it does so only if it still holds partitions or has offset
+    /// commits pending.
     fn is_session_alive(&self) -> bool {
         let needs = match self.phase {
             Phase::Out | Phase::Left | Phase::Refused(_) => false,

@@ -117,7 +117,8 @@ impl Application {
         self.is_closing = true;
     }
 
-    /// The generation that a transaction would commit this application's positions with.
+    /// Returns the group generation that this application would send if it committed its offsets in
+    /// a transaction now.
     pub(super) fn generation(&self) -> Option<i32> {
         match self.mutation {
             Some(Mutation::UsesNewestGeneration) => self.member.generation(),

@@ -66,8 +66,8 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates a coordinator for which the first topic has four partitions and the second has none
-    /// yet.
+    /// Creates a coordinator that knows the first topic in `TOPICS`, with four partitions. The
+    /// second topic does not exist yet.
     pub(super) fn new(now: Now) -> Self {
         let topics = Catalogue([(TOPICS[0], 4)].into());
         Self {

@@ -1,4 +1,5 @@
-//! The properties that must hold, as observed by the applications.
+//! The correctness properties that the consumer group simulation checks, based on what the
+//! simulated applications read and commit.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +29,9 @@ pub(super) type Checked = Result<(), (Property, String)>;
 #[derive(Debug)]
 pub(super) struct Ownership {
     pub(super) next: i64,
-    /// Members are numbered in the order in which they start reading a partition. This is the
-    /// member's number, set when it reads its first record. A higher number elsewhere means that
-    /// another member has taken over.
+    /// This member's position in the sequence of members that have read the partition, set when it
+    /// reads its first record. If the partition's `readers` count later exceeds this number,
+    /// another member has taken the partition over.
     pub(super) number: Option<u64>,
 }
 

@@ -80,8 +80,9 @@ impl World {
             self.pass(self.up_to(HEARTBEAT * 2))?;
         }
         self.has_faults = false;
-        // Start a new member only if no other member remains. Its join triggers a rebalance, which
-        // could get a stuck group going again and so hide the bug.
+        // Start a new member only if every existing member is closing. A new member's join triggers
+        // a rebalance, which could get a stuck group going again and so hide a bug that the checks
+        // below should find.
         if self.members.values().all(|member| member.is_closing) {
             self.start(MEMBERS);
         }

@@ -27,7 +27,8 @@ enum Mutation {
     ForgetsLetters,
 }
 
-/// What has really happened in one partition, tracked separately from the scheduler under test.
+/// The simulation's own model of one partition: its records, and which of them were processed,
+/// dead-lettered and committed. The scheduler under test is checked against it.
 #[derive(Debug, Default)]
 struct Log {
     keys: Vec<Key>,

@@ -151,7 +151,8 @@ fn only(code: ErrorCode) -> CoordinatorResponse {
     }
 }
 
-/// Returns the new producer id and epoch in a response. Older versions and errors carry none.
+/// Converts the producer id and epoch fields of a coordinator's response. Returns `None` if the id
+/// is negative, as it is in error responses and in older versions that lack these fields.
 fn producer(id: i64, epoch: i16) -> Option<(ProducerId, ProducerEpoch)> {
     (id >= 0).then_some((ProducerId(id), ProducerEpoch(epoch)))
 }

@@ -76,7 +76,8 @@ enum CommitResult {
     Aborted(String),
 }
 
-/// The kind of a coordinator request, from which the message is built.
+/// Which request to send to a coordinator. The state machine keeps this instead of the request
+/// message, which is built from it for each attempt.
 #[derive(Clone, Debug, PartialEq)]
 enum RequestKind {
     InitProducerId,
@@ -107,7 +108,8 @@ pub(crate) struct CoordinatorResponse {
     pub(crate) producer: Option<(ProducerId, ProducerEpoch)>,
 }
 
-/// The state of the producer's batches, as input to `step`.
+/// What the transaction state machine needs to know about the producer's record batches in order to
+/// choose its next coordinator request in `step`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BatchState {
     /// Partitions that must be added to the transaction before their batches can be sent.
@@ -118,7 +120,8 @@ pub(crate) struct BatchState {
     pub(crate) is_quiet: bool,
 }
 
-/// A coordinator request with its transaction version and timeout.
+/// A request to send to the transaction or group coordinator, with the transaction protocol version
+/// (KIP-890) to use and the timeout for this attempt.
 #[derive(Debug)]
 pub(crate) struct PendingCall {
     pub(crate) coordinator_request: CoordinatorRequest,
@@ -171,7 +174,8 @@ pub(crate) struct Transactions {
     /// Whether the transaction coordinator may already have state for the current transaction,
     /// which must then be ended with an EndTxn request.
     is_begun: bool,
-    /// Whether a coordinator request in this epoch got no response.
+    /// Whether a coordinator request sent with the current producer epoch got no response, so that
+    /// it may still reach the coordinator later.
     is_in_doubt: bool,
     offsets: Option<Offsets>,
     /// The group that AddOffsetsToTxn has added to the transaction.
@@ -230,7 +234,9 @@ impl Transactions {
         Ok(true)
     }
 
-    /// Admits a record to the transaction, or fails if the transaction is not open.
+    /// Checks that the transaction is open before a record is queued, and notes that the
+    /// coordinator may from now on know of the transaction. Otherwise returns the error for that
+    /// record.
     pub(crate) fn take_record(&mut self) -> Result<(), ProduceError> {
         match &self.phase {
             Phase::InTransaction => {
@@ -362,7 +368,8 @@ impl Transactions {
         self.version.unwrap_or(TransactionVersion::One)
     }
 
-    /// Returns the error for the transaction's records, if the transaction can no longer commit.
+    /// If the transaction can no longer commit, returns the error with which its pending records,
+    /// and any sent later, must fail.
     pub(crate) fn refusal(&self) -> Option<ProduceError> {
         match (&self.phase, &self.commit_result) {
             (Phase::FatalError(TransactionError::Fatal { reason, .. }), _) => {
@@ -389,7 +396,8 @@ impl Transactions {
         }
     }
 
-    /// Fails the producer because authentication failed, so the in-flight request was not sent.
+    /// Handles a coordinator request that could not be sent because authentication with the broker
+    /// failed. This is a fatal error for the producer.
     pub(crate) fn login_rejected(&mut self, reason: String) {
         let is_commit = self.outstanding.take() == Some(RequestKind::End { is_commit: true });
         if !matches!(self.phase, Phase::FatalError(_)) {
@@ -654,7 +662,8 @@ pub(crate) fn aborted_error(why: &str) -> ProduceError {
     }
 }
 
-/// Returns whether the error means that this producer may not write under its transactional id.
+/// Returns whether the error is fatal for a transactional producer: it was fenced, is not
+/// authorized, or is otherwise unable to write under its transactional id.
 pub(crate) fn is_fatal(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -681,8 +690,9 @@ fn reaction(kind: &RequestKind, code: ErrorCode, version: TransactionVersion) ->
         (RequestKind::End { is_commit: true }, ErrorCode::TransactionAbortable) => {
             Reaction::Abortable
         }
-        // The transaction may just have timed out, so abort it instead of failing the producer. The
-        // abort either returns the next producer epoch, or fails if a newer producer has fenced
+        // In transaction version 2, these errors may only mean that the coordinator aborted the
+        // transaction after its timeout. So abort the transaction instead of failing the producer.
+        // The abort either returns the next producer epoch, or fails if a newer producer has fenced
         // this one.
         (RequestKind::End { is_commit: true }, ErrorCode::InvalidTxnState)
         | (RequestKind::Offsets, ErrorCode::InvalidProducerEpoch)

@@ -93,7 +93,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "sasl.login.refresh.buffer.seconds", Short { min: 0 }, "300", NO_LOGIN;
 };
 
-/// Rejects Java classes and store types that are not supported, even if no listener uses them.
+/// Rejects a security setting that names a Java class, security provider or store type (such as a
+/// key store format) that Kuorum does not support, even if no listener uses the setting.
 pub(super) fn check_supported(name: &str, key: &ConfigKey, value: &str) -> Result<(), ConfigError> {
     let names_implementation = [".class", ".type", ".providers"]
         .iter()

@@ -173,9 +173,9 @@ settings! {
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
-        /// The longest that this broker should expect the controller to wait for its heartbeat
-        /// before fencing it. The timeout that is actually enforced comes from the controllers'
-        /// config.
+        /// This broker's estimate of the longest time that the controller waits for a heartbeat
+        /// before fencing it. It is only an estimate, because the controller takes the real timeout
+        /// from its own config.
         session_timeout: Duration = values.get::<Option<Duration>>("broker.session.timeout.ms")
             .unwrap_or_else(|| default_session(heartbeat_interval).max(FALLBACK_SESSION));
         /// The listeners for Kafka's protocol. Exactly one is the inter-broker listener.

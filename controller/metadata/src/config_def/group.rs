@@ -11,7 +11,8 @@ use super::unused::{ASSIGNED_AT_ONCE, SHARE_GROUPS, STREAMS_GROUPS};
 
 /// Overrides `group.consumer.session.timeout.ms`.
 pub const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
-/// Overrides `group.consumer.heartbeat.interval.ms`.
+/// The group config key that overrides the broker's `group.consumer.heartbeat.interval.ms` for one
+/// group.
 pub const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 
 const OFFSET_RESET: &str = "share.auto.offset.reset";

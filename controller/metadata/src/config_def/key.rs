@@ -10,8 +10,8 @@ pub enum Scope {
     Topic,
     /// An override of one group.
     Group,
-    /// A cluster-wide value. The active controller records the value from its config file, and it
-    /// can be changed dynamically.
+    /// A setting with one value for the whole cluster. The active controller copies the value from
+    /// its own config file into the metadata log. It can also be changed at runtime.
     Cluster,
     /// A static broker config.
     Broker,
@@ -36,8 +36,8 @@ pub enum Kind {
     Int {
         min: i64,
     },
-    /// A compression level: a 32-bit integer from `min` to `max`. The field `or` holds one extra
-    /// allowed value, which selects the codec's default level.
+    /// A compression level: a 32-bit integer from `min` to `max`. If the field `or` is set, its
+    /// value is accepted too, and selects the codec's default level.
     Level {
         min: i64,
         max: i64,

@@ -108,8 +108,9 @@ pub fn did_you_mean_topic_key(name: &str) -> Option<&'static str> {
         .or_else(|| nearest(name, topic_keys().map(|key| key.name)))
 }
 
-/// Key prefixes of Kafka features that Kuorum lacks, with the reason. They are rejected because
-/// silently ignoring them would mislead.
+/// The prefixes of config keys for Kafka features that Kuorum lacks, each with an explanation for
+/// the error message. Such keys are rejected, because ignoring them would let the operator believe
+/// that the feature is in use.
 const UNSUPPORTED: &[(&str, &str)] = &[
     (
         "sasl.kerberos.",

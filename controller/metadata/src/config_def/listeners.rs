@@ -15,7 +15,8 @@ use crate::record::Listener;
 
 /// The usual name of the listener for clients.
 pub const CLIENT: &str = "CLIENT";
-/// The name under which every broker registers its inter-broker listener.
+/// The listener name that every broker reports to the controller for its inter-broker listener,
+/// whatever that listener is called in the config file.
 pub const INTERNAL: &str = "INTERNAL";
 pub(super) const ADMIN: &str = "ADMIN";
 pub(crate) const HTTP: &str = "HTTP";
@@ -87,7 +88,8 @@ settings! {
     }
     computed(values: &mut Prefixed<'_>, endpoint: Endpoint) {
         security: ListenerSecurity = values.security(&endpoint);
-        /// Whether other nodes use this listener for Kafka's protocol.
+        /// Whether this is the inter-broker listener, to which other brokers and controllers send
+        /// Kafka protocol requests.
         inter_broker: bool = endpoint.role == Role::InterBroker;
         /// The listener's name as it appears in cluster metadata, metrics and logs.
         name: String = endpoint.name;
@@ -163,7 +165,8 @@ impl<'a> Prefixed<'a> {
         self.values.get(&format!("{}{name}", self.prefix))
     }
 
-    /// Returns the TLS options for connecting to this listener of another node.
+    /// Returns the TLS options for outgoing connections to another node's listener of the same
+    /// name. They are taken from this node's own settings for that listener.
     pub fn dial_options(&mut self) -> TlsOptions {
         let get = |name: &str| match name {
             "ssl.client.auth" => None,
@@ -208,7 +211,8 @@ impl<'a> Prefixed<'a> {
     }
 }
 
-/// Returns why a listener cannot use a protocol, if it cannot.
+/// Returns the reason why the listener `endpoint` may not use the security protocol `protocol`, or
+/// `None` if it may.
 fn unsuitable(protocol: SecurityProtocol, endpoint: &Endpoint) -> Option<&'static str> {
     use SecurityProtocol::{SaslPlaintext, SaslSsl};
     match (endpoint.role, protocol) {
@@ -247,7 +251,8 @@ impl FromValue for ProtocolMap {
     }
 }
 
-/// Returns the protocol of the listener that the file calls `name`.
+/// Returns the security protocol (such as `SSL`) of the listener that is called `name` in the
+/// config file.
 pub(super) fn protocol(values: &mut Values, name: &str) -> SecurityProtocol {
     let map: ProtocolMap = values.get(PROTOCOL_MAP);
     let mapped = map.0.get(name).copied().or_else(|| name.parse().ok());
@@ -394,7 +399,8 @@ pub(super) fn advertised(values: &mut Values, listeners: &[ListenerConfig]) -> V
     registered
 }
 
-/// Parses a list of `NAME://host:port`, without the controllers' listeners.
+/// Parses the value of the config key `key` as a list of listeners, each written
+/// `NAME://host:port`. Listeners named in `controller.listener.names` are left out.
 fn endpoints(values: &mut Values, key: &str) -> Vec<Endpoint> {
     let mut endpoints: Vec<Endpoint> = Vec::new();
     let controller_names = values.text(CONTROLLER_NAMES).to_ascii_uppercase();
@@ -440,8 +446,9 @@ fn registered_name(values: &Values, name: &str) -> String {
     let listeners = values.text(LISTENERS).to_ascii_uppercase();
     let has = |prefix| items(&listeners).any(|item| item.starts_with(prefix));
     match name {
-        // Earlier releases register a listener named PLAINTEXT under the name CLIENT. Keep doing
-        // so, because all brokers must use the same name, unless the file defines both listeners.
+        // A listener called PLAINTEXT in the config file is registered as CLIENT, unless the file
+        // also defines a CLIENT listener. Brokers of earlier releases do the same, and all brokers
+        // in a cluster must register a listener under the same name.
         PLAINTEXT if !(has("CLIENT:") && has("PLAINTEXT:")) => CLIENT,
         // The registered name INTERNAL is reserved for the inter-broker listener, so rename a
         // client listener that the file calls INTERNAL.

@@ -64,7 +64,8 @@ impl ControllerConfig {
         values.finish(config)
     }
 
-    /// Returns the values this controller records in the metadata log when it becomes active.
+    /// Returns the cluster-wide settings from this controller's config file. The controller writes
+    /// them to the metadata log when it becomes the active controller.
     pub fn recorded_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
     }
@@ -117,7 +118,8 @@ fn validate(raw: &RawConfig, scopes: &[Scope], read: ReadExternal<'_>) -> Values
     values
 }
 
-/// Returns the canonical name and the definition of a key, which may have a listener's prefix.
+/// Looks up the config key `name`, which may start with `listener.name.<listener>.`. Returns the
+/// standard spelling of the name, and the key's definition.
 fn find_key(raw: &RawConfig, name: &str) -> Result<(String, &'static ConfigKey), ConfigError> {
     let Some((listener, suffix)) = split_listener_prefix(name) else {
         let key = file_key(name).ok_or_else(|| unknown(raw, name))?;
@@ -181,7 +183,8 @@ fn unknown(raw: &RawConfig, name: &str) -> ConfigError {
     }
 }
 
-/// The canonical form of a value in a file. Only optional strings and lists may be empty.
+/// Validates a value from a config file and returns it in its standard spelling, such as `true` for
+/// `True`. An empty value is an error, except for optional strings and lists.
 fn file_value(key: &ConfigKey, value: &str) -> Result<String, ConfigError> {
     let (name, canonical) = (key.name, key.canonical(value));
     let advice = match key.default {

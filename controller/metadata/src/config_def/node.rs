@@ -30,7 +30,9 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "log.format", LogFormat::KIND, "text", "The format of the process's log output. Kuorum only.";
 };
 
-/// Checks that the file gives some way to find the controllers.
+/// Records a config error unless `controller.quorum.voters` or
+/// `controller.quorum.bootstrap.servers` is set, because a node needs one of them to find the
+/// controllers.
 pub(super) fn require_controllers(values: &mut Values) {
     let keys = [
         "controller.quorum.voters",

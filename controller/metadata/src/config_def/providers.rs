@@ -21,7 +21,8 @@ pub enum External<'a> {
     Env(&'a str),
 }
 
-/// Reads an [`External`]. This crate does no IO, so the program supplies it.
+/// A callback that reads an [`External`]: a file or environment variable that the config file
+/// refers to. The caller supplies it, because this crate does no IO.
 pub type ReadExternal<'a> = &'a dyn Fn(External<'_>) -> io::Result<Vec<u8>>;
 
 /// The prefix of the keys that declare providers.

@@ -93,7 +93,8 @@ settings! {
         max_bytes: u64 = "audit.log.max.bytes", long(4096), "67108864";
         /// The number of audit log files to keep, including the current one. Kuorum only.
         max_files: usize = "audit.log.max.files", int(1), "8";
-        /// Identical audit records within this time are written once, with a count. Kuorum only.
+        /// If the same audit log entry repeats within this time, it is written once with the number
+        /// of repetitions. Kuorum only.
         fold_window: Duration = "audit.log.repeat.window.ms", int(1), "60000";
     }
     computed(values: &mut Values, data_dir: &Path) {

@@ -85,7 +85,8 @@ pub(super) use {choice, keys, settings};
 
 /// The type of a setting's field.
 pub(super) trait FromValue: Sized {
-    /// Converts a canonical value of the key `name`. The error is a complete message.
+    /// Converts `text`, the already validated value of the config key `name`, to this type. On
+    /// failure, returns an error message that can be shown to the user as is.
     fn from_value(name: &str, text: &str) -> Result<Self, String>;
 
     /// Whether `text` means "not set", so that a field of type `Option<Self>` becomes `None`.
@@ -123,7 +124,8 @@ impl FromValue for i64 {
 }
 
 impl FromValue for u64 {
-    /// Also accepts a double, and drops its fractional part.
+    /// Parses an integer. A floating-point number is accepted too, and its fractional part is
+    /// dropped.
     fn from_value(name: &str, text: &str) -> Result<Self, String> {
         parse(name, text).or_else(|_| parse::<f64>(name, text).map(|rate| rate as Self))
     }

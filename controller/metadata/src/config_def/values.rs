@@ -36,7 +36,8 @@ impl Values {
         self.explicit.get(name).map(|value| value.expose().as_str())
     }
 
-    /// Returns the value of a key, which is empty if it is not set and has no default.
+    /// Returns the value of the config key `name`, or its default if the file does not set it.
+    /// Returns an empty string if there is no default either.
     pub fn text(&self, name: &str) -> &str {
         let default = || self.defaults.get(name).copied();
         self.explicit(name).or_else(default).unwrap_or_default()

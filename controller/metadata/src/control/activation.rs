@@ -54,14 +54,16 @@ pub fn activate(
     }
 }
 
-/// A cluster-wide config whose value in a config file differs from the recorded value.
+/// A cluster-wide setting whose value in a node's config file differs from the value that the
+/// active controller copied from its own config file into the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The key.
     pub name: String,
     /// The value in the file, if any.
     pub file: Option<String>,
-    /// The value recorded from the active controller's file, if any.
+    /// The value that the active controller copied from its own config file into the metadata log,
+    /// if any.
     pub recorded: Option<String>,
 }
 

@@ -21,14 +21,14 @@ use crate::log_state::LogState;
 use crate::record::{MetadataRecord, PartitionChange, RegisterBroker};
 use crate::rpc::{AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, RegisterRequest};
 
-/// Registers a broker, initially fenced. Once the decision is applied, the caller must read the
-/// broker epoch from the image and pass it to [`Heartbeats::registered`].
+/// Registers a broker, initially fenced. Once the returned records are applied, the caller must
+/// read the broker epoch from the metadata image and pass it to [`Heartbeats::registered`].
 ///
 /// A retry by the same process (incarnation) keeps its epoch. A new process on the same log
-/// directory is accepted as soon as the old one's session connection has closed, because holding
-/// the directory lock proves that the old process is dead. If that connection is still open, one of
-/// the two may be running on a copy of the directory. A process on a different directory is
-/// accepted only after the old session has expired.
+/// directory is accepted as soon as the old process's connection to the controller has closed: the
+/// new process holds the directory's lock, so the old one must be dead. If that connection is still
+/// open, one of the two may be running on a copy of the directory. A process on a different
+/// directory is accepted only after the old process's session has timed out.
 pub fn register(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -196,8 +196,8 @@ fn revoke_roles(
     records
 }
 
-/// Whether a restarted broker's replica with this log state may stay in the ISR and among the
-/// eligible leader replicas (ELR).
+/// Whether a restarted broker's replica has lost no records, given the `state` of its log. Only
+/// then may it stay in the ISR or among the eligible leader replicas (ELR).
 #[cfg_attr(feature = "mutations", without(WipedCountsAsIntact => true))]
 fn is_intact(state: LogState) -> bool {
     state.has_lost_nothing()
@@ -217,13 +217,14 @@ fn state_by_directory(
 ) -> LogState {
     let is_back = |directory: &DirectoryId| request.directories.contains(directory);
     match (partition.directory(request.broker_id), known) {
-        // `LOST` marks a replica whose directory failed while its new log was still empty, so no
-        // records were lost.
+        // The directory id `LOST` is recorded for a new replica whose log directory failed while
+        // its log was still empty. Such a replica had no records to lose.
         (Some(DirectoryId::LOST), _) => LogState::Intact,
         (Some(directory), _) if is_back(&directory) => LogState::Intact,
         (Some(_), _) if request.some_offline => LogState::Unreadable,
-        // The recorded directory is gone, but the log may have been moved to another one. If the
-        // log is missing, the broker reports that itself.
+        // The broker no longer has the directory that the metadata lists for this replica. Do not
+        // treat the log as empty, because it may have been moved to another directory. If it really
+        // is missing, the broker reports that itself.
         (Some(_), _) => LogState::Behind,
         (None, Some(known)) if known.directories.iter().all(is_back) => LogState::Intact,
         (None, _) => LogState::Empty,
@@ -437,7 +438,7 @@ pub fn drain(
     }
 }
 
-/// Records which log directory holds each of a broker's replicas, ignoring partitions that it has
+/// Notes which log directory holds each of a broker's replicas, ignoring partitions that it has
 /// no replica of. If a reported directory has failed in the meantime, the replica is unusable, so
 /// another leader is elected if it was leading.
 pub fn assign_directories(
@@ -512,7 +513,8 @@ pub(super) fn known_incarnation(
     Ok(broker)
 }
 
-/// Appends the partition changes that follow from a broker's state change to `records`.
+/// Returns `records`, which change the state of the broker `id`, followed by the leader and ISR
+/// changes that this causes in the broker's partitions.
 fn with_partition_changes(
     image: &MetadataImage,
     soft: &Heartbeats,

@@ -102,8 +102,8 @@ fn check_cross_key_constraints(
     let number = |name: &str| -> i64 {
         let given = values.get(name).and_then(|value| value.trim().parse().ok());
         given.unwrap_or_else(|| {
-            // No topic has an empty name, so this lookup returns the default for topics without an
-            // override.
+            // Look up the value that a topic inherits when it does not override this key. The empty
+            // topic name is used because no topic can have it, so no override is found.
             let inherited_value = image.effective_topic_value("", name);
             inherited_value
                 .and_then(|value| value.parse().ok())
@@ -120,7 +120,8 @@ fn check_cross_key_constraints(
     Ok(())
 }
 
-/// The new configs of a resource, or the reason they were rejected.
+/// The complete set of configs that a resource (such as a topic or broker) should have after a
+/// change, or the reason why the change was rejected.
 type Wanted = Result<BTreeMap<String, String>, Refusal>;
 
 fn record<'a>(

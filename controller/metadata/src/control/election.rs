@@ -15,7 +15,8 @@ use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::log_state::LogState;
 use crate::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
 
-/// Prefix of the cause recorded for every unclean election.
+/// The text at the start of the human-readable cause that is stored with every unclean leader
+/// election.
 pub const UNCLEAN_ELECTION: &str = "unclean election";
 
 /// A broker's eligibility in a leader election.
@@ -325,7 +326,8 @@ pub fn change(
             index,
             partition.partition_epoch.next(),
             match elected.unclean {
-                // The election was triggered by the topic config, not by an operator.
+                // An election that an operator requested already has this cause. Any other unclean
+                // election happened because the topic's config allows it, so add that to the cause.
                 true if cause != UNCLEAN_ELECTION => {
                     format!("{UNCLEAN_ELECTION}, which the topic allows: {cause}")
                 }

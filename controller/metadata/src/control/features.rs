@@ -39,7 +39,8 @@ pub const FEATURES: [Feature; 3] = [
         min_level: 0,
         max_level: 2,
     },
-    // An upgraded cluster stays at level 0 of this feature until an operator raises it.
+    // `kuorum.version` controls which of Kuorum's own storage formats may be written. A cluster
+    // upgraded from a release without this feature stays at level 0 until an operator raises it.
     Feature {
         name: KUORUM_VERSION,
         min_level: 0,

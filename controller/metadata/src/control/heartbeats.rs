@@ -40,9 +40,10 @@ pub struct Heartbeats {
 #[derive(Clone, Debug)]
 struct Contact {
     epoch: BrokerEpoch,
-    /// The time of the last contact, or when this controller became active.
+    /// When the broker last contacted this controller. If it has not done so yet, the time at which
+    /// this controller became active.
     last_heard: Monotonic,
-    /// Whether the broker has contacted this controller since it became active.
+    /// Whether the broker has contacted this controller since this controller became active.
     heard: bool,
     /// The metadata offset the broker has applied, or −1 before its first heartbeat.
     metadata_offset: i64,
@@ -56,9 +57,9 @@ struct Contact {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stream {
-    /// The broker has no session stream (its long-lived connection) to this controller. Either it
-    /// never opened one, or the stream broke and that state was cleared when the broker was
-    /// unfenced. The broker is then fenced only if its session times out.
+    /// The broker has no long-lived connection to this controller. Either it never opened one, or
+    /// the connection broke and the controller forgot the break when it later unfenced the broker.
+    /// In this state, only a session timeout fences the broker.
     None,
     Open {
         session: u64,
@@ -70,7 +71,8 @@ enum Stream {
     /// broker may have crashed.
     Broken {
         at: Monotonic,
-        /// The broker's address also refuses connections, so its process is gone.
+        /// Whether an attempt to connect to the broker's address was refused as well, which shows
+        /// that the broker's process is no longer running.
         refused: bool,
     },
     /// The broker never opened a session connection to this controller, and its address refuses
@@ -206,7 +208,7 @@ impl Heartbeats {
         SessionId(session)
     }
 
-    /// Records that a broker is about to close its connection to the controller deliberately, so
+    /// Notes that a broker is about to close its connection to the controller deliberately, so
     /// that the close is not treated as a crash.
     pub fn goodbye(&mut self, broker: BrokerId, epoch: BrokerEpoch) {
         if let Some(contact) = self.brokers.get_mut(&broker)
@@ -217,7 +219,7 @@ impl Heartbeats {
         }
     }
 
-    /// Records that a broker's session stream (its long-lived connection to the controller) has
+    /// Notes that a broker's session stream (its long-lived connection to the controller) has
     /// closed. Ignored if the broker has opened a newer stream since.
     pub fn session_closed(&mut self, broker: BrokerId, closed: SessionId, now: Now) {
         if let Some(contact) = self.brokers.get_mut(&broker)
@@ -274,7 +276,7 @@ impl Heartbeats {
         Some(now.monotonic.since(since)).filter(|reason| *reason >= forgiven)
     }
 
-    /// Records that a possibly dead broker's address refused a test connection, so that the broker
+    /// Notes that a possibly dead broker's address refused a test connection, so that the broker
     /// is fenced before its session times out. If the broker had never contacted this controller,
     /// any later contact cancels the early fencing. If its session stream (its long-lived
     /// connection) broke, only opening a new stream cancels it.
@@ -357,8 +359,9 @@ impl Heartbeats {
         }
     }
 
-    /// Whether the broker was heard from recently: less than one session timeout before the last
-    /// message from any broker. That message's time stands in for the current time.
+    /// Whether the broker contacted this controller within the last session timeout. This function
+    /// is not given the current time, so it uses the time of the latest message from any broker
+    /// instead.
     fn is_recent(&self, broker: BrokerId) -> bool {
         self.brokers.get(&broker).is_some_and(|contact| {
             self.latest < contact.last_heard + contact.session(&self.timings)

@@ -19,8 +19,10 @@ use crate::rpc::{
     AlterPartition, AlterPartitionReply, AlterPartitionRequest, AlterPartitionResult,
 };
 
-/// Handles each proposed ISR change independently. An accepted change increments the partition
-/// epoch and keeps the leader epoch. A no-op returns the current state.
+/// Handles AlterPartition, in which a partition leader proposes new ISRs. Each partition's change
+/// is accepted or rejected independently. An accepted change increments the partition epoch but not
+/// the leader epoch. A proposal that changes nothing gets the partition's current state in
+/// response.
 pub fn alter_partition(
     image: &MetadataImage,
     request: &AlterPartitionRequest,

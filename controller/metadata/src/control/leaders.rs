@@ -136,13 +136,15 @@ fn unclean(
     })
 }
 
-/// Moves leadership back to eligible preferred leaders in at most `limit` partitions. The response
-/// is the number moved.
+/// Moves leadership back to the preferred leader, where that broker can be elected, in at most
+/// `limit` partitions. Returns the metadata records for this, and the number of partitions whose
+/// leader changes.
 pub fn rebalance(image: &MetadataImage, soft: &Heartbeats, limit: usize) -> Decision<usize> {
     rebalance_to(image, soft, |_| true, limit)
 }
 
-/// Like [`rebalance`], but only to the brokers for which `is_wanted` holds.
+/// Like [`rebalance`], but moves leadership back only to those preferred leaders for which
+/// `is_wanted` returns true.
 pub(super) fn rebalance_to(
     image: &MetadataImage,
     soft: &Heartbeats,

@@ -159,8 +159,9 @@ pub fn decide(
     }
 }
 
-/// Adds the partition changes that follow from a config change to the same batch: elects leaders
-/// where unclean election is now allowed, and clears the ELR where the minimum ISR is now met.
+/// Adds to `decision`, which holds the records of a config change, the partition changes that the
+/// new config causes. Leaderless partitions get a leader if unclean election is now allowed. The
+/// list of eligible leader replicas (ELR) is cleared where the ISR now meets `min.insync.replicas`.
 fn with_partition_changes<R>(
     image: &MetadataImage,
     soft: &Heartbeats,

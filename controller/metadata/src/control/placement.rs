@@ -29,8 +29,9 @@ enum LimitPolicy {
     Unlimited,
     /// Full brokers are skipped.
     Limited,
-    /// Full brokers are skipped, and the brokers with the most free capacity are chosen first. This
-    /// gives up even balance, but always finds a placement if one exists.
+    /// Brokers that have reached their replica limit are skipped, and those furthest below their
+    /// limit are chosen first. The replicas may end up unevenly spread, but a placement is always
+    /// found if one exists.
     Scarce,
 }
 
@@ -225,8 +226,9 @@ impl Placer {
         )
     }
 
-    /// Returns a follower candidate's sort key, lowest first: active, in an unused rack, least
-    /// loaded, then round-robin.
+    /// Ranks a broker as a candidate for a follower replica of a new partition. The lowest result
+    /// wins. Active brokers come first, then those in a rack that the partition does not use yet,
+    /// then the least loaded. Ties are broken round-robin.
     fn preference(
         &self,
         place: usize,

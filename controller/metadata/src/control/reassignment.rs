@@ -19,9 +19,11 @@ use crate::config_def::items;
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{ConfigResource, LeaderRecoveryState, MetadataRecord, PartitionChange};
 
-/// How fast a broker serves throttled replicas that are not in sync.
+/// The config key that limits how fast a leader sends records to throttled replicas that are not in
+/// sync, in bytes per second.
 pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
-/// How fast a broker fetches throttled replicas that are not in sync.
+/// The config key that limits how fast a follower fetches records for its throttled replicas that
+/// are not in sync, in bytes per second.
 pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 /// The replicas that are throttled on the leader side.
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
@@ -304,7 +306,8 @@ fn all_in_sync(partition: &PartitionImage, replicas: &[BrokerId]) -> bool {
         .all(|replica| partition.isr.contains(replica))
 }
 
-/// Completes every reassignment that is ready. The response is the number completed.
+/// Completes every reassignment whose target replicas are all in sync. Returns the metadata records
+/// for this, and the number of reassignments completed.
 pub(super) fn complete_all(image: &MetadataImage) -> Decision<usize> {
     let mut after = image.clone();
     let mut records = Vec::new();
@@ -398,7 +401,8 @@ fn loses_replicas(partition: &PartitionImage, kept: &PartitionImage) -> bool {
     replicas.any(|replica| !kept.replicas.contains(replica))
 }
 
-/// The directory of each of these replicas, where it is known.
+/// Returns the id of the log directory that holds each of `replicas`, in the same order. The id is
+/// zero if the directory is not known.
 fn directories(partition: &PartitionImage, replicas: &[BrokerId]) -> Vec<DirectoryId> {
     let directory = |replica: &BrokerId| partition.directory(*replica);
     let known = replicas.iter().map(directory);
@@ -463,8 +467,10 @@ fn throttle(
     records
 }
 
-/// Removes a partition from its topic's throttled replica lists after its reassignment. Also
-/// removes the cluster-wide rates once no topic lists a replica. An operator's `*` is kept.
+/// Returns the records that remove a partition from its topic's lists of throttled replicas, once
+/// its reassignment has ended. If no topic lists a throttled replica after that, the cluster-wide
+/// throttle rates are removed too. A list that an operator set to `*` (all replicas) is left
+/// unchanged.
 pub(super) fn unthrottle(
     image: &MetadataImage,
     id: TopicId,
@@ -559,19 +565,22 @@ pub fn is_listed(list: &str, index: PartitionIndex, replica: BrokerId) -> bool {
 pub struct Planned {
     pub topic: String,
     pub partition: PartitionIndex,
-    /// The current replicas, or the target of the ongoing reassignment.
+    /// The partition's current replicas or, if it is already being reassigned, the replicas that it
+    /// will have afterwards.
     pub now: Vec<BrokerId>,
     /// The proposed replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
 }
 
-/// Proposes an assignment of `topics` to exactly these brokers. Replicas and leaderships are spread
-/// evenly, a partition's replicas use distinct racks if there are enough, and well-placed replicas
-/// stay. The plan is deterministic and is not applied.
+/// Proposes a replica assignment that places the partitions of `topics` on exactly the given
+/// `brokers`. Replicas and leaderships are spread evenly, and a partition's replicas use distinct
+/// racks if there are enough. A replica stays where it is if that fits these goals. The plan is
+/// deterministic and is not applied.
 ///
 /// # Errors
-/// Unknown topics and brokers, a broker named twice, and fewer brokers than a partition has
-/// replicas.
+///
+/// If a topic or broker is unknown, a broker is named twice, or a partition has more replicas than
+/// there are brokers.
 pub fn plan(
     image: &MetadataImage,
     topics: &[String],

@@ -14,7 +14,7 @@ use crate::log_state::LogState;
 /// become leader again of the partitions for which it is the preferred leader.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A number of partitions, and the names of the first few.
+/// A summary of a set of partitions: how many there are, and the names of the first few.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partitions {
     pub count: usize,
@@ -72,8 +72,9 @@ pub fn at_risk(
     found
 }
 
-/// Returns the brokers with a replica that has yet to rejoin its ISR. Replicas that are being
-/// added, are in an offline directory or have no leader to copy from do not count.
+/// Returns the brokers that have a replica that is out of its partition's ISR and is expected to
+/// rejoin it. A replica is ignored if a reassignment is adding it, if its log directory is offline,
+/// or if its partition has no leader to replicate from.
 pub fn catching_up(image: &MetadataImage) -> BTreeSet<BrokerId> {
     let mut found = BTreeSet::new();
     for (_, _, partition) in image.partitions() {
@@ -119,9 +120,10 @@ impl LeaderReturn {
         }
     }
 
-    /// Moves leadership back to preferred leaders in at most `limit` partitions per second. The
-    /// response is the number moved. Call this on every periodic controller tick, so that it
-    /// notices brokers that were away only briefly.
+    /// Moves leadership back to preferred leaders that have returned to service, in at most `limit`
+    /// partitions per second. Returns the metadata records for this, and the number of partitions
+    /// whose leader changes. Call this on every periodic controller tick, or it may miss a broker
+    /// that was out of service only briefly.
     pub fn step(
         &mut self,
         image: &MetadataImage,

@@ -1,10 +1,10 @@
-//! Tracks replays of salvaged items, so that each is written exactly once. A salvaged item is a
-//! range of records that a replica saved before truncating them after an unclean election. A replay
-//! produces those records to a target topic.
+//! Tracks replays of salvaged records, so that each record is written exactly once. Salvaged
+//! records are those that a replica saved before truncating them after an unclean election, and one
+//! such saved range is called an item. A replay produces an item's records to a target topic.
 //!
-//! Invariant: each pair of item and target has one permanent producer id, which is in the metadata
-//! log before the first record is produced. A finished replay is resumed only if a broker comes
-//! back with a longer copy of the item.
+//! Invariant: each pair of item and target topic has one permanent producer id, which is stored in
+//! the metadata log before the first record is produced. A finished replay is resumed only if a
+//! broker that was offline returns with a copy of the item that has more records.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionIndex, ProducerId, Timestamp, TopicId};
@@ -57,8 +57,9 @@ pub fn reserve(
     }
     let name = match into_target().next() {
         None => item.to_owned(),
-        // A different set of salvaged records was already replayed under the same id. Append the
-        // last leader epoch of this set, so that its replay is stored under a unique name.
+        // Another broker saved different records under the same id, and their replay into this
+        // topic already uses the id as its name. Make the name of this replay unique by appending
+        // the leader epoch of its last record.
         Some(_) => format!("{item}.{}", history.last_epoch()),
     };
     let topic = image.topic_by_id(target).ok_or_else(|| {

@@ -213,9 +213,10 @@ pub fn add_initial_credentials(
     Ok(())
 }
 
-/// Returns a record that sets the SCRAM salt key, if the cluster has users but no such key yet.
-/// Brokers derive fake salts for unknown users from this key, so `key` must return an unpredictable
-/// value.
+/// Returns a record that sets the cluster's SCRAM salt key, if the cluster has SCRAM users but no
+/// such key yet. When an unknown user tries to log in, brokers answer with a fake salt derived from
+/// this key, so that clients cannot tell which users exist. The callback `key` must therefore
+/// return an unpredictable value.
 pub fn missing_salt_key(
     image: &MetadataImage,
     key: impl FnOnce() -> String,

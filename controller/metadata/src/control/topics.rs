@@ -28,7 +28,8 @@ const NAME_LIMIT: usize = 249;
 /// monopolize the controller.
 pub const MAX_RECORDS_PER_COMMAND: usize = 10_000;
 
-/// Creates topics. New partitions have their active replicas in sync, and the first of them leads.
+/// Handles CreateTopics. The initial ISR of each new partition consists of its replicas on active
+/// brokers, and the first of those replicas is the leader.
 pub fn create(
     image: &MetadataImage,
     request: &CreateTopics,
@@ -291,8 +292,8 @@ fn manual(
     Ok(replicas)
 }
 
-/// Validates a manual assignment: it needs `factor` distinct, registered brokers, at least one of
-/// them active.
+/// Validates the replicas that a client chose for one partition. They must be `factor` distinct,
+/// registered brokers, and at least one of those brokers must be active.
 pub(super) fn check_assignment(
     image: &MetadataImage,
     replicas: &[BrokerId],

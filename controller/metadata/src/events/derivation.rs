@@ -377,7 +377,8 @@ impl Derivation {
         self.image.apply(self.offset, record, &mut self.delta);
     }
 
-    /// Counts a new partition in its topic's `TopicCreated` or `PartitionsAdded` event.
+    /// Accounts for a newly created partition by updating the partition count in the `TopicCreated`
+    /// or `PartitionsAdded` event of its topic.
     fn partition(&mut self, topic_id: TopicId, replicas: usize) {
         let Some(topic) = self.image.topic_by_id(topic_id) else {
             return;
@@ -572,7 +573,8 @@ impl Derivation {
         }
     }
 
-    /// Derives events by comparing the partition before and after the change, not from the record's
+    /// Applies a partition change record and adds the events that it causes. They are found by
+    /// comparing the partition's state before and after the change, not by inspecting the record's
     /// fields.
     fn partition_change(&mut self, change: &PartitionChange) {
         let (id, index) = (change.topic_id, change.partition);

@@ -6,7 +6,7 @@ use kuorum_protocol::{BrokerId, PartitionIndex, Timestamp};
 
 use super::{Event, EventKind};
 
-/// Selects events. An empty field matches everything.
+/// A filter for cluster events. A field that is empty or `None` does not restrict the result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
     /// The names of the event kinds to match.

@@ -1,7 +1,8 @@
-//! A bounded buffer of recent events.
+//! A bounded buffer of recent cluster events.
 //!
-//! Invariant: duplicates are ignored and the oldest events are evicted first, so a reader gets
-//! either every event after its position or an overrun error.
+//! Invariant: duplicates are ignored, and the oldest events are evicted first. A reader that asks
+//! for the events after a given id therefore gets all of them, or an error if some have been
+//! evicted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -61,8 +62,9 @@ impl History {
                 continue;
             }
             self.end = event.id;
-            // Computing an event's size requires serializing it, which is slow. Skip that if later
-            // events in this call will evict it anyway.
+            // Computing an event's size requires serializing it, which is slow. Skip that if so
+            // many more events follow in `events` that this one will be evicted from the buffer
+            // before this call returns.
             let bytes = match events.size_hint().0 >= self.max_events {
                 true => 0,
                 false => line(&event).len(),
@@ -86,7 +88,9 @@ impl History {
     /// Returns the events after `id`, oldest first.
     ///
     /// # Errors
-    /// Fails if some of them were evicted. Reading after [`Overrun::floor`] succeeds.
+    ///
+    /// If some of those events have already been evicted from the buffer. The caller can then retry
+    /// with the id in [`Overrun::floor`] to get all events that remain.
     pub fn after(
         &self,
         id: EventId,

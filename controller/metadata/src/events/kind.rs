@@ -35,7 +35,7 @@ pub enum EventKind {
     BrokerRegistered {
         broker_epoch: BrokerEpoch,
         incarnation_id: IncarnationId,
-        /// The epoch of the previous incarnation, if one was registered.
+        /// The broker epoch of this broker's previous registration, if it was registered before.
         previous_broker_epoch: Option<BrokerEpoch>,
         version: String,
     },
@@ -143,8 +143,8 @@ pub enum EventKind {
         /// The time of the truncation, by the broker's clock.
         happened_at_ms: Timestamp,
     },
-    /// A follower discarded its log and restarted at a new offset. See
-    /// [`crate::record::BrokerEventKind::ReplicaRestarted`].
+    /// A follower was too far behind, so it discarded its whole log and resumed replicating at the
+    /// leader's log start offset. See [`crate::record::BrokerEventKind::ReplicaRestarted`].
     ReplicaRestarted {
         from: Offset,
         to: Offset,
@@ -195,11 +195,11 @@ pub enum EventKind {
         group: String,
         generation: i32,
         members: usize,
-        /// The time according to the coordinating broker's clock.
+        /// The time of the rebalance, by the clock of the broker that coordinates the group.
         happened_at_ms: Timestamp,
     },
-    /// A transaction was aborted because its producer did not end it in time;
-    /// [`crate::record::FencedProducer`].
+    /// The coordinator aborted a transaction because its producer did not end it within the
+    /// transaction timeout. See [`crate::record::FencedProducer`].
     TransactionTimedOut {
         transactional_id: String,
         producer_id: ProducerId,

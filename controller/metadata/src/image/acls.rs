@@ -199,7 +199,8 @@ impl Acls {
     }
 }
 
-// The indexes are derived from `all`, so comparing and printing leave them out.
+// Equality and the `Debug` output use only the field `all`, which holds every ACL. The other fields
+// are lookup indexes derived from it.
 impl PartialEq for Acls {
     fn eq(&self, other: &Self) -> bool {
         self.all == other.all
@@ -287,7 +288,8 @@ impl<'a> Authorizer<'a> {
     }
 
     /// Decides whether `principal` (such as `User:alice`), connected from `address`, may perform
-    /// an operation. Super users come first, then any Deny, then any Allow.
+    /// `operation` on `resource`. A super user is always allowed. For anyone else, a matching Deny
+    /// ACL takes precedence over a matching Allow ACL.
     pub fn authorize(
         &self,
         principal: &str,

@@ -18,7 +18,8 @@ use crate::record::{
     RegisterBroker,
 };
 
-/// The leader change cause for a newly created partition.
+/// The text that is given as the cause of the leader change when a newly created partition gets its
+/// first leader.
 const CREATED: &str = "partition created";
 
 /// How many deleted topic ids the image remembers. If a broker misses more deletions than this, it

@@ -30,7 +30,8 @@ pub fn is_internal_topic(name: &str) -> bool {
     name == CONSUMER_OFFSETS || name == TRANSACTION_STATE
 }
 
-/// The setting that gives a new topic its replication factor, unless the request has one.
+/// Returns the config key that holds the default replication factor for `topic`. The default
+/// applies if the request that creates the topic does not specify a replication factor.
 pub fn replication_factor_key(topic: &str) -> &'static str {
     match topic {
         CONSUMER_OFFSETS => "offsets.topic.replication.factor",
@@ -39,7 +40,8 @@ pub fn replication_factor_key(topic: &str) -> &'static str {
     }
 }
 
-/// Where a value comes from. The numbers are those of DescribeConfigs.
+/// Where a config value comes from. Each discriminant is the code of that source in a
+/// DescribeConfigs response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
     /// The topic's override.
@@ -66,7 +68,8 @@ pub struct EffectiveValue {
     pub source: ConfigSource,
     /// Whether the setting can be changed only in a config file.
     pub read_only: bool,
-    /// All values of this setting, in order of precedence.
+    /// The value of this setting at each level that defines it (such as topic override, cluster
+    /// default and built-in default), highest precedence first.
     pub synonyms: Vec<ConfigSynonym>,
 }
 

@@ -32,7 +32,8 @@ use crate::record::{
     QUORUM_PREDECESSORS, RECOVERY_EPOCH, Recovery, SalvageHistory,
 };
 
-/// The feature whose level says which record types may be written.
+/// The name of the feature whose level determines which record types may be written to the metadata
+/// log.
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature whose level selects the transaction protocol.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
@@ -89,7 +90,8 @@ pub struct BrokerImage {
     pub rack: Option<String>,
     /// The broker's online log directories.
     pub directories: Vec<DirectoryId>,
-    /// A fenced broker leads nothing and is in no ISR that has a leader.
+    /// Whether the broker is fenced. A fenced broker leads no partition, and can remain in a
+    /// partition's ISR only while that partition has no leader.
     pub fenced: bool,
     pub in_controlled_shutdown: bool,
     /// Whether leadership is being drained from this broker. Persists across restarts until the
@@ -102,7 +104,8 @@ pub struct BrokerImage {
     /// The sequence number of the last [`crate::record::BrokerEvent`] that this broker process
     /// reported, or 0 if it has reported none.
     pub last_report: u64,
-    /// The maximum number of replicas, if the broker reported one.
+    /// The maximum number of partition replicas that the broker can host, if it reported a limit
+    /// when it registered.
     pub replica_limit: Option<u32>,
     /// The highest level of each feature that the broker supports.
     pub features: BTreeMap<String, i16>,
@@ -121,7 +124,8 @@ pub struct TopicImage {
 pub struct PartitionImage {
     /// The replicas in assignment order. The first is the preferred leader.
     pub replicas: Vec<BrokerId>,
-    /// The directory of each replica, in the order of `replicas`. Zero until the broker reports it.
+    /// The id of the log directory that holds each replica, in the order of `replicas`. An id is
+    /// zero until the replica's broker reports the directory.
     pub directories: Vec<DirectoryId>,
     pub isr: Vec<BrokerId>,
     pub leader: Option<BrokerId>,
@@ -238,19 +242,22 @@ impl MetadataImage {
         self.quorum_setting(QUORUM_ID)?.parse().ok().map(QuorumId)
     }
 
-    /// The ids of all earlier quorums from which this quorum was recovered, directly or indirectly.
+    /// The ids of the lost controller quorums that this cluster had before its current one. Each
+    /// recovery from a lost quorum creates a quorum with a new id.
     pub fn quorum_predecessors(&self) -> BTreeSet<QuorumId> {
         let ids = self.quorum_setting(QUORUM_PREDECESSORS).unwrap_or_default();
         let ids = ids.split(',').filter_map(|id| id.parse().ok());
         ids.map(QuorumId).collect()
     }
 
-    /// The recovery that awaits the operator's confirmation, if there is one.
+    /// If the cluster is being recovered from a lost controller quorum, and the operator has not
+    /// confirmed the recovery plan yet, returns the state of that recovery.
     pub fn recovery(&self) -> Option<Recovery> {
         self.recovery
     }
 
-    /// The leader epoch that the last recovery gave to every partition, if there was a recovery.
+    /// The leader epoch that every partition was given when the cluster was last recovered from a
+    /// lost controller quorum, or `None` if it never was.
     pub fn recovery_epoch(&self) -> Option<LeaderEpoch> {
         let epoch = self.quorum_setting(RECOVERY_EPOCH)?;
         epoch.parse().ok().map(LeaderEpoch)
@@ -361,7 +368,8 @@ impl MetadataImage {
         self.balancer_moves.get(&(id, index)).copied()
     }
 
-    /// Returns a replica's log state according to the metadata, including offline directories.
+    /// Returns how complete a replica's log is, as far as the metadata shows. The result is
+    /// `Unreadable` if the replica's log directory is offline.
     pub fn log_state(&self, partition: &PartitionImage, replica: BrokerId) -> LogState {
         let is_offline = |directory| {
             let broker = self.broker(replica);
@@ -502,7 +510,9 @@ impl PartitionImage {
             .filter(|directory| !directory.is_zero())
     }
 
-    /// Derives a replica's log state from `isr`, `elr` and `unfilled`, regardless of its directory.
+    /// Returns how complete a replica's log is: `Intact` if the replica is in the ISR or is an
+    /// eligible leader replica (ELR), `Empty` if it started with an empty log and has not been in
+    /// sync since, and otherwise `Behind`. Whether its log directory is online is not considered.
     pub fn log_state(&self, replica: BrokerId) -> LogState {
         if self.isr.contains(&replica) || self.elr.contains(&replica) {
             LogState::Intact
@@ -525,7 +535,8 @@ impl PartitionImage {
         replicas.filter(|replica| !leaves(replica)).collect()
     }
 
-    /// Returns the number of target replicas, which caps `min.insync.replicas`.
+    /// Returns the number of replicas, not counting those that a running reassignment removes. The
+    /// effective `min.insync.replicas` is never higher than this.
     pub fn replication_factor(&self) -> usize {
         let leaves = |replica: &&BrokerId| self.removing_replicas.contains(replica);
         self.replicas

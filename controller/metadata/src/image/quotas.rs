@@ -96,7 +96,8 @@ impl Quotas {
         })
     }
 
-    /// The connections per second that an address may open. Each address has its own bucket.
+    /// Returns the quota of new connections per second for an IP address: its own quota, or else
+    /// the default IP quota. The default limits each address separately, not all of them together.
     pub fn connection_rate(&self, address: IpAddr) -> Option<f64> {
         let rate = |address| self.get(&QuotaEntity::Ip(address), QuotaKey::ConnectionCreationRate);
         rate(Some(address.to_canonical()))

@@ -141,8 +141,8 @@ impl MetadataImage {
         image
     }
 
-    /// Computes the delta from `earlier` to this image, for a reader that skipped the entries in
-    /// between.
+    /// Computes what changed between `earlier` and this image by comparing them. This is for code
+    /// that has not seen the metadata log entries between the two.
     pub fn changed_since(&self, earlier: &Self) -> MetadataDelta {
         let mut delta = MetadataDelta {
             features_changed: self.features != earlier.features,
@@ -197,8 +197,8 @@ impl MetadataImage {
         delta
     }
 
-    /// A fingerprint of everything but the offset: equal on every node that has applied the same
-    /// entries (FNV-1a, 64 bits).
+    /// Returns a 64-bit FNV-1a hash of the image's contents, excluding its offset. Nodes that have
+    /// applied the same metadata log entries get the same hash.
     pub fn digest(&self) -> u64 {
         let mut digest = 0xcbf2_9ce4_8422_2325_u64;
         for record in self.to_records() {

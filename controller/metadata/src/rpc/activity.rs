@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 /// a second.
 pub const PATH_ACTIVITY: &str = "/internal/v1/activity";
 
-/// The length of the intervals in which a broker counts all its traffic.
+/// The length of the time intervals for which a broker reports its total traffic across all topics,
+/// in milliseconds.
 pub const BROKER_INTERVAL_MS: i64 = 100;
 /// The length of the intervals in which a broker counts each topic's traffic.
 pub const TOPIC_INTERVAL_MS: i64 = 5_000;
@@ -31,10 +32,11 @@ pub struct ActivityCursor {
 pub struct ActivityReport {
     pub entries: Vec<ActivityEntry>,
     pub cursor: ActivityCursor,
-    /// The broker still has all traffic counts and leadership changes from this time on.
+    /// The start of the period that the broker still has complete traffic counts and leadership
+    /// changes for. Anything earlier may be missing.
     pub since: Timestamp,
-    /// Once it has this report, the reader has the traffic counts of all intervals that end at or
-    /// before this time.
+    /// The time up to which the traffic counts are complete: every interval that ends at or before
+    /// this time is covered by this report or an earlier one.
     pub until: Timestamp,
 }
 
@@ -78,7 +80,7 @@ pub struct Takeover {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,
     pub leader_epoch: LeaderEpoch,
-    /// When the replica last appended before it began to lead.
+    /// When this replica last appended records to its log before it became the leader.
     pub last_write: Option<Timestamp>,
     pub at: Timestamp,
     pub first_write: Option<Timestamp>,

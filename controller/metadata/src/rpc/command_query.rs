@@ -12,7 +12,8 @@ use crate::record::Actor;
 /// ignore those that they do not know.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct CommandQuery {
-    /// A retry with the same id gets the reply of the first attempt.
+    /// Identifies the command across retries. If a command with this id has already made a change,
+    /// the controller returns the original reply instead of running the command again.
     pub request_id: Option<Uuid>,
     principal: Option<String>,
     address: Option<IpAddr>,
@@ -28,7 +29,8 @@ impl CommandQuery {
         }
     }
 
-    /// The client that the forwarding node authenticated.
+    /// Returns the principal and IP address of the client that sent the command, as reported by the
+    /// node that authenticated the client and forwarded the command.
     pub fn actor(&self) -> Option<Actor> {
         Some(Actor {
             principal: self.principal.clone()?,

@@ -1,4 +1,5 @@
-//! The routes through which the admin API reaches a broker's records, settings and clients.
+//! The HTTP endpoints on a broker that the controller's admin API calls to read or delete topic
+//! records, and to inspect the broker's settings and clients.
 //!
 //! The compatibility rules of [`super::internal`] apply.
 
@@ -25,10 +26,12 @@ pub const PATH_CLIENTS: &str = "/internal/v1/clients";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordScan {
     pub topic_id: TopicId,
-    /// The partitions, with the position to start at if it is known.
+    /// The partitions to read, each with the offset at which its scan starts, if that is already
+    /// known.
     pub partitions: Vec<(PartitionIndex, Option<Offset>)>,
-    /// The time at which to start in partitions that have no start position. If this is `None` too,
-    /// the scan starts at the start or end of the log, depending on its direction.
+    /// The record timestamp at which to start reading those partitions that have no offset in
+    /// `partitions`. If this is `None` too, they are read from the end of the log if `newest_first`
+    /// is set, and otherwise from the start.
     pub timestamp: Option<Timestamp>,
     pub newest_first: bool,
     pub key: Option<Vec<u8>>,
@@ -41,7 +44,8 @@ pub struct RecordScan {
 pub struct ScannedPartition<T> {
     pub partition: PartitionIndex,
     pub records: Vec<T>,
-    /// The position at which to continue; `None` if the scan reached the end of the log.
+    /// The offset to pass in the next request in order to continue this scan, or `None` if no
+    /// records are left to scan.
     pub next: Option<Offset>,
     pub scanned_records: u64,
     pub skipped_batches: u64,

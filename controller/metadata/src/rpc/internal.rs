@@ -104,8 +104,9 @@ pub struct PartitionReport {
     /// The size of the leader's log.
     #[serde(default)]
     pub size_bytes: Option<u64>,
-    /// For a compacted topic, the cleanable bytes not yet compacted. `dirty_ratio` is their share
-    /// of all cleanable bytes.
+    /// For a compacted topic, the number of bytes in the log that are eligible for compaction and
+    /// have never been compacted. `dirty_ratio` is this number as a fraction of all bytes eligible
+    /// for compaction.
     #[serde(default)]
     pub dirty_bytes: Option<u64>,
     #[serde(default)]
@@ -258,7 +259,8 @@ pub struct CoordinatorPage<T> {
     pub items: Vec<T>,
     /// The partitions of `__consumer_offsets` or `__transaction_state` that this response covers.
     pub partitions: Vec<PartitionIndex>,
-    /// The partition leaders that did not respond to the coordinator.
+    /// The brokers that did not respond when the coordinator asked them, as partition leaders, for
+    /// data needed in this response.
     #[serde(default)]
     pub unreachable_brokers: Vec<BrokerId>,
 }
@@ -323,7 +325,8 @@ pub struct ProducerReport {
     pub high_watermark: i64,
 }
 
-/// Aborts the transaction that starts at an offset, in this partition only.
+/// A request to abort the hanging transaction whose first record in this partition is at
+/// `start_offset`. Other partitions of the transaction are not affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AbortHangingRequest {
     pub topic_id: TopicId,
@@ -368,9 +371,10 @@ pub struct SegmentQuery {
     pub max_bytes: Option<usize>,
 }
 
-/// Selects some of the records that a replica saved from truncation, to be returned as one batch
-/// that is ready to produce. The index of the first record, `from`, also becomes the batch's base
-/// sequence.
+/// A query for some of the records that a replica saved before truncating them after an unclean
+/// election. The broker returns them as one record batch that can be sent in a Produce request.
+/// `from` is the index of the first record to return, and also becomes the batch's base sequence
+/// number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchQuery {
     /// The index of the first record to return.
@@ -379,7 +383,8 @@ pub struct BatchQuery {
     pub producer_id: ProducerId,
 }
 
-/// Encodes a name as the hexadecimal digits of its bytes, which is what released nodes expect.
+/// Serde helpers that encode a string as the hexadecimal digits of its bytes. Nodes that run
+/// existing releases expect this encoding, so it must not change.
 mod hex {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};

@@ -16,9 +16,11 @@ pub const PATH_INVENTORY: &str = "/internal/v1/inventory";
 pub struct Inventory {
     /// The process that answered.
     pub incarnation_id: IncarnationId,
-    /// The quorum that the logs belong to, and its predecessors.
+    /// The id of the controller quorum that the broker's logs belong to, and the ids of any lost
+    /// quorums from which that quorum was recovered.
     pub quorum_ids: Vec<QuorumId>,
-    /// Whether a log directory could not be read, so that logs may be missing here.
+    /// Whether one of the broker's log directories could not be read. If so, the broker may have
+    /// more partition logs than this response lists.
     pub some_offline: bool,
     pub logs: Vec<LogReport>,
     pub strays: Vec<StrayReport>,

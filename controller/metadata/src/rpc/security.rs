@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::config_def::{AuthorizerMode, HTTP, ListenerConfig, SecurityConfig};
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
-/// How long before a certificate expires the warning begins.
+/// A warning is raised when a TLS certificate will expire within this many milliseconds.
 const EXPIRY_WARNING_MS: i64 = 30 * DAY_MS;
 
 /// The response to [`super::internal::PATH_SECURITY`].
@@ -28,7 +28,8 @@ pub struct SecurityReport {
 /// The state of one key store and its trust store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateReport {
-    /// The listener that serves the certificate, or the connections that present it.
+    /// Says what the certificate is used for: the name of the listener that serves it, or a label
+    /// for the outgoing connections that present it as a client certificate.
     pub name: String,
     /// When the certificate or one of its issuers expires.
     pub expires_at: Option<Timestamp>,
@@ -56,8 +57,9 @@ pub enum WarningKind {
     CertificateExpiring,
     CertificateNotReloaded,
     AuditMode,
-    /// A node has no authorizer although others do. Only the health check reports this, because it
-    /// takes a comparison of the nodes' reports.
+    /// This node has no authorizer configured, although other nodes do. A node cannot detect this
+    /// by itself, so only the cluster health check, which compares the reports of all nodes, raises
+    /// this warning.
     AuthorizerMissing,
 }
 
@@ -162,8 +164,9 @@ impl SecurityReport {
 }
 
 fn is_exposed(listener: &ListenerConfig) -> bool {
-    // An HTTP listener that accepts only TLS does not count as exposed, because its node-to-node
-    // routes then always require a node's client certificate.
+    // The `http.listener` does not count as exposed if it accepts only TLS. Even if anyone can
+    // connect to it, its internal endpoints then require the client certificate of a broker or
+    // controller.
     let is_closed_http = listener.name == HTTP
         && listener.security.protocol.uses_tls()
         && !listener.plaintext_allowed;

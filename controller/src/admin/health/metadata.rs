@@ -14,7 +14,8 @@ use super::reason::{SAMPLE, reason};
 pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
     let mut reasons = Vec::new();
     if image.recovery().is_some() {
-        // During a recovery, every broker is fenced and every partition is offline. Report only the
+        // The controller quorum is being recovered from a disaster. Until an operator confirms the
+        // recovery, every broker is fenced and every partition is offline. Report only the pending
         // recovery, because the usual advice for those problems does not apply.
         return vec![reason(
             "RECOVERY_PENDING",
@@ -113,7 +114,8 @@ fn inactive_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
     }
 }
 
-/// Returns the directories that hold replicas but that their brokers do not report as online.
+/// Describes each offline log directory: one to which the metadata assigns replicas, but which its
+/// broker does not list among its working directories.
 fn offline_directories(image: &MetadataImage) -> Vec<String> {
     let mut offline: BTreeMap<(BrokerId, DirectoryId), usize> = BTreeMap::new();
     for (_, _, partition) in image.partitions() {
@@ -146,7 +148,8 @@ struct LeaderlessState {
     isr: Vec<BrokerId>,
     elr: Vec<BrokerId>,
     last_known: Vec<BrokerId>,
-    /// The replica an unclean election would choose, and whether its log started empty.
+    /// The replica that an unclean election would choose, and whether that replica started with an
+    /// empty log and has not caught up since.
     candidate: Option<(BrokerId, bool)>,
     replicas: Vec<BrokerId>,
     unclean: bool,

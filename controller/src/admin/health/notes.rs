@@ -18,7 +18,8 @@ pub(super) fn notes(image: &MetadataImage) -> Vec<HealthNote> {
         .collect()
 }
 
-/// Reports features finalized below the highest level this version supports.
+/// Returns a health note if any of the cluster's feature levels is below the highest level that
+/// this release supports.
 pub(super) fn older_features(image: &MetadataImage) -> Option<HealthNote> {
     let older: Vec<&Feature> = FEATURES
         .iter()

@@ -17,8 +17,9 @@ use crate::admin::Admin;
 const STRAY_ADVICE: &str = "look at the records with `kuorum dump-log`, then delete the \
     directories or move them out of log.dirs";
 
-/// Reports brokers whose data belongs to another controller quorum, and logs that brokers no longer
-/// use but have kept. Only the active controller asks the brokers for the latter.
+/// Reports brokers whose data belongs to another controller quorum, and stray logs, which brokers
+/// no longer use but have kept on disk. The brokers are asked for their stray logs only if this
+/// controller is active.
 pub(super) async fn check(
     admin: &Admin,
     image: &MetadataImage,

@@ -24,7 +24,7 @@ pub(super) fn redact(health: &mut Health, access: &Access) {
     }
 }
 
-/// Removes from a health problem's examples those that name a topic which the caller may not
+/// Filters the examples of a health problem, so that they name only topics that the caller may
 /// describe.
 pub(in crate::admin) fn redact_sample(sample: &mut Vec<String>, access: &Access) {
     sample.retain(|item| !names_any(item, &|name| is_hidden(access, name)));
@@ -34,8 +34,9 @@ fn is_hidden(access: &Access, name: &str) -> bool {
     access.image.topic(name).is_some() && !access.may_describe_topic(name)
 }
 
-/// Redacts the report of hanging transactions, because it contains transactional ids, and listing
-/// those transactions requires READ on their topics.
+/// Removes the examples from a health problem about hanging transactions. They contain
+/// transactional ids, which a caller may otherwise see only with READ permission on the
+/// transactions' topics.
 fn redact_hanging(reason: &mut HealthReason) {
     if reason.code == "HANGING_TRANSACTIONS" {
         reason.sample.clear();

@@ -13,8 +13,9 @@ use crate::activity::Store;
 
 /// How many partitions a failover lists.
 const MAX_PARTITIONS: usize = 100;
-/// If a partition's last write was longer than this before the failover, the partition was idle, so
-/// that write does not show when the broker failed.
+/// A partition's last write before a failover indicates roughly when its leader failed. If that
+/// write was more than this long before the failover, the partition was idle, and the write's time
+/// is not reported.
 const IDLE_MS: i64 = 10_000;
 
 /// A partition that lost its leader.
@@ -58,8 +59,8 @@ fn lost_partitions(events: &[Arc<Event>]) -> Vec<Lost<'_>> {
         );
     }
     let mut found: Vec<Lost<'_>> = Vec::new();
-    // For each partition, the indexes into `found` of its failovers that it has not yet recovered
-    // from.
+    // For each partition, the failovers that it has not yet recovered from, as indexes into
+    // `found`.
     let mut open: HashMap<(TopicId, PartitionIndex), Vec<usize>> = HashMap::new();
     for event in events {
         let (Some(topic), Some(topic_id), Some(partition)) =

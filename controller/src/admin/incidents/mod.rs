@@ -76,7 +76,8 @@ fn events(
     Ok(events)
 }
 
-/// Pages through `found`, which is oldest first. `id_and_time` returns an item's event id and time.
+/// Returns the requested page of failovers or unclean elections, newest first. `found` must be
+/// sorted oldest first. `id_and_time` returns the event id and the time of one of its elements.
 fn newest_first<T>(
     name: &str,
     access: &Access,

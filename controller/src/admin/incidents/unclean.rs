@@ -1,6 +1,7 @@
-//! Finds the unclean elections in the event history, and the truncations that followed them.
+//! Finds the unclean elections in the event history, and the log truncations that followed them.
 //!
-//! Invariant: a loss that no replica has reported yet is unknown, not zero.
+//! Invariant: until a replica reports how many records it truncated, an election's data loss is
+//! shown as unknown, not as zero.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,8 +10,8 @@ use kuorum_admin_api::{ReplicaTruncation, UncleanElection};
 use kuorum_metadata::Event;
 use kuorum_metadata::events::EventKind;
 
-/// Returns the unclean elections, oldest first. A truncation counts towards the latest election of
-/// its partition.
+/// Returns the unclean elections in `events`, oldest first. When a replica truncated its log, the
+/// lost records are attributed to the most recent unclean election of that partition.
 pub(super) fn find(events: &[Arc<Event>]) -> Vec<UncleanElection> {
     let mut found = Vec::new();
     let mut by_partition: HashMap<_, Vec<usize>> = HashMap::new();
@@ -69,7 +70,8 @@ fn election(event: &Event) -> Option<UncleanElection> {
     })
 }
 
-/// Whether the event shows that a replica has compared its log with the new leader's.
+/// Whether the event shows that the replica has reconciled its log with the new leader's after an
+/// unclean election, because it either truncated its log or is in the ISR again.
 fn has_returned(replica: i32, event: &Event) -> bool {
     match &event.what {
         EventKind::ReplicaTruncated { .. } => {

@@ -176,7 +176,8 @@ fn find_quorum(draft: &Draft, advertised: &[Endpoint], host: &Host) -> Quorum {
     }
 }
 
-/// Advertises the host name in place of an empty host, as Kafka does.
+/// Completes `advertised.listeners`: adds each listener that is missing from it, and replaces an
+/// empty host with `host_name`, as Kafka does.
 fn advertise(
     draft: &mut Draft,
     listeners: &[Endpoint],

@@ -1,7 +1,8 @@
-//! Turns a file, environment variables and `--set` into the configuration of each role.
+//! Builds the broker's and the controller's configuration from a config file, environment variables
+//! and `--set` options.
 //!
-//! The input may be written for Apache Kafka or for one of its images. This module translates it
-//! and fills in defaults. The loaders of `config_def` then validate it.
+//! The input may be written for Apache Kafka or for one of its container images. This module
+//! translates it and fills in defaults. The config loaders in `config_def` then validate it.
 
 mod addresses;
 mod kafka;
@@ -22,7 +23,8 @@ pub(crate) use addresses::dialable;
 /// The directory inside the first log directory that holds the controller's data by default.
 pub const METADATA_DIRECTORY: &str = "__cluster_metadata";
 
-/// The settings that let groups and transactions work on one broker.
+/// The replication settings of the internal topics that must be 1 for consumer groups and
+/// transactions to work in a cluster with a single broker.
 pub(crate) const ONE_REPLICA: [&str; 3] = [
     "offsets.topic.replication.factor",
     "transaction.state.log.replication.factor",
@@ -61,7 +63,8 @@ pub struct Settings {
     pub controller: Option<ControllerConfig>,
     /// The cluster id that the environment names.
     pub cluster_id: Option<String>,
-    /// Whether empty directories are formatted with a new cluster id if none is named.
+    /// Whether to generate a cluster id for formatting empty directories, if the operator has not
+    /// given one.
     pub generates_cluster_id: bool,
     /// Whether the settings name no controller besides this node.
     pub is_alone: bool,
@@ -86,7 +89,8 @@ struct Roles {
 #[derive(Debug, Default)]
 struct Draft {
     raw: RawConfig,
-    /// The variable that set each key, to be named in errors.
+    /// For each config key that came from an environment variable, the name of that variable, so
+    /// that error messages can mention it.
     origins: BTreeMap<String, String>,
     /// The settings and variables that have no effect.
     ignored: Vec<String>,

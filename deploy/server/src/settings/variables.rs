@@ -1,5 +1,5 @@
-//! Settings from environment variables, as the images of Apache Kafka, Confluent and Bitnami name
-//! them.
+//! Reads settings from environment variables, following the naming conventions of the Apache Kafka,
+//! Confluent and Bitnami container images.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -42,7 +42,8 @@ const NOT_SETTINGS: [&str; 6] = [
 /// their passwords.
 const SECRETS: &str = "/etc/kafka/secrets";
 
-/// The options from environment variables that are not config settings.
+/// Startup options that come from environment variables but have no config key, such as the cluster
+/// id.
 #[derive(Debug)]
 pub(super) struct Options {
     pub cluster_id: Option<String>,
@@ -113,7 +114,8 @@ fn is_setting(name: &str, value: &str) -> bool {
     !is_service_link && !others.any(|other| *other == name)
 }
 
-/// Returns the precedence of a variable, and the key that it stands for.
+/// Converts the name of an environment variable to the config key that it sets. Also returns its
+/// precedence: if several variables set the same key, the one with the highest number wins.
 fn to_key(name: &str) -> Option<(usize, String)> {
     let mut prefixes = PREFIXES.iter().enumerate().rev();
     let (rank, rest) =
@@ -122,7 +124,9 @@ fn to_key(name: &str) -> Option<(usize, String)> {
     Some((rank, key.replace("...", "-").replace("..", "_")))
 }
 
-/// Translates the variables that the start scripts of Apache's and Confluent's images interpret.
+/// Translates an environment variable that is not a Kafka setting, but that the start scripts of
+/// Apache's and Confluent's container images handle, into a config key and value. Returns `None`
+/// for any other variable.
 fn image_setting(key: &str, value: &str) -> Option<(String, String)> {
     if key == "opts" {
         let mut options = value

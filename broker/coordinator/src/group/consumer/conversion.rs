@@ -44,9 +44,10 @@ pub enum MigrationError {
     CustomAssignor,
 }
 
-/// Assignors that do not depend on user data in their assignments, so a conversion to KIP-848 may
-/// drop it. Such data can still be present: a librdkafka leader copies each member's subscription
-/// user data into its assignment.
+/// The client-side assignors that do not need the user data field of an assignment. A classic group
+/// that uses one of them can be converted to KIP-848, which drops that field. The field is not
+/// always empty even for these assignors, because a librdkafka group leader fills it with the user
+/// data of the member's subscription.
 const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 /// Whether each partition of each subscribed topic is assigned to a member.

@@ -114,8 +114,8 @@ pub(super) fn released(table: &Table, id: &str, mut wanted: Partitions) -> Parti
     wanted
 }
 
-/// Validates a heartbeat's member id, instance id and epoch. A returning static member replaces its
-/// old id.
+/// Validates a heartbeat's member id, instance id and epoch. If a static member is rejoining under
+/// a new member id, also moves its state from the old id to the new one.
 fn admit(
     draft: &mut Draft<'_>,
     heartbeat: &Heartbeat,
@@ -268,7 +268,8 @@ fn epoch(table: &Table) -> i32 {
     table.epoch.map_or(0, |epoch| epoch.epoch)
 }
 
-/// Bumps the group epoch if `force` is set or the topic metadata changed.
+/// Increments the group epoch if `force` is set, or if the ids or partition counts of the
+/// subscribed topics have changed.
 fn bump_epoch(draft: &mut Draft<'_>, topics: &dyn Topics, force: bool) {
     let now = fingerprint(draft.table, topics);
     let epoch = match draft.table.epoch {
@@ -359,8 +360,9 @@ pub(super) fn leave(
         let away = Current {
             epoch: STATIC_LEAVE_EPOCH,
             previous_epoch: current.epoch,
-            // Reset the epoch in which each partition was assigned to 0. The instance that replaces
-            // this static member inherits the partitions but starts again at epoch 0.
+            // For each partition, the group stores the member epoch in which it was assigned. Reset
+            // these epochs to 0, because the static member keeps its partitions when it rejoins,
+            // but starts again at epoch 0.
             assignment_epochs: flatten(&current.assigned)
                 .map(|at| (at, JOIN_EPOCH))
                 .collect(),

@@ -74,7 +74,8 @@ pub struct Heartbeat {
 pub struct HeartbeatResponse {
     pub member_id: String,
     pub epoch: i32,
-    /// The member's partitions, if they changed or the request was a full heartbeat.
+    /// The member's assigned partitions. Set only if they changed, or if the request was a full
+    /// heartbeat (one that joins the group or resends all of the member's state).
     pub assignment: Option<Partitions>,
 }
 
@@ -85,7 +86,8 @@ struct Timers {
     /// The time at which the member was asked to revoke partitions. For a classic member, the time
     /// at which it was asked to send JoinGroup or SyncGroup.
     requested_at: Option<Monotonic>,
-    /// The latest connection on which the member committed offsets.
+    /// The id of the newest connection on which the member has committed offsets. Used to recognize
+    /// a late commit from an older connection.
     commit_connection: u64,
 }
 
@@ -369,7 +371,8 @@ impl Consumer {
         self.update_timers(now);
     }
 
-    /// Removes members on behalf of an operator or a classic client.
+    /// Removes members from the group, because an operator asked for that or because a client that
+    /// uses the classic protocol is leaving.
     pub(crate) fn remove(&mut self, ids: &[String], topics: &dyn Topics, now: Now) -> Changes {
         self.evict(ids, |_| Change::Left, topics, now)
     }
@@ -389,7 +392,8 @@ impl Consumer {
         changes
     }
 
-    /// The id of the member that a classic request names. An instance id alone is enough.
+    /// Finds the member that a classic-protocol request refers to, and returns its member id. For a
+    /// static member, the request may give only the instance id and leave `member_id` empty.
     pub(crate) fn find(
         &self,
         member_id: &str,

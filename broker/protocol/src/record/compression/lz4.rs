@@ -109,9 +109,9 @@ impl Frame {
                 break;
             }
             let size = (head & !IS_UNCOMPRESSED) as usize;
-            // Note whether this LZ4 block holds no data. That is so if its size is 0, or if it is
-            // compressed and one byte long (`head == 1`), because that byte is only the token that
-            // starts an LZ4 sequence.
+            // Note whether this LZ4 block holds no data. That is the case if its size is 0. It is
+            // also the case for a compressed block of one byte (`head == 1`), because that byte is
+            // the length token that LZ4 puts before any data.
             frame.has_empty_block |= size == 0 || head == 1;
             rest = rest.get(size + checksum..).ok_or(TRUNCATED)?;
         }

@@ -15,8 +15,9 @@ use ::zstd::stream::write::Encoder;
 
 use super::{Codec, CompressionError};
 
-/// The base-2 logarithm of the largest window that the zstd library, and therefore the Java client,
-/// accepts when streaming.
+/// The limit on a zstd frame's window size (how far back its data may refer), as a power of two:
+/// 128 MiB. The zstd library rejects larger windows by default when it decompresses a stream, and
+/// so the Java client does too.
 const MAX_WINDOW_LOG: u32 = 27;
 
 pub(super) fn reader<'a, R: BufRead + 'a>(input: R) -> Result<Decoder<'a, R>, CompressionError> {

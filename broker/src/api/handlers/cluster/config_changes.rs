@@ -26,7 +26,8 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the response to a config change waits for this broker's metadata to include the change.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One resource of a request, with its requested change or validation error.
+/// A topic, group or broker named in a request to alter configs, with the change requested for it,
+/// or the error if that change is invalid.
 #[derive(Debug)]
 pub struct ResourceChange<'a, W> {
     pub kind: i8,
@@ -129,7 +130,8 @@ async fn decide<W>(cx: &Context, wanted: &[W], command: Allowed<Command>) -> Vec
     }
 }
 
-/// Whether the image has `value` for this config, compared in canonical form. `None` means unset.
+/// Whether the config `name` of `resource` has `value` in the metadata image. Values are compared
+/// in their canonical form. A `value` of `None` means that the config must be unset.
 pub fn shows_value(
     image: &MetadataImage,
     resource: &ConfigResource,

@@ -76,7 +76,8 @@ pub(super) fn acl_resource(kind: i8, name: &str) -> Resource<'_> {
     }
 }
 
-/// This broker's local state, which is not in the metadata image.
+/// The inputs of DescribeConfigs that are local to this broker and not in the metadata image: its
+/// id, its config file and its logger levels.
 struct ThisBroker<'a> {
     id: i32,
     file: &'a BTreeMap<String, String>,
@@ -163,7 +164,8 @@ fn values(
             ErrorCode::InvalidTopicException,
             format!("{name} is not a valid topic name"),
         )),
-        // For the cluster default, return only explicitly set values.
+        // An empty broker name selects the cluster-wide defaults for all brokers. Of those, return
+        // only the values that were explicitly set.
         resource_type::BROKER if name.is_empty() => {
             let set = image.configs_of(&ConfigResource::ClusterDefault);
             Ok(image

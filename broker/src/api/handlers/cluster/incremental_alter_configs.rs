@@ -104,7 +104,8 @@ fn read(resource: &AlterConfigsResource) -> Result<Wanted, Outcome> {
                 config.config_operation
             ))
         })?;
-        // Kafka returns INVALID_CONFIG here, although it reports other bad broker settings as
+        // Reject an append or subtract operation on a broker setting that is not a list. Kafka
+        // returns INVALID_CONFIG for this, although it reports other bad broker settings as
         // INVALID_REQUEST.
         if resource.resource_type == resource_type::BROKER
             && matches!(kind, ConfigOpKind::Append | ConfigOpKind::Subtract)
@@ -140,7 +141,8 @@ fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
     Ok(wanted)
 }
 
-/// Whether the image reflects a change. Append and subtract operations are not checked.
+/// Whether the metadata image already shows the requested config changes. Only set and delete
+/// operations are checked; append and subtract operations always count as shown.
 fn shows(image: &MetadataImage, changed: &Wanted) -> bool {
     let is_shown = |name, value| shows_value(image, &changed.resource, name, value);
     changed.ops.iter().all(|op| match op.kind {

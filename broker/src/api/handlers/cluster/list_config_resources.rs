@@ -9,7 +9,8 @@ use kuorum_protocol::messages::list_config_resources::{
 use super::describe_configs::resource_type;
 use crate::api::context::ClusterAccess;
 
-/// Answers from the newest image. Version 0 only asks for client metrics, of which there are none.
+/// Lists the configurable resources in the latest metadata image. Version 0 can ask only for client
+/// metrics subscriptions, and Kuorum has none.
 pub async fn list_config_resources(
     cx: &ClusterAccess<'_>,
     request: ListConfigResourcesRequest,

@@ -213,13 +213,14 @@ impl Subject {
     }
 }
 
-/// The response's inputs other than the metadata image.
+/// Everything that is needed to build a Metadata response, apart from the request and the metadata
+/// image.
 #[derive(Debug)]
 pub(super) struct Cluster<'a> {
     pub(super) id: &'a str,
     pub(super) listener: &'a str,
     /// The responding broker's own id, and the brokers that it has lost contact with. The response
-    /// does not name those as leaders.
+    /// does not name an unreachable broker as the leader of a partition.
     pub(super) who: view::Responder,
     /// The topics that could not be auto-created, with their errors.
     pub(super) refused: &'a BTreeMap<String, ErrorCode>,

@@ -38,7 +38,7 @@ pub fn node(broker: &BrokerImage, listener: &str) -> Option<Node> {
     })
 }
 
-/// The brokers in service that can be reached through `listener`, by id.
+/// Returns the unfenced brokers that have an address on `listener`, ordered by id.
 pub fn nodes_in_service(image: &MetadataImage, listener: &str) -> Vec<Node> {
     image
         .brokers()
@@ -47,7 +47,8 @@ pub fn nodes_in_service(image: &MetadataImage, listener: &str) -> Vec<Node> {
         .collect()
 }
 
-/// What the responding broker knows in addition to the metadata image.
+/// The local state of the broker that answers a request, which affects the leaders and the
+/// controller that its response names.
 #[derive(Clone, Debug, Default)]
 pub struct Responder {
     /// The responding broker, unless it is fenced.
@@ -84,7 +85,8 @@ pub fn controller_id(nodes: &[Node], who: &Responder) -> i32 {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionView {
     pub error: ErrorCode,
-    /// −1 if there is no leader, or it is not reachable through the listener.
+    /// The leader's broker id. It is −1 if the partition has no leader, or if the leader cannot be
+    /// reached through the listener that the client uses.
     pub leader: i32,
     pub leader_epoch: i32,
     pub replicas: Vec<i32>,

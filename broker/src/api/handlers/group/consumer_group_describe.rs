@@ -17,7 +17,8 @@ use crate::api::context::Context;
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
-/// Describes each group. For a classic group, clients fall back to DescribeGroups.
+/// Describes each requested KIP-848 group. A classic group gets an error, after which clients ask
+/// again with DescribeGroups.
 pub async fn consumer_group_describe(
     cx: &Context,
     request: ConsumerGroupDescribeRequest,
@@ -52,7 +53,8 @@ pub async fn consumer_group_describe(
     }
 }
 
-/// Replaces the description with an error unless the caller may describe every assigned topic.
+/// Returns the group's description unchanged if the caller may describe every topic that is
+/// assigned to its members. Otherwise returns an authorization error in its place.
 fn check_topics(cx: &Context, group: DescribedGroup) -> DescribedGroup {
     let members = group.members.iter();
     let checked = members

@@ -28,8 +28,9 @@ pub async fn heartbeat(
         };
         match access.act(beat) {
             Ok(result) => result,
-            // Report success while the groups are loading. The member's session restarts once they
-            // are loaded.
+            // Report success while the coordinator is still loading its groups from
+            // `__consumer_offsets`. The member's session timeout starts afresh once they are
+            // loaded.
             Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
             Err(error) => Err(error),
         }

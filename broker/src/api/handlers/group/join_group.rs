@@ -14,7 +14,8 @@ use crate::api::context::{Context, GroupAccess};
 
 /// From this version on, a new member must rejoin with the id that it is given (KIP-394).
 const MEMBER_ID_REQUIRED_SINCE: i16 = 4;
-/// From this version on, a leader can be told to skip the assignment (KIP-814).
+/// From this version on, the response can tell the group's leader not to compute a new assignment
+/// (KIP-814).
 const SKIP_ASSIGNMENT_SINCE: i16 = 9;
 
 /// Adds the member to its group, and waits until the other members have joined.
@@ -29,8 +30,9 @@ pub async fn join_group(
         Err(error) => return build_response(Err(error), String::new(), version),
     };
     let outcome = ask(cx, &access, request, version).await;
-    // As in Kafka, an error response echoes the member id unless the group uses the consumer
-    // protocol (KIP-848).
+    // An error response normally repeats the member id from the request. As in Kafka, it has an
+    // empty member id instead if the group uses the consumer protocol (KIP-848), unless the error
+    // is an invalid session timeout.
     if outcome
         .as_ref()
         .is_err_and(|error| *error != ErrorCode::InvalidSessionTimeout)

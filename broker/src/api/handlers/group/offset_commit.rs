@@ -12,12 +12,13 @@ use super::COMMIT_TIMEOUT;
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 
-/// From this version on the generation may be a member epoch of KIP-848.
+/// From this version on, the request's generation field may hold the member epoch of a KIP-848
+/// consumer instead.
 const MEMBER_EPOCHS_SINCE: i16 = 9;
 /// From this version on, topics are identified by id.
 pub(super) const TOPIC_IDS_SINCE: i16 = 10;
-/// The retention value that selects the broker's default. Versions without the field decode to it
-/// too.
+/// The value of the request's retention time field that selects the broker's default offset
+/// retention. In request versions without that field, the decoder fills in this value.
 const DEFAULT_RETENTION: i64 = -1;
 
 /// Commits the valid offsets and returns a result per partition.
@@ -107,7 +108,8 @@ pub(super) fn reaches_group(code: i16) -> bool {
     code == 0 || code == ErrorCode::OffsetMetadataTooLarge.code()
 }
 
-/// Checks the partition's existence and the size of the offset metadata.
+/// Checks one offset that is to be committed. Its partition must exist (`is_there`), and its
+/// metadata string (`note`) must not exceed the configured size limit.
 pub(super) fn check(cx: &Context, is_there: bool, note: &str) -> Result<(), ErrorCode> {
     if !is_there {
         return Err(ErrorCode::UnknownTopicOrPartition);

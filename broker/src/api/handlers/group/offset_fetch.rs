@@ -26,7 +26,8 @@ const BATCHED_SINCE: i16 = 8;
 /// From this version on, the response has a top-level error code.
 const TOP_LEVEL_ERROR_SINCE: i16 = 2;
 
-/// Offsets by topic, shared by both response layouts.
+/// A group's committed offsets, by topic name. Both forms of the response, for one group and for
+/// several groups, are built from this.
 type Found = Vec<(String, Vec<OffsetFetchResponsePartitions>)>;
 
 /// Reads committed offsets.

@@ -129,8 +129,9 @@ async fn commit(
         .await
 }
 
-/// The partition of `__consumer_offsets` that a transaction writes a group's offsets to. A producer
-/// may name a group before any client has looked up a group coordinator, so this creates the topic.
+/// Returns the partition of `__consumer_offsets` to which a transaction writes this group's
+/// offsets. Creates that topic if it is missing, because a producer may commit offsets before any
+/// client has caused its creation by looking up a group coordinator.
 pub(crate) async fn offsets_partition(
     cx: &Context,
     group: &GroupAccess<'_>,

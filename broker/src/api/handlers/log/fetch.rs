@@ -123,7 +123,8 @@ struct Requester {
     reader: Reader,
     /// The brokers in a consumer's rack.
     nearby: Vec<BrokerId>,
-    /// Whether this is a consumer that may refetch the same empty batch indefinitely.
+    /// Whether this is a consumer whose Fetch version suggests that it cannot move its position
+    /// past an empty batch, so that it may fetch the same batch again indefinitely.
     may_stall: bool,
 }
 
@@ -168,7 +169,8 @@ impl Requester {
         self.may_stall && outcome.is_empty_batch()
     }
 
-    /// How many bytes of `outcome` count towards the limits of the fetch.
+    /// Returns how many bytes of a partition's read result count towards the size limits of the
+    /// fetch. An empty batch that this client cannot skip counts as zero bytes.
     fn counted_bytes(&self, outcome: &ReadOutcome) -> usize {
         match self.stalls_on(outcome) {
             true => 0,
@@ -226,7 +228,8 @@ async fn read_until(
     if plan.wanted.is_empty() {
         return Some((Vec::new(), None));
     }
-    // `None` marks a partition that must be read again.
+    // The latest read result of each partition in the fetch. `None` means that the partition has to
+    // be read in the next pass.
     let mut reads: Vec<Option<Read>> = plan.wanted.iter().map(|_| None).collect();
     loop {
         let mut share = (!requester.is_replica()).then(|| cx.fetch_memory.take(limits.max_bytes));

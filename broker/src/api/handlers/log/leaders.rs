@@ -39,7 +39,8 @@ impl From<NotServed> for ErrorCode {
     }
 }
 
-/// Checks `operation` on a topic, and only then looks it up.
+/// Checks that the caller may perform `operation` on the topic `name`, and then looks the topic up.
+/// In this order, an unauthorized caller cannot learn whether the topic exists.
 pub fn topic<'a>(
     cx: &Context,
     operation: Operation,

@@ -56,7 +56,7 @@ const MAX_INLINE_BATCH_BYTES: usize = 16 * 1024;
 /// The most bytes that one request may decompress directly on a shared request thread.
 const INLINE_DECOMPRESS_BYTES: usize = 1024 * 1024;
 
-/// Total decompressed bytes allowed per request outside the shared request threads.
+/// The most bytes that one Produce request may decompress on a thread that is allowed to block.
 const MAX_DECOMPRESS_BYTES: usize = DecompressLimit::PRODUCED.max_bytes;
 
 /// Upper bound on the request's timeout.
@@ -123,7 +123,7 @@ struct PerTopic<S> {
     partitions: Vec<(PartitionIndex, S)>,
 }
 
-/// The state of every partition while the request is in progress.
+/// The state of every partition of a Produce request while the request is in progress.
 struct Progress {
     topics: Vec<PerTopic<State>>,
     deadline: Instant,
@@ -178,8 +178,7 @@ struct AppendOptions {
 /// Where batches are decompressed and compressed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RunOn {
-    /// Whether a line ends in an odd number of backslashes, which means that it continues on the
-    /// next line.
+    /// On a runtime thread that is shared with other requests, and so must not be blocked for long.
     RequestThread,
     /// In a context that may block.
     BlockingThread,
@@ -321,7 +320,8 @@ fn append_one(
     })
 }
 
-/// Counts a partition's failed write. The topic is `None` if it is unknown or forbidden.
+/// Counts a failed write to a partition in the traffic metrics. `topic_id` is `None` if the topic
+/// does not exist or the caller may not write to it.
 fn count_failure(cx: &Context, topic_id: Option<TopicId>) {
     let counts = TrafficCounts {
         failed_writes: 1,
@@ -418,8 +418,9 @@ impl Progress {
         })
     }
 
-    /// Waits for the replicas. Partitions are waited for one after the other; all of them share one
-    /// deadline.
+    /// Waits until every partition of the Produce request has its final result, for example until
+    /// its batch is replicated. The partitions are awaited one after the other, with a single
+    /// deadline for all of them.
     async fn settle(self) -> Settled {
         let mut topics = Vec::with_capacity(self.topics.len());
         for topic in self.topics {

@@ -14,7 +14,8 @@ const DIGEST_SIZE: usize = 20;
 const KEY_ENTRY: u32 = 1;
 const CERTIFICATE_ENTRY: u32 = 2;
 
-/// The format mixes this fixed text into its checksum.
+/// Java's JKS format hashes this fixed text, along with the password and the store's contents, to
+/// compute the store's checksum.
 const CHECKSUM_SALT: &[u8] = b"Mighty Aphrodite";
 
 /// Parses a JKS store. As in Java, its checksum is verified only if a password is given.
@@ -74,7 +75,10 @@ fn blob<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
     input.split_off(..length)
 }
 
-/// Decrypts a key that is stored as a salt, the key XORed with a chain of digests, and a checksum.
+/// Decrypts a private key from a JKS store. The stored form is a salt, the encrypted key and a
+/// checksum. The key is encrypted by XOR with a sequence of SHA-1 digests, each of the password and
+/// the previous digest, starting from the salt. Returns `None` if the data is malformed or the
+/// password is wrong.
 fn decrypt(der: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {
     let [_algorithm, data] = <[Any; 2]>::try_from(Vec::<Any>::from_der(der).ok()?).ok()?;
     let (salt, rest) = data.value().split_first_chunk::<DIGEST_SIZE>()?;

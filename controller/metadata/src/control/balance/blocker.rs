@@ -25,8 +25,8 @@ pub enum Obstacle {
         out: usize,
         total: usize,
     },
-    /// The broker or one of its log directories is offline. Its replicas are replaced unless it
-    /// returns within this time.
+    /// The broker or one of its log directories is offline. The balancer waits this much longer for
+    /// it to come back, and then replaces its replicas with new ones on other brokers.
     Waiting(Duration),
     Draining,
     NoLeader,

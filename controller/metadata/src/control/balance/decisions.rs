@@ -16,12 +16,13 @@ use crate::usage::Usage;
 /// The maximum number of partitions listed in an error message.
 const MAX_NAMED: usize = 5;
 
-/// Carries out a plan that was made for the image `planned`. The response is the number of moves
-/// that start.
+/// Returns the metadata records that start the replica moves in `plan`, and the number of moves
+/// started.
 ///
-/// Planning does not hold up other decisions, so the image may have changed since. Moves of
-/// partitions that have changed are left to the next plan, and so is everything if brokers or
-/// settings have changed. Nothing is done during a recovery, when the image may be out of date.
+/// The plan was computed from the metadata image `planned` while the controller kept handling
+/// requests, so `image` may be newer. A move is skipped if its partition has changed since. All
+/// moves are skipped if the brokers or the balancer's settings have changed, or while the cluster
+/// is being recovered from a lost quorum, because its metadata may then be out of date.
 pub fn start(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -86,8 +87,9 @@ pub fn decommission(
         let message = format!("broker {id} cannot be decommissioned: {why}");
         Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message))
     };
-    // Other controller decisions wait while this runs, so plan as little as possible: with
-    // `Mode::Off`, only decommission moves are planned.
+    // The controller cannot process other changes while this runs, so keep the trial plan cheap.
+    // With `Mode::Off`, the balancer plans only the moves off brokers that are being
+    // decommissioned.
     let settings = Settings {
         mode: Mode::Off,
         ..Settings::of(image)

@@ -113,11 +113,11 @@ pub(super) fn even_out_leaders(model: &mut Model<'_>) {
     }
 }
 
-/// Moves replicas of the partitions `parts` from the brokers with the highest `count` to those with
-/// the lowest.
+/// Plans moves of replicas of the partitions `parts`, from the brokers for which the callback
+/// `count` is highest to those for which it is lowest.
 ///
-/// Planning stops at the first move that cannot start yet. Continuing with other brokers would make
-/// moves that a later plan would have to redo.
+/// Planning stops at the first move that cannot start yet. Moving replicas between other brokers
+/// instead could choose moves that a later plan would have to correct.
 fn even_out(
     model: &mut Model<'_>,
     parts: Range<usize>,

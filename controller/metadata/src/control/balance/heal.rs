@@ -11,7 +11,8 @@ use super::standings::Standing;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Stays,
-    /// The replica is offline, but the given obstacle keeps it from being replaced.
+    /// The replica is offline, but the balancer does not replace it yet, for the reason given in
+    /// the field.
     Awaited(Obstacle),
     Replaced,
 }
@@ -48,7 +49,8 @@ fn fate(node: &Node<'_>, part: &Part<'_>) -> Fate {
     }
 }
 
-/// Whether the broker is up, and the directory of its replica is online.
+/// Whether the broker `node` is up and, if it has a replica of the partition `part`, the log
+/// directory that holds the replica is online.
 fn is_usable(node: &Node<'_>, part: &Part<'_>) -> bool {
     let directory = part.image.directory(node.broker.id);
     node.is_up && directory.is_none_or(|directory| node.broker.directories.contains(&directory))
@@ -125,9 +127,10 @@ fn has_leader(part: &Part<'_>) -> bool {
     part.image.leader.is_some()
 }
 
-/// Chooses the broker for one new replica of a partition whose other replicas are `kept`. Prefers a
-/// broker that still has the replica. Otherwise, among the brokers that have room, picks the best
-/// one by disk usage, rack, running moves and replica counts, in that order.
+/// Chooses the broker for one new replica of a partition whose other replicas are on the brokers
+/// `kept`. The first choice is a broker whose replica of this partition is being moved away but
+/// still exists, because nothing must be copied to it. Otherwise, the brokers with enough room are
+/// compared by disk usage, rack, running moves and replica counts, in that order.
 fn choose(model: &Model<'_>, part: &Part<'_>, kept: &[usize]) -> Result<usize, Obstacle> {
     let nodes = model.nodes.iter().enumerate();
     let candidates = nodes.filter(|(position, node)| {

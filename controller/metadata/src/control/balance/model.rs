@@ -34,7 +34,8 @@ pub(super) struct Model<'a> {
     pub topics: Vec<Topic>,
     pub moves: Vec<Move>,
     pub queued: usize,
-    /// The number of the balancer's moves that copy records.
+    /// The number of replica moves by the balancer, across the cluster, that need to copy records
+    /// to a new replica. Used to limit how many run at once.
     pub copying: usize,
     blockers: BTreeMap<(Option<BrokerId>, Obstacle), Vec<PartitionKey>>,
 }
@@ -92,9 +93,9 @@ impl Node<'_> {
     pub(super) fn has_room(&self, size: u64, goal: BalancerGoal) -> bool {
         let percent = match (goal, self.pressure) {
             (BalancerGoal::Decommission | BalancerGoal::Heal, _) => HEALING_LIMIT,
-            // Move no replicas to a broker that has a failed log directory. It might get back a
-            // replica whose old log is in that directory. Once the directory is repaired, the
-            // broker would have two logs of one partition and refuse to start.
+            // Do not move replicas to a broker that has a failed log directory. That directory
+            // might hold an old log of the same partition. Once it is repaired, the broker would
+            // find two logs of one partition and refuse to start.
             _ if self.is_degraded => return false,
             (_, Pressure::Normal) => TARGET_LIMIT,
             (_, Pressure::Relieved) => RELIEVED,
@@ -192,8 +193,9 @@ impl<'a> Model<'a> {
             let node = &mut self.nodes[*node];
             node.replicas += 1;
             node.preferred += usize::from(rank == 0);
-            // Add the bytes that this replica lacked in the broker's last size report. This also
-            // covers moves that started or finished after that report.
+            // Reserve disk space for the bytes that this replica still had to copy when its broker
+            // last reported its log sizes. This also accounts for replica moves that started or
+            // finished after that report.
             let missing = sizes.missing(&[node.broker.id]).unwrap_or(0);
             node.arriving_bytes = node.arriving_bytes.saturating_add(missing);
         }
@@ -240,7 +242,8 @@ impl<'a> Model<'a> {
         counts[node] as usize
     }
 
-    /// How many of `replicas`, apart from `except`, are in the rack of `node`.
+    /// Counts the brokers in `replicas` that are in the same rack as the broker `node`, leaving out
+    /// the broker `except`. Returns 0 if `node` has no rack.
     pub(super) fn rack_mates(&self, node: usize, replicas: &[usize], except: usize) -> usize {
         let Some(rack) = self.nodes[node].rack else {
             return 0;
@@ -249,8 +252,9 @@ impl<'a> Model<'a> {
         replicas.iter().filter(is_mate).count()
     }
 
-    /// The brokers that take part in the copying if the partition moves to `target`: the new
-    /// replicas that are not in sync, and the leader. Empty if there is nothing to copy.
+    /// Returns the brokers that must send or receive records if the partition is reassigned to the
+    /// brokers `target`: the leader, and each new replica that is not in sync yet. Empty if there
+    /// is nothing to copy.
     fn copiers(&self, part: usize, target: &[usize]) -> Vec<usize> {
         let image = self.parts[part].image;
         let copies = |node: &usize| {
@@ -349,7 +353,7 @@ impl<'a> Model<'a> {
         part.is_planned = true;
     }
 
-    /// Records that an obstacle blocks the moves of a broker, or of one of its partitions.
+    /// Notes that an obstacle blocks the moves of a broker, or of one of its partitions.
     pub(super) fn block(&mut self, broker: BrokerId, obstacle: Obstacle, part: Option<usize>) {
         let partitions = self.blockers.entry((Some(broker), obstacle)).or_default();
         partitions.extend(part.map(|part| (self.parts[part].topic_id, self.parts[part].index)));

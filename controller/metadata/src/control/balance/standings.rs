@@ -24,8 +24,8 @@ pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
 pub enum Standing {
     /// Replicas may be moved to and from the broker.
     Serving,
-    /// The broker is drained for maintenance. It keeps its replicas even while it is offline, and
-    /// gets no new ones.
+    /// An operator has moved leadership off the broker for maintenance. It keeps its replicas even
+    /// while it is offline, and gets no new ones.
     Draining,
     /// The broker is not serving, but may still return.
     Out,
@@ -54,14 +54,15 @@ struct BrokerHistory {
     /// How long the broker has been offline, or `None` while it is active.
     out_for: Option<Duration>,
     directories: Vec<DirectoryId>,
-    /// How long the list `directories` has been unchanged. Any directory missing from that list has
-    /// been offline for at least this long.
+    /// How long the broker's list of online log directories (`directories`) has been unchanged. A
+    /// directory that is missing from the list has been offline for at least this long.
     directories_for: Duration,
     pressure: Pressure,
 }
 
-/// Whether the balancer is moving replicas off a broker's disk, or has done so earlier. This must
-/// be remembered because it starts at one disk usage level and stops only at a lower one.
+/// Whether a broker's disk is overfull now, or was earlier. The current disk usage alone cannot
+/// tell, because the balancer starts moving replicas off a disk above one usage threshold, and
+/// continues until usage falls to a second, lower threshold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Pressure {
     #[default]
@@ -118,7 +119,7 @@ impl Standings {
         self.observed_at = now;
     }
 
-    /// Records which disks are overfull, and the progress of the balancer's moves.
+    /// Notes which disks are overfull, and the progress of the balancer's moves.
     pub fn measure(&mut self, image: &MetadataImage, usage: &Usage, now: Monotonic) {
         for (id, history) in &mut self.brokers {
             let Some(Some(disk)) = usage.brokers.get(id) else {
@@ -150,7 +151,9 @@ impl Standings {
         }
     }
 
-    /// Returns how the balancer treats a broker. `delay` is `balancer.replace.after.ms`.
+    /// Classifies a broker for the balancer as serving, draining, decommissioning, temporarily
+    /// offline or lost. An offline broker counts as lost after `delay`, which is
+    /// `balancer.replace.after.ms`.
     pub fn standing(&self, broker: &BrokerImage, delay: Duration) -> Standing {
         if broker.decommissioning {
             Standing::Decommissioning

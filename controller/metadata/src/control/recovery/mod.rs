@@ -1,13 +1,14 @@
-//! Recovery of a cluster whose controller quorum is lost, from metadata that may be outdated or
+//! Recovers a cluster whose controller quorum is lost, from old metadata that may be outdated or
 //! absent.
 //!
-//! [`begin`] builds the first image of a new quorum. While that image has a [`Recovery`], all
-//! brokers stay fenced and do not modify their logs. [`plan`] compares the image with those logs,
-//! and [`finish`] records the plan and lets the brokers serve.
+//! [`begin`] builds the first metadata image of a new quorum. While that image has a [`Recovery`],
+//! all brokers stay fenced and do not modify their partition logs. [`plan`] compares the image with
+//! those logs, and [`finish`] writes the resulting changes to the metadata and lets the brokers
+//! serve.
 //!
 //! Invariant: the old metadata alone is never a reason to remove a replica or to elect a leader. A
-//! topic that the recovery drops is never recorded as deleted. Epochs, producer ids and offsets are
-//! not reused.
+//! topic that the recovery leaves out of the metadata is not marked as deleted, so brokers keep its
+//! logs. Epochs, producer ids and offsets are not reused.
 
 mod partitions;
 mod topics;
@@ -119,8 +120,9 @@ pub fn check_not_pending(image: &MetadataImage) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses most commands while a recovery is pending. Settings and access rights may change, so
-/// that the operator can correct them before they take effect.
+/// Rejects admin commands while the cluster is being recovered from a lost controller quorum.
+/// Changes to configs, ACLs, credentials and quotas are still allowed, so that the operator can
+/// correct them before the brokers serve again.
 pub fn check_command(image: &MetadataImage, command: &Command) -> Result<(), Refusal> {
     match command {
         Command::AlterConfigs(_)
@@ -279,9 +281,10 @@ pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result
     })
 }
 
-/// Returns a value well above `highest`, the highest epoch or id known to have been used. The
-/// result also grows with each recovery, so that recovering twice from one backup does not reuse a
-/// value.
+/// Returns the epoch or id at which a recovered cluster continues: at least `step` above `highest`,
+/// the highest value known to have been used. The result is also at least `step` times the number
+/// of earlier, lost quorums (`predecessors`), so that recovering twice from one backup does not
+/// reuse a value.
 #[cfg_attr(feature = "mutations", without(RecoveryReusesNumbers => highest.unwrap_or(0)))]
 fn jump(highest: Option<i64>, step: i64, predecessors: &BTreeSet<QuorumId>) -> i64 {
     (highest.unwrap_or(0) + step).max(step * predecessors.len() as i64)
@@ -364,8 +367,9 @@ fn warnings(
     warnings
 }
 
-/// Records the plan and ends the recovery. The brokers are then unfenced by their next heartbeat,
-/// and each partition's only in-sync replica is elected.
+/// Returns the metadata records that carry out the recovery plan and end the cluster recovery. Each
+/// broker is then unfenced at its next heartbeat. The plan leaves one replica in each partition's
+/// ISR, and that replica is elected leader.
 pub fn finish(
     image: &MetadataImage,
     survey: &Survey,

@@ -115,11 +115,13 @@ fn replicas(recorded: &[BrokerId], holders: &[BrokerId], missing: &[BrokerId]) -
     replicas
 }
 
-/// Picks the log with the highest last leader epoch, and among those the longest. Ties go to the
-/// first.
+/// Picks the replica log that is likely to have the most complete data: the one whose last record
+/// has the highest leader epoch and, among those, the highest end offset. Ties go to the first in
+/// `logs`.
 ///
-/// A log that retention has emptied has no epoch. It is still preferred if its end offset is higher
-/// than that of the picked log, because retention deletes only committed records.
+/// A log whose records were all deleted by retention has no leader epoch to compare. It still wins
+/// if its end offset is higher, because retention deletes only committed records, so the other log
+/// must be missing some.
 #[cfg_attr(feature = "mutations", without(RecoveryElectsFirstReplica => logs.first().copied()))]
 fn most_complete<'a>(logs: &[(BrokerId, &'a LogReport)]) -> Option<(BrokerId, &'a LogReport)> {
     let logs = || logs.iter().copied();

@@ -68,7 +68,8 @@ pub(super) struct Planned {
 /// The logs that were found on the brokers for each partition of one topic.
 type Found<'a> = BTreeMap<PartitionIndex, Copies<'a>>;
 
-/// Plans every topic that the metadata or a broker has, in the order of their names.
+/// Decides what the cluster recovery does with each topic that is in the restored metadata or has a
+/// log on a broker. The topics are ordered by name.
 pub(super) fn plan(
     image: &MetadataImage,
     recovery: Recovery,
@@ -129,7 +130,8 @@ pub(super) fn plan(
     planned
 }
 
-/// Groups the logs by topic name and id. The topics of the metadata are listed even without logs.
+/// Groups the partition logs that the brokers reported by topic name, and then by topic id. A topic
+/// in the restored metadata gets an entry even if no broker reported a log for it.
 fn by_name<'a>(
     image: &'a MetadataImage,
     inventories: &BTreeMap<BrokerId, &'a Inventory>,
@@ -216,8 +218,9 @@ impl TopicPlan {
         }
     }
 
-    /// Plans every partition from 0 to the highest known index. An error is a message for the
-    /// operator that blocks the recovery.
+    /// Plans the recovery of each partition of this topic, from index 0 to the highest index found
+    /// in the restored metadata or on a broker. An error prevents the recovery from being carried
+    /// out, and its text is shown to the operator.
     fn plan_partitions(
         &mut self,
         image: &MetadataImage,
@@ -306,8 +309,9 @@ impl TopicPlan {
                 ));
             }
         }
-        // A topic rebuilt from the brokers' logs must not inherit the settings of an older topic
-        // with the same name that the recovery drops.
+        // For a topic that is rebuilt from the brokers' logs, look up settings under the empty
+        // topic name, which yields the cluster defaults. Its real name could match an older topic
+        // that the recovery drops, and it would then inherit that topic's settings.
         let name = match self.action {
             Action::Adopt => "",
             _ => &self.name,
@@ -319,8 +323,9 @@ impl TopicPlan {
         }
     }
 
-    /// Returns the retention limits in the old metadata that would delete a segment now. The age of
-    /// a stray (unused) log is unknown until it is opened, so such a log is assumed to exceed the
+    /// Returns the name and value of each retention setting in the restored metadata under which a
+    /// log segment of this topic would be deleted right away. The age of a stray log (an unused log
+    /// kept on disk) is unknown until the log is opened, so such a log is assumed to exceed the
     /// limits.
     fn limits_exceeded(
         &self,

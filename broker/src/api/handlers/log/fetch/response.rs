@@ -181,8 +181,8 @@ impl FetchError {
                     leader_id: endpoints.add(image, listener, hint).0,
                     leader_epoch: hint.leader_epoch.0,
                 });
-        // Send the log start offset to a follower that is behind it, so that the follower can
-        // restart its log there.
+        // Include the leader's log start offset in an OFFSET_OUT_OF_RANGE error for a follower. A
+        // follower whose log ends before that offset needs it to restart its log there.
         let log_start_offset = match self {
             Self::Partition(ReadError::OffsetOutOfRange { log_start, .. })
                 if requester.is_replica() =>

@@ -30,7 +30,8 @@ use kuorum_partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec,
 const METADATA_LAG_WAIT: Duration = Duration::from_millis(100);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A generous bound on the time from a broker's session expiry until new leaders are known.
+/// A generous estimate of how long it takes, after a broker's session with the controllers has
+/// expired, until its partitions have new leaders and other brokers know them.
 const ELECTION_TIME: Duration = Duration::from_secs(2);
 
 /// How many times in a row a fetch tries to read a partition whose log is truncated during each
@@ -82,7 +83,7 @@ pub(super) struct Pass {
     /// The results, in the order in which the partitions were read.
     pub(super) reads: Vec<Read>,
     pub(super) bytes: usize,
-    /// How long the fetch may wait before it reads its partitions again, as a deadline. `None`
+    /// The latest time until which the fetch may wait before it reads its partitions again. `None`
     /// means that it must respond now.
     pub(super) wait_until: Option<Instant>,
 }
@@ -187,8 +188,8 @@ impl<'a> Reading<'a> {
 
     /// Whether `read` must be returned without waiting.
     pub(super) fn is_urgent(&self, read: &Read, wanted: &Wanted) -> bool {
-        // Send a new high watermark at once, because consumers that read from the follower wait for
-        // it.
+        // If consumers may read from followers, send a new high watermark to a follower at once.
+        // Its consumers cannot see the new records until it has that high watermark.
         let is_awaited = self.cx.config.follower_reads
             && matches!(read, Read::Found(it) if it.high_watermark.0 > wanted.high_watermark);
         read.is_urgent()
@@ -213,9 +214,11 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Runs the reads concurrently on their log directories' threads, and returns the bytes read. If
-/// there is already something to return, slow reads are left out; their data will be cached for the
-/// next fetch. Reads on a hung directory fail when the directory does.
+/// Runs the disk reads concurrently on their log directories' threads, stores the results in
+/// `found`, and returns the number of bytes read. If the response already has something to return
+/// (`says_something`), it does not wait for slow reads; they still load their data into the page
+/// cache for the next fetch. A read from a hung disk fails once its log directory is declared
+/// failed.
 async fn read_from_disk(
     cx: &Context,
     on_disk: Vec<(usize, OnDisk)>,

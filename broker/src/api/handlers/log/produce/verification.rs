@@ -27,7 +27,9 @@ pub(super) struct Unverified {
     pub(super) topic: Arc<str>,
 }
 
-/// Returns the verification that a batch needs, if any, and its producer.
+/// If the transaction coordinator must confirm that this partition is in the producer's transaction
+/// before the batch is handled, returns a guard for that verification and the producer's id and
+/// epoch. Otherwise returns `None`.
 pub(super) fn to_verify(
     cx: &Context,
     hosted: &Arc<Hosted>,
@@ -52,7 +54,8 @@ pub(super) fn to_verify(
     Some((guard?, producer))
 }
 
-/// Maps a coordinator's error to the one for this Produce version.
+/// Converts an error from the transaction coordinator to one that clients of this Produce version
+/// handle correctly.
 pub(super) fn error_for_version(error: ErrorCode, options: AppendOptions) -> ErrorCode {
     match error {
         // Return INVALID_PRODUCER_EPOCH instead, because that is the error that producers handle in
@@ -102,7 +105,8 @@ impl Progress {
             .any(|state| matches!(state, State::ToVerify(_)))
     }
 
-    /// Asks the coordinator about every partition that the transaction begins to write to.
+    /// Asks the transaction coordinator, in one call, to verify (or add to the transaction) each
+    /// partition in which this request has the transaction's first batch.
     pub(super) async fn verify(
         &mut self,
         cx: &Context,
