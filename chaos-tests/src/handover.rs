@@ -69,6 +69,7 @@ impl Handover {
         let bootstrap = cluster.bootstrap()?;
         let min_isr = [("min.insync.replicas", "2")];
         admin.create_topic(TOPIC, self.partitions, &min_isr).await?;
+        admin.wait_until_whole(TOPIC, self.settle).await?;
         let others: Vec<i32> = (1..=3).filter(|id| *id != broker).collect();
         for other in &others {
             admin.act(&format!("/brokers/{other}/drain")).await?;
@@ -79,7 +80,6 @@ impl Handover {
                 Ok(all.iter().all(|partition| partition.leader == Some(broker)))
             })
             .await?;
-        admin.wait_until_whole(TOPIC, self.settle).await?;
 
         let started = Instant::now();
         let history = History::default();
