@@ -8,8 +8,10 @@ import { Cluster } from './cluster.js'
 const MARKUP = '</text><script>alert(1)</script>'
 
 test('a killed leader appears with its lane, its pause and its steps', async t => {
-  const [cluster, browser] = await Promise.all([Cluster.start(), launch()])
-  t.after(() => Promise.all([browser.close(), cluster.stop()]))
+  const browser = await launch()
+  t.after(() => browser.close())
+  const cluster = await Cluster.start()
+  t.after(() => cluster.stop())
   await cluster.api('POST', '/topics', { name: 'payments', partitions: 3 })
   await cluster.load('payments', 200)
   const { leader } = await cluster.api('GET', '/topics/payments/partitions/0')
