@@ -21,6 +21,7 @@ pub struct RatesQuery {
     /// `topic` is set), and is increased if the range would have more than 3,600 intervals. The
     /// default gives at most 600 intervals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<u64>)]
     pub step_ms: Option<u32>,
     /// Only the traffic of this topic.
     #[serde(default, skip_serializing_if = "Option::is_none")]

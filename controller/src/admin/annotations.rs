@@ -6,7 +6,8 @@ use axum::http::StatusCode;
 use kuorum_admin_api::{Annotation, moment};
 use kuorum_metadata::acl::{Operation, Resource};
 use kuorum_metadata::control::{Command, CommandReply};
-use kuorum_metadata::record;
+use kuorum_metadata::{Refusal, record};
+use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, Timestamp};
 
 use super::access::Access;
@@ -26,6 +27,12 @@ pub(super) async fn create(
 ) -> Result<(StatusCode, Json<Annotation>), ApiError> {
     if let Some(topic) = &annotation.topic {
         access.require(Operation::Describe, Resource::topic(topic))?;
+    }
+    if let Some(id) = annotation.controller
+        && i32::try_from(id).is_err()
+    {
+        let message = format!("{id} is too large for a controller id");
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message).into());
     }
     let at = annotation
         .at_ms

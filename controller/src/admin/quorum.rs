@@ -72,7 +72,7 @@ pub(super) async fn get(State(admin): State<Admin>, _: Query<NoParameters>) -> J
 /// becomes a voter.
 #[utoipa::path(post, operation_id = "addVoter", tag = "quorum", path = "/api/v1/quorum/voters",
     request_body = AddVoter,
-    responses((status = 200, body = VoterChangeReport), (status = 202, body = VoterChangeReport)))]
+    responses((status = 200, body = VoterChangeReport), (status = 202, body = VoterChangeReport), (status = 409)))]
 pub(super) async fn add(State(admin): State<Admin>, Body(request): Body<AddVoter>) -> Changed {
     let change = VoterChange::Add {
         id: request.id,
@@ -85,7 +85,8 @@ pub(super) async fn add(State(admin): State<Admin>, Body(request): Body<AddVoter
 /// Removes a voter from the quorum, provided that a majority of the remaining voters respond. For a
 /// controller that is still catching up, cancels its addition.
 #[utoipa::path(post, operation_id = "removeVoter", tag = "quorum", path = "/api/v1/quorum/voters/{id}/remove",
-    params(("id" = u64, Path)), request_body = RemoveVoter, responses((status = 200, body = VoterChangeReport)))]
+    params(("id" = u64, Path)), request_body = RemoveVoter,
+    responses((status = 200, body = VoterChangeReport), (status = 409)))]
 pub(super) async fn remove(
     State(admin): State<Admin>,
     Path(id): Path<u64>,
@@ -102,7 +103,8 @@ pub(super) async fn remove(
 
 /// The same as `POST /quorum/voters/{id}/remove`, without a dry run.
 #[utoipa::path(delete, operation_id = "deleteVoter", tag = "quorum", path = "/api/v1/quorum/voters/{id}",
-    params(("id" = u64, Path)), responses((status = 200, body = VoterChangeReport)))]
+    params(("id" = u64, Path)),
+    responses((status = 200, body = VoterChangeReport), (status = 409)))]
 pub(super) async fn delete(admin: State<Admin>, Path(id): Path<u64>) -> Changed {
     remove(admin, Path(id), Body(RemoveVoter { dry_run: false })).await
 }
@@ -111,7 +113,7 @@ pub(super) async fn delete(admin: State<Admin>, Path(id): Path<u64>) -> Changed 
 /// for example after a disk failure.
 #[utoipa::path(post, operation_id = "replaceVoter", tag = "quorum", path = "/api/v1/quorum/voters/{id}/replace",
     params(("id" = u64, Path)), request_body = ReplaceVoter,
-    responses((status = 200, body = VoterChangeReport), (status = 202, body = VoterChangeReport)))]
+    responses((status = 200, body = VoterChangeReport), (status = 202, body = VoterChangeReport), (status = 409)))]
 pub(super) async fn replace(
     State(admin): State<Admin>,
     Path(id): Path<u64>,
@@ -123,7 +125,8 @@ pub(super) async fn replace(
 /// Changes a voter's address. The active controller must be able to reach the voter at the new
 /// address.
 #[utoipa::path(patch, operation_id = "setVoterAddress", tag = "quorum", path = "/api/v1/quorum/voters/{id}",
-    params(("id" = u64, Path)), request_body = VoterPatch, responses((status = 200, body = VoterChangeReport)))]
+    params(("id" = u64, Path)), request_body = VoterPatch,
+    responses((status = 200, body = VoterChangeReport), (status = 409)))]
 pub(super) async fn patch(
     State(admin): State<Admin>,
     Path(id): Path<u64>,

@@ -7,10 +7,10 @@ use axum::response::{IntoResponse, Response};
 use kuorum_admin_api::{
     RecoveryBroker, RecoveryPartition, RecoveryPlan, RecoveryRequest, RecoveryTopic,
 };
-use kuorum_metadata::MetadataImage;
 use kuorum_metadata::backup::Backup;
 use kuorum_metadata::control::recovery::{self, Action, Choices, Plan, Survey, TopicPlan};
 use kuorum_metadata::record::RecoverySource;
+use kuorum_metadata::{MetadataImage, Refusal};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, TopicId};
 
@@ -83,7 +83,8 @@ pub(super) async fn recover(
 
 fn choices(request: &RecoveryRequest) -> Result<Choices, ApiError> {
     let topic_id = |text: &String| {
-        let invalid = || ApiError::new(ProblemCode::InvalidBody, format!("{text} is no topic id"));
+        let message = format!("`{text}` is not a topic id");
+        let invalid = || ApiError::from(Refusal::new(ErrorCode::InvalidRequest, message));
         let parsed = text.parse().map(TopicId);
         parsed.map_err(|_| invalid().in_field("/topic_ids"))
     };
