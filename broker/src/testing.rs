@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use kuorum_metadata::config_def::{self, parse_properties};
 use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::mirror::{MirrorLink, MirrorTopic};
 use kuorum_metadata::record::{
     ConfigResource, Listener, MetadataRecord, PartitionChange, PartitionRecord, RegisterBroker,
 };
@@ -353,6 +354,35 @@ pub(crate) fn records_of(topic: &Topic<'_>) -> Vec<MetadataRecord> {
         MetadataRecord::Partition(PartitionRecord::of(topic_id, partition, replicas.clone()))
     }));
     records
+}
+
+/// A mirror without a source address.
+pub(crate) fn mirror_link() -> MirrorLink {
+    MirrorLink {
+        name: "west".to_owned(),
+        addresses: Vec::new(),
+        properties: Default::default(),
+        source_cluster_id: String::new(),
+        topics: Default::default(),
+        groups: Default::default(),
+        copy_acls: false,
+        own_retention: false,
+        throttle: None,
+        paused: false,
+        created_at: Timestamp(0),
+        ended: None,
+    }
+}
+
+/// Makes `topic` follow the source of [`mirror_link`].
+pub(crate) fn mirror_topic(topic: &str) -> MirrorTopic {
+    MirrorTopic {
+        topic_id: topic_id(topic),
+        mirror: mirror_link().name,
+        source_topic_id: TopicId::ZERO,
+        switch: None,
+        switch_epochs: Vec::new(),
+    }
 }
 
 /// A batch of records with these values, a millisecond apart, from `timestamp` on.

@@ -10,6 +10,7 @@ mod effects;
 mod error;
 mod following;
 mod maintenance;
+mod mirror;
 mod produce;
 mod read;
 mod salvager;
@@ -25,6 +26,7 @@ use kuorum_protocol::{
     BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionEpoch, PartitionIndex, TopicId,
 };
 use kuorum_replication::follower::LogView;
+use kuorum_replication::mirror::{Mirror, MirrorMode};
 use kuorum_replication::{Assignment, Follower, IsrReply, Leader, ReplicationSettings, Waiters};
 use kuorum_storage::salvage::SalvageOutcome;
 use kuorum_storage::{Dir, EpochEntry, Log, LogConfig, StorageFailure};
@@ -33,6 +35,7 @@ pub use effects::{Effects, ProduceToken, Truncation};
 pub use error::{LeaderHint, ProduceError, ReadError};
 pub use following::Fetched;
 pub use maintenance::Checkpoint;
+pub use mirror::{Opened, SourceFetched};
 pub use produce::Appended;
 pub use read::{FoundOffset, Isolation, OffsetQuery, PlannedRead, ReadOutcome, ReadSpec, Reader};
 use salvager::SalvageReason;
@@ -99,6 +102,9 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// The log's offsets from before it failed. A log that failed during a truncation cannot report
     /// them reliably.
     offsets_before_failure: Option<LogView>,
+    mirror_mode: MirrorMode,
+    /// The state of the copy in the latest leader epoch in which this replica led a mirror.
+    mirror: Option<Box<Mirror>>,
 }
 
 #[derive(Debug)]
@@ -148,6 +154,8 @@ impl<D: Dir, T> Partition<D, T> {
             salvage_policy: SalvagePolicy::default(),
             reconciled_epoch: None,
             offsets_before_failure: None,
+            mirror_mode: MirrorMode::Off,
+            mirror: None,
         }
     }
 
@@ -319,6 +327,7 @@ impl<D: Dir, T> Partition<D, T> {
         self.reconciled_epoch = Some(assignment.leader_epoch);
         self.follow_leaders_high_watermark(fx);
         self.request_flush(now, fx);
+        self.begin_mirror(assignment.leader_epoch, now, fx);
     }
 
     /// Becomes a follower of `leader` in the epoch of `assignment`. It first checks for log

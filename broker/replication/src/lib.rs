@@ -16,6 +16,7 @@ pub mod follower_progress;
 
 pub mod acks;
 pub mod follower;
+pub mod mirror;
 
 pub mod waiters;
 

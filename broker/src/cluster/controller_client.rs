@@ -11,6 +11,7 @@ use std::time::Duration;
 use axum::http::{Method, Response, header};
 use kuorum_metadata::command::{Command, CommandReply, MeteredCommand, MeteredReply};
 use kuorum_metadata::record::Actor;
+use kuorum_metadata::rpc::mirror::{AlterMirrorsReply, AlterMirrorsRequest, PATH_ALTER_MIRRORS};
 use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
     AlterPartitionRequest, AssignDirectoriesRequest, ControllerName, HeartbeatReply,
@@ -291,6 +292,15 @@ impl ControllerClient {
     ) -> Result<AlterPartitionReply, ControllerError> {
         self.call(rpc::PATH_ALTER_PARTITION, request, patience)
             .await
+    }
+
+    /// Reports the source's epochs, stops and openings of mirrored partitions.
+    pub async fn alter_mirrors(
+        &self,
+        request: &AlterMirrorsRequest,
+        patience: Duration,
+    ) -> Result<AlterMirrorsReply, ControllerError> {
+        self.call(PATH_ALTER_MIRRORS, request, patience).await
     }
 
     /// Reports the log directories of replicas.

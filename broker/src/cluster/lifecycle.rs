@@ -146,7 +146,7 @@ impl Membership {
         those.map(|(directory, _)| *directory).collect()
     }
 
-    fn set(&self, next: Phase) {
+    pub(crate) fn set(&self, next: Phase) {
         self.phase.send_if_modified(|phase| {
             let differs = *phase != next;
             *phase = next;

@@ -11,6 +11,7 @@ mod in_sync;
 mod inspection;
 mod inventory;
 pub(crate) mod metrics;
+mod mirrors;
 mod salvage;
 mod transaction_watch;
 mod usage;
@@ -100,6 +101,7 @@ fn router(services: &Arc<HttpServices>, shutdown: CancellationToken) -> Router {
         .route(PATH_AUDIT, get(audit))
         .route(PATH_SECURITY, get(security))
         .merge(inventory::routes())
+        .merge(mirrors::routes())
         .merge(salvage::routes())
         .merge(usage::routes())
         .merge(inspection::routes(shutdown))
@@ -264,7 +266,11 @@ async fn partitions(
                 let last_stable = partition.last_stable_offset();
                 let size_bytes = log.size_bytes();
                 let damaged = log.damaged_at();
-                let silent = silent_transactions(log.producers(), now.wall);
+                // A mirrored transaction's coordinator is in the source, so it only seems to hang.
+                let silent = match partition.is_mirrored() {
+                    true => Vec::new(),
+                    false => silent_transactions(log.producers(), now.wall),
+                };
                 Some((
                     status,
                     last_stable,

@@ -10,6 +10,7 @@ pub mod clients;
 pub mod connections;
 pub mod listeners;
 pub mod logins;
+pub mod mirrors;
 pub mod quotas;
 pub mod traffic;
 
@@ -31,6 +32,7 @@ use clients::Clients;
 use connections::Connections;
 use listeners::Listeners;
 use logins::Logins;
+use mirrors::MirrorFamilies;
 use quotas::Throttles;
 use traffic::Topics;
 
@@ -194,6 +196,8 @@ pub struct Metrics {
     pub listeners: Listeners,
     /// Logins by listener.
     pub logins: Logins,
+    /// Copying by mirror.
+    pub mirrors: MirrorFamilies,
     /// Throttling by quota.
     pub throttles: Throttles,
     /// Client traffic by topic, served at `/metrics/partitions`.
@@ -230,6 +234,7 @@ impl Default for Metrics {
             open_connections: Arc::default(),
             listeners: Listeners::default(),
             logins: Logins::default(),
+            mirrors: MirrorFamilies::default(),
             throttles: Throttles::default(),
             topics: Topics::default(),
             activity: Activity::default(),
@@ -257,6 +262,7 @@ impl Metrics {
         self.throttles.register(registry);
         self.listeners.register(registry);
         self.logins.add_to(registry);
+        self.mirrors.add_to(registry);
     }
 }
 

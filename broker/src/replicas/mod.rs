@@ -1,5 +1,5 @@
 //! This broker's replicas at runtime: disk threads, fetching from leaders, ISR changes, retention,
-//! compaction and salvage. The decisions are made in `kuorum_partition`.
+//! compaction, salvage and mirrors. The decisions are made in `kuorum_partition`.
 
 pub mod alter_partition;
 pub mod assign_directories;
@@ -9,6 +9,7 @@ pub mod hosted;
 pub mod log_cleaner;
 pub mod log_maintenance;
 pub mod metadata_follower;
+mod mirrors;
 pub mod parked_fetch;
 pub mod replica_fetcher;
 pub mod replica_manager;
@@ -32,6 +33,7 @@ use alter_partition::IsrProposals;
 use assign_directories::Placements;
 use log_cleaner::LogCleaner;
 use metadata_follower::MetadataFollower;
+use mirrors::Mirrors;
 use replica_fetcher::{FetchLimits, Fetchers};
 use replica_manager::{Dependencies, ReplicaManager};
 use salvage::{Salvage, SalvageLimits};
@@ -46,6 +48,7 @@ pub(crate) struct ReplicaServices {
     proposals: Arc<IsrProposals>,
     placements: Arc<Placements>,
     clock: Clock,
+    metrics: Arc<Metrics>,
 }
 
 impl ReplicaServices {
@@ -113,6 +116,7 @@ impl ReplicaServices {
             proposals,
             placements,
             clock: clock.clone(),
+            metrics: Arc::clone(metrics),
         }
     }
 
@@ -177,6 +181,17 @@ impl ReplicaServices {
         let interval = config.log_retention_check_interval;
         let task = Arc::clone(&self.salvage).run(metadata(), interval, stop.clone());
         supervisor.spawn("salvage retention", task);
+
+        let mirrors = Mirrors {
+            clock: self.clock.clone(),
+            metadata: metadata(),
+            replicas: manager(),
+            controllers: controllers(),
+            membership: membership(),
+            metrics: Arc::clone(&self.metrics),
+            supervisor: supervisor.clone(),
+        };
+        mirrors.start(stop);
 
         supervisor.spawn("disk monitor", manager().watch_disks(stop.clone()));
     }

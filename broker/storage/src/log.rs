@@ -30,6 +30,7 @@ mod backlog;
 mod compaction;
 mod epochs;
 mod flush;
+mod mirror;
 pub(crate) mod producers;
 mod read;
 pub(crate) mod read_plan;

@@ -11,7 +11,7 @@ pub(crate) mod transactions;
 use std::collections::{BTreeMap, VecDeque};
 
 use kuorum_protocol::crc::{crc32c, crc32c_concat};
-use kuorum_protocol::record::{BatchView, EndMarker, TransactionEnd};
+use kuorum_protocol::record::{BatchView, EndMarker, TransactionEnd, forgets_producers};
 use kuorum_protocol::{Offset, ProducerEpoch, ProducerId, Sequence, Timestamp};
 
 use crate::error::AppendError;
@@ -276,6 +276,12 @@ impl ProducerStates {
     /// one (KAFKA-6003). Needs all of a control batch, but only the header of others. `appended` is
     /// the wall-clock time of the append, or the current time.
     pub fn apply(&mut self, batch: &BatchView<'_>, appended: Timestamp) {
+        if forgets_producers(batch) {
+            // The leader aborts every transaction first. Should one be open anyway, it must keep its
+            // producer, or no marker could end it.
+            self.producers.retain(|_, it| it.open_transaction.is_some());
+            return;
+        }
         let id = batch.producer_id();
         let marker = EndMarker::of(batch);
         if id == ProducerId::NONE || (batch.is_control() && marker.is_none()) {

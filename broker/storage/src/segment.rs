@@ -339,9 +339,15 @@ impl<D: Dir> Segment<D> {
             _ => now.millis_since(self.begun),
         };
         self.size + batch.size() as u64 > config.segment_bytes.min(i32::MAX as u64)
-            || batch.last_offset().0 - self.base.0 > i64::from(i32::MAX)
+            || !self.can_index(batch)
             || self.offsets.entries.size_bytes() + 8 > config.segment_index_bytes
             || age > config.segment_ms
+    }
+
+    /// Returns whether the indexes, which store offsets relative to the segment's base in 32 bits,
+    /// can hold those of `batch`.
+    pub(crate) fn can_index(&self, batch: &BatchView<'_>) -> bool {
+        batch.last_offset().0 - self.base.0 <= i64::from(i32::MAX)
     }
 
     /// Finishes a segment that takes no more appends: trims the file and writes out the indexes.

@@ -34,6 +34,12 @@ pub enum ProduceError {
     /// Appended, but not replicated within the request's timeout. It may still be replicated later.
     #[error("not replicated in time")]
     TimedOut,
+    /// The partition takes its records from a mirror's source.
+    #[error("the topic is a mirror, and takes no writes until it is promoted or failed over")]
+    Mirrored,
+    /// The mirror was promoted or failed over, and the partition will take writes in a moment.
+    #[error("the topic was a mirror, and is being opened for writes")]
+    Opening,
     /// The log refused the batch.
     #[error(transparent)]
     Refused(AppendError),
@@ -58,6 +64,8 @@ impl From<&ProduceError> for ErrorCode {
             ProduceError::NotEnoughReplicas => Self::NotEnoughReplicas,
             ProduceError::NotEnoughReplicasAfterAppend => Self::NotEnoughReplicasAfterAppend,
             ProduceError::TimedOut => Self::RequestTimedOut,
+            ProduceError::Mirrored => Self::PolicyViolation,
+            ProduceError::Opening => Self::LeaderNotAvailable,
             ProduceError::Storage(_) | ProduceError::Refused(AppendError::Storage(_)) => {
                 Self::KafkaStorageError
             }
@@ -111,6 +119,9 @@ pub enum ReadError {
     /// LEADER_NOT_AVAILABLE.
     #[error("the high watermark is not known yet")]
     OffsetNotAvailable,
+    /// Records cannot be deleted, because the log start follows a mirror's source.
+    #[error("the topic is a mirror, whose log start follows its source")]
+    Mirrored,
     /// The data on disk is corrupt.
     #[error("the log is damaged at offset {offset}")]
     Corrupt { offset: Offset },
@@ -128,6 +139,7 @@ impl From<&ReadError> for ErrorCode {
             ReadError::StaleBrokerEpoch => Self::StaleBrokerEpoch,
             ReadError::OffsetOutOfRange { .. } => Self::OffsetOutOfRange,
             ReadError::OffsetNotAvailable => Self::OffsetNotAvailable,
+            ReadError::Mirrored => Self::PolicyViolation,
             ReadError::Corrupt { .. } => Self::CorruptMessage,
             ReadError::Storage(_) => Self::KafkaStorageError,
         }

@@ -119,7 +119,12 @@ impl<D: Dir, T> Partition<D, T> {
         }
         let expiration = self.log.config().producer_id_expiration_ms;
         self.verifications.expire(now, expiration);
-        let deleted = self.log.delete_expired(now, self.high_watermark);
+        // A mirror that follows its source's log start deletes only the segments below that start.
+        let until = match self.has_own_retention() {
+            true => self.high_watermark,
+            false => self.log.start_offset(),
+        };
+        let deleted = self.log.delete_expired(now, until);
         deleted.unwrap_or_else(|error| {
             self.log_failed(error, fx);
             None

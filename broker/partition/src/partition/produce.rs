@@ -33,9 +33,10 @@ impl<D: Dir, T> Partition<D, T> {
     /// Checks whether a produce with these acks may append now.
     ///
     /// # Errors
-    /// `NotLeader`, `NotEnoughReplicas`, `Storage`.
+    /// `Mirrored`, `Opening`, `NotLeader`, `NotEnoughReplicas`, `Storage`.
     pub fn admit(&self, acks: Acks) -> Result<(), ProduceError> {
         match &self.role {
+            Role::Leader(_) if self.is_mirrored() => self.check_not_mirrored(),
             Role::Leader(leader) if leader.admits(acks) => Ok(()),
             Role::Leader(_) => Err(ProduceError::NotEnoughReplicas),
             Role::Failed(failure) => Err(ProduceError::Storage(failure.clone())),

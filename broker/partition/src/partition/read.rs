@@ -391,13 +391,16 @@ impl<D: Dir, T> Partition<D, T> {
     /// [`Self::is_deleted_everywhere`].
     ///
     /// # Errors
-    /// `OffsetOutOfRange` beyond the high watermark; `NotLeader`; `Storage`.
+    /// `OffsetOutOfRange` beyond the high watermark; `Mirrored`; `NotLeader`; `Storage`.
     pub fn delete_records(
         &mut self,
         before: Option<Offset>,
         fx: &mut Effects<T>,
     ) -> Result<Offset, ReadError> {
         self.check_leader(None)?;
+        if !self.has_own_retention() {
+            return Err(ReadError::Mirrored);
+        }
         let start = before.unwrap_or(self.high_watermark);
         if start > self.high_watermark || start.0 < 0 {
             return Err(ReadError::OffsetOutOfRange {

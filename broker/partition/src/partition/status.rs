@@ -79,6 +79,7 @@ impl<D: Dir, T> Partition<D, T> {
         };
         let open = self
             .leader()
+            .filter(|_| !self.is_mirrored())
             .and_then(|_| self.log.producers().open_transactions().next());
         ReplicaStats {
             silent_since: open.map(|(_, _, producer)| producer.last_append),

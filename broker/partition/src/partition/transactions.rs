@@ -29,6 +29,7 @@ impl<D: Dir, T> Partition<D, T> {
         now: Now,
         fx: &mut Effects<T>,
     ) -> Result<Appended, ProduceError> {
+        self.check_not_mirrored()?;
         self.verifications.end(end);
         self.append_with(now, fx, |log, epoch| log.end_transaction(end, epoch, now))
     }

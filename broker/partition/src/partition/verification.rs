@@ -149,6 +149,7 @@ impl<D: Dir, T> Partition<D, T> {
         now: Now,
         fx: &mut Effects<T>,
     ) -> Result<Appended, ProduceError> {
+        self.check_not_mirrored()?;
         let mut begins = None;
         if let Ok(patched) = BatchMut::parse(batch)
             && self.begins_transaction(&patched.view())

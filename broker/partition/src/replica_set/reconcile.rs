@@ -12,6 +12,7 @@ use kuorum_metadata::record::ConfigResource;
 use kuorum_metadata::{MetadataDelta, MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, Offset};
 use kuorum_replication::Assignment;
+use kuorum_replication::mirror::MirrorMode;
 use kuorum_storage::{Log, LogError, PendingDeletion};
 use tracing::{error, info, warn};
 
@@ -293,6 +294,9 @@ impl<S: Shell> ReplicaSet<S> {
         // then be updated.
         let brokers_changed = delta.is_none_or(|delta| !delta.brokers_changed.is_empty());
         let configured = Configured::of(delta, self.me);
+        if delta.is_none_or(|delta| delta.mirrors_changed) {
+            self.update_mirror_modes(shell, image);
+        }
         let mut settings: BTreeMap<Arc<str>, TopicSettings> = BTreeMap::new();
         let mut skipped = Vec::new();
         let concerned = self.select(|key, location| {
@@ -333,6 +337,17 @@ impl<S: Shell> ReplicaSet<S> {
         skipped
     }
 
+    /// Applies changes to mirrors, most of which change no partition's assignment. All replicas are
+    /// visited, because the image no longer lists the topics of a deleted mirror.
+    fn update_mirror_modes(&self, shell: &S, image: &MetadataImage) {
+        for ((topic_id, index), (location, hosted)) in self.select(|_, _| true) {
+            if !self.hangs(location.directory) {
+                let mode = MirrorMode::of(image, topic_id, index);
+                shell.with(&hosted, |replica, _| replica.set_mirror_mode(mode));
+            }
+        }
+    }
+
     /// Applies a replica's assignment from the image. `cause` is for logging.
     pub fn assign(&self, shell: &S, image: &MetadataImage, key: Key, cause: &str) {
         let (Some(partition), Some(hosted)) = (image.partition(key.0, key.1), self.get(key)) else {
@@ -342,6 +357,7 @@ impl<S: Shell> ReplicaSet<S> {
         let now = shell.now();
         let (before, after) = shell.with(&hosted, |replica, fx| {
             let before = (replica.is_leader(), replica.leader_hint());
+            replica.set_mirror_mode(MirrorMode::of(image, key.0, key.1));
             replica.apply(&assignment, now, fx);
             (before, (replica.is_leader(), replica.leader_hint()))
         });

@@ -21,7 +21,10 @@ pub use compression::{Codec, Compression, CompressionError, DecompressLimit};
 pub use control::{ControlType, EndMarker, TransactionEnd, end_marker};
 pub use recompress::recompress;
 pub use record::{RawRecord, RawRecords, Record, RecordError, RecordsReader, find_record};
-pub use retain::{Retained, filler, for_each_record, is_filler, retain, without_records};
+pub use retain::{
+    Retained, filler, for_each_record, forget_producers, forgets_producers, is_filler, retain,
+    without_records,
+};
 pub use validate::{
     InvalidBatch, ProduceLimits, Produced, TimestampType, validate_produced, validate_within,
 };

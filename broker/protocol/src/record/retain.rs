@@ -1,4 +1,4 @@
-//! Removes records from a batch, for log compaction.
+//! Removes records from a batch, for log compaction, and builds batches without records.
 //!
 //! Invariant: retained records keep their offsets and timestamps, and the batch keeps its offset
 //! range.
@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use super::batch::{
-    BatchMut, BatchView, HEADER_SIZE, HeaderFields, update_record_fields, write_header,
+    BatchMut, BatchView, HEADER_SIZE, HeaderFields, attributes, update_record_fields, write_header,
 };
 use super::compression::{Codec, DecompressLimit, compress, decompress};
 use super::record::{RawRecord, RawRecords, RecordError};
@@ -124,14 +124,22 @@ pub fn without_records(batch: &BatchView<'_>) -> Vec<u8> {
 /// # Panics
 /// If the range is empty or larger than a batch can cover.
 pub fn filler(base: Offset, next: Offset, epoch: LeaderEpoch) -> Vec<u8> {
-    let mut bytes = vec![0; HEADER_SIZE];
     let delta = i32::try_from(next.0 - base.0 - 1).expect("the offset range fits in one batch");
     assert!(delta >= 0, "the offset range is not empty");
+    let mut bytes = empty_batch(0, delta);
+    let mut batch = BatchMut::parse(&mut bytes).expect("the batch was just encoded");
+    batch.set_base_offset(base);
+    batch.set_leader_epoch(epoch);
+    bytes
+}
+
+fn empty_batch(attributes: i16, last_offset_delta: i32) -> Vec<u8> {
+    let mut bytes = vec![0; HEADER_SIZE];
     write_header(
         &mut bytes,
         &HeaderFields {
-            attributes: 0,
-            last_offset_delta: delta,
+            attributes,
+            last_offset_delta,
             base_timestamp: Timestamp::NONE,
             max_timestamp: Timestamp::NONE,
             producer_id: ProducerId::NONE,
@@ -140,14 +148,30 @@ pub fn filler(base: Offset, next: Offset, epoch: LeaderEpoch) -> Vec<u8> {
             record_count: 0,
         },
     );
-    let mut batch = BatchMut::parse(&mut bytes).expect("the batch was just encoded");
-    batch.set_base_offset(base);
-    batch.set_leader_epoch(epoch);
     bytes
 }
 
 /// Whether a batch is only a placeholder for offsets that compaction removed. It has no records and
 /// no producer state, so [`filler`] can build an equivalent batch for any part of its offset range.
 pub fn is_filler(batch: &BatchView<'_>) -> bool {
+    is_anonymous_and_empty(batch) && !batch.is_control()
+}
+
+/// Builds the control batch after which the producer ids of earlier batches mean nothing, because
+/// those were copied from another cluster. It has base offset 0 and takes one offset.
+///
+/// It has no record, so consumers see it as a gap. A control record of a new type would reach the
+/// application in clients that do not skip control batches, such as kafka-go.
+pub fn forget_producers() -> Vec<u8> {
+    empty_batch(attributes::CONTROL, 0)
+}
+
+/// Whether a batch is a [`forget_producers`] batch. A transaction marker that compaction has emptied
+/// differs from it by having a producer.
+pub fn forgets_producers(batch: &BatchView<'_>) -> bool {
+    batch.is_control() && is_anonymous_and_empty(batch)
+}
+
+fn is_anonymous_and_empty(batch: &BatchView<'_>) -> bool {
     batch.record_count() == 0 && batch.producer_id() == ProducerId::NONE
 }

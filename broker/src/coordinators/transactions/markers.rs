@@ -125,8 +125,12 @@ fn taken(answer: &WriteTxnMarkersResponse) -> HashSet<(i64, &str, PartitionIndex
             let partitions = topic.partitions.iter().filter(|partition| {
                 let error = ErrorCode::from(partition.error_code);
                 // INVALID_PRODUCER_EPOCH needs no retry either, because the partition has already
-                // seen a later epoch of this producer.
-                partition.error_code == 0 || error == ErrorCode::InvalidProducerEpoch
+                // seen a later epoch of this producer. Nor does POLICY_VIOLATION: the topic was
+                // deleted with the transaction's records, and a mirror has taken its name.
+                matches!(
+                    error,
+                    ErrorCode::None | ErrorCode::InvalidProducerEpoch | ErrorCode::PolicyViolation
+                )
             });
             taken
                 .extend(partitions.map(|partition| {

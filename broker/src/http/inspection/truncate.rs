@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::rpc::inspection::{TruncateRequest, Truncated};
-use kuorum_partition::{Isolation, OffsetQuery, Reader};
+use kuorum_partition::{Isolation, OffsetQuery, ReadError, Reader};
 use kuorum_protocol::Offset;
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -56,6 +56,10 @@ async fn plan(
     let query = request
         .before_timestamp
         .map_or(OffsetQuery::Latest, OffsetQuery::At);
+    if !hosted.with(|partition, _| partition.has_own_retention()) {
+        let message = ReadError::Mirrored.to_string();
+        return Err(RpcError::new(ErrorCode::PolicyViolation, message));
+    }
     let replica = Arc::clone(hosted);
     let look_up = move || {
         replica.with(|partition, effects| {

@@ -167,6 +167,10 @@ async fn end(services: Arc<BrokerServices>, hanging: AbortHangingRequest) -> Res
     match error.unwrap_or(ErrorCode::UnknownServerError) {
         ErrorCode::None => Ok(()),
         ErrorCode::NotLeaderOrFollower => Err(not_the_leader()),
+        ErrorCode::PolicyViolation => Err(RpcError::new(
+            ErrorCode::PolicyViolation,
+            "the topic is a mirror, so only its source or a failover can end the transaction",
+        )),
         error => Err(RpcError::new(
             ErrorCode::RequestTimedOut,
             format!(

@@ -33,7 +33,7 @@ pub struct AppendInfo {
 
 impl AppendInfo {
     /// Describes an append of the offsets from `first` up to `next`, with no log append time.
-    fn new(first: Offset, next: Offset, bytes: usize) -> Self {
+    pub(super) fn new(first: Offset, next: Offset, bytes: usize) -> Self {
         Self {
             first_offset: first,
             last_offset: next.plus(-1),
@@ -68,14 +68,7 @@ impl<D: Dir> Log<D> {
             true => self.fits_segment(view.size())?,
             false => self.fits(view.size())?,
         }
-        let last = self.epochs.known().latest().unwrap_or(LeaderEpoch::UNKNOWN);
-        if epoch < last {
-            return Err(AppendError::WrongEpoch {
-                batch: epoch,
-                last,
-                current: epoch,
-            });
-        }
+        self.check_epoch(epoch)?;
         if let SequenceCheck::Duplicate(original) = self.producers.states.check(&view)? {
             let next = original.last_offset.plus(1);
             return Ok(AppendInfo {
@@ -97,6 +90,19 @@ impl<D: Dir> Log<D> {
             log_append_time: self.append_time(now.wall),
             ..AppendInfo::new(end, view.next_offset(), view.size())
         })
+    }
+
+    /// Checks that the leader of `epoch` may append, because the log has no later epoch.
+    pub(super) fn check_epoch(&self, epoch: LeaderEpoch) -> Result<(), AppendError> {
+        let last = self.epochs.known().latest().unwrap_or(LeaderEpoch::UNKNOWN);
+        if epoch < last {
+            return Err(AppendError::WrongEpoch {
+                batch: epoch,
+                last,
+                current: epoch,
+            });
+        }
+        Ok(())
     }
 
     fn append_time(&self, time: Timestamp) -> Timestamp {
@@ -228,7 +234,7 @@ impl<D: Dir> Log<D> {
 
     /// Writes the validated batches in `bytes` at the log end, rolling segments as needed.
     /// Consecutive batches that fit into the active segment are written with a single call.
-    fn write_run(&mut self, bytes: &[u8]) -> Result<(), StorageFailure> {
+    pub(super) fn write_run(&mut self, bytes: &[u8]) -> Result<(), StorageFailure> {
         let written = self.try_write_run(bytes);
         written.map_err(|cause| self.fail_unless_transient("append", cause))
     }
@@ -245,11 +251,11 @@ impl<D: Dir> Log<D> {
             let room = self.config.segment_bytes.saturating_sub(active.size);
             let mut run = first.size();
             for batch in batches(&rest[run..]) {
-                let size = batch.expect("only valid batches are written").size();
-                if (run + size) as u64 > room {
+                let batch = batch.expect("only valid batches are written");
+                if (run + batch.size()) as u64 > room || !active.can_index(&batch) {
                     break;
                 }
-                run += size;
+                run += batch.size();
             }
             active.write(&rest[..run], &self.config, self.wall)?;
             self.unsynced.bytes += run as u64;

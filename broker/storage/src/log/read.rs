@@ -154,7 +154,7 @@ impl<D: Dir> Log<D> {
         segment.protected = segment.protected.max(range.position + range.size as u64);
     }
 
-    fn read_error(&self, what: &'static str, error: SegmentError) -> ReadError {
+    pub(super) fn read_error(&self, what: &'static str, error: SegmentError) -> ReadError {
         match error {
             SegmentError::Corrupt(offset) => {
                 if self.is_new_corruption(offset) {

@@ -119,8 +119,14 @@ fn refused(cx: &Context, partitions: &Partitions) -> Option<Verdicts> {
     let check = |topic: &str, index: PartitionIndex| {
         cx.authorize(Operation::Write, Resource::topic(topic))
             .and_then(|_| {
-                let known = image.topic(topic).and_then(|topic| topic.partition(index));
-                known.map(drop).ok_or(ErrorCode::UnknownTopicOrPartition)
+                let known = image
+                    .topic(topic)
+                    .filter(|it| it.partition(index).is_some());
+                let id = known.ok_or(ErrorCode::UnknownTopicOrPartition)?.id;
+                match image.mirror_topic(id).is_some_and(|it| it.is_following()) {
+                    true => Err(ErrorCode::PolicyViolation),
+                    false => Ok(()),
+                }
             })
     };
     let mut verdicts = each(partitions, check);

@@ -13,7 +13,7 @@ use kuorum_protocol::record::{BatchBuilder, Codec};
 use super::*;
 use crate::api::handlers::log::write_txn_markers::write_txn_markers;
 use crate::api::reply::Reply;
-use crate::testing::{ME, topic_id};
+use crate::testing::{ME, mirror_link, mirror_topic, topic_id};
 
 impl Fixture {
     pub(super) fn batch(&self, who: Producer, sequence: i32) -> Bytes {
@@ -195,4 +195,20 @@ async fn older_clients_may_be_trusted() {
     };
     fixture.broker.apply_metadata(vec![setting]).await;
     assert_eq!(fixture.write(Some(ID), batch, 9).await, ErrorCode::None);
+}
+
+#[tokio::test]
+async fn a_mirror_is_neither_added_to_a_transaction_nor_written_to() {
+    let it = Fixture::open().await;
+    let mirrored = vec![
+        MetadataRecord::MirrorLink(mirror_link()),
+        MetadataRecord::MirrorTopic(mirror_topic("orders")),
+    ];
+    it.broker.apply_metadata(mirrored).await;
+    let (who, refused) = (it.producer().await, ErrorCode::PolicyViolation);
+    assert_eq!(it.add(who, &[0], 3).await, [refused.code()]);
+    for version in [11, 12] {
+        assert_eq!(it.write(Some(ID), it.batch(who, 0), version).await, refused);
+    }
+    assert_eq!(it.state().await, "Empty");
 }

@@ -1,0 +1,301 @@
+//! A mirrored partition's leader: copies batches from the source cluster, and prepares the log for
+//! producers once the mirror is promoted or failed over.
+//!
+//! Invariant: until the metadata says that the partition is open, it takes no batch and no marker
+//! from a client or a coordinator. So a new leader can always repeat an unfinished opening.
+
+use bytes::Bytes;
+use kuorum_metadata::mirror::AbortedTransaction;
+use kuorum_metadata::rpc::mirror::{MirrorChange, MirrorReport};
+use kuorum_protocol::record::filler;
+use kuorum_protocol::{LeaderEpoch, Now, Offset, TopicId};
+use kuorum_replication::mirror::{
+    CopiedEpoch, CopyAction, Mirror, MirrorMode, MirrorStep, MirrorTicket, MirrorView,
+};
+use kuorum_storage::{AppendError, Dir, ReadError as LogReadError};
+
+use super::{Appended, Effects, Partition, ProduceError};
+
+/// One partition's data from the source's Fetch response.
+#[derive(Clone, Debug)]
+pub struct SourceFetched {
+    pub records: Bytes,
+    pub high_watermark: Offset,
+    pub log_start: Offset,
+}
+
+/// Where a partition's copy ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Opened {
+    /// The offset after the last copied batch.
+    pub end: Offset,
+    /// The transactions that were open then, and are now aborted.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+impl From<Opened> for MirrorChange {
+    fn from(Opened { end, aborted }: Opened) -> Self {
+        Self::Opened {
+            end_offset: end,
+            aborted,
+        }
+    }
+}
+
+impl<D: Dir, T> Partition<D, T> {
+    /// Sets where the partition's records come from. Call it before [`Self::apply`], with the mode
+    /// from the same metadata image as the assignment. A mode from a stale image is ignored.
+    pub fn set_mirror_mode(&mut self, mode: MirrorMode) {
+        use MirrorMode::{Following, Open, Opening};
+        match (&self.mirror_mode, &mode) {
+            (Opening { .. } | Open { .. }, Following { .. }) | (Open { .. }, Opening { .. }) => {
+                return;
+            }
+            (_, Following { .. }) => {}
+            _ => self.mirror = None,
+        }
+        self.mirror_mode = mode;
+    }
+
+    /// Whether the partition refuses producers because of a mirror.
+    #[must_use]
+    pub fn is_mirrored(&self) -> bool {
+        self.check_not_mirrored().is_err()
+    }
+
+    pub(super) fn check_not_mirrored(&self) -> Result<(), ProduceError> {
+        match self.mirror_mode {
+            MirrorMode::Off | MirrorMode::Open { .. } => Ok(()),
+            MirrorMode::Following { .. } => Err(ProduceError::Mirrored),
+            MirrorMode::Opening { .. } => Err(ProduceError::Opening),
+        }
+    }
+
+    /// Whether retention and DeleteRecords may move the log start.
+    #[must_use]
+    pub fn has_own_retention(&self) -> bool {
+        match self.mirror_mode {
+            MirrorMode::Off | MirrorMode::Open { .. } => true,
+            MirrorMode::Following { own_retention, .. } => own_retention,
+            MirrorMode::Opening { .. } => false,
+        }
+    }
+
+    /// Does what the mode requires at the start of a leader epoch.
+    pub(super) fn begin_mirror(&mut self, epoch: LeaderEpoch, now: Now, fx: &mut Effects<T>) {
+        match &self.mirror_mode {
+            MirrorMode::Following { epochs, .. } => {
+                let mirror = Mirror::new(epoch, epochs, &self.mirror_view(), now.wall);
+                self.mirror = Some(Box::new(mirror));
+            }
+            // An unclean election has chosen a replica that has only copies, and so lacks the
+            // batches that opened the partition. If appending fails, the replica goes offline.
+            MirrorMode::Open { since } => {
+                let end = self.log.end_offset();
+                if self.end_of_copy(*since) == Some(end) && self.log.start_offset() < end {
+                    drop(self.end_copy(now, fx));
+                }
+            }
+            MirrorMode::Off | MirrorMode::Opening { .. } => {}
+        }
+    }
+
+    fn mirror_view(&self) -> MirrorView {
+        let (log_end, config) = (self.log.end_offset(), self.log.config());
+        MirrorView {
+            log_end,
+            last_epoch: self.log.leader_epochs().epoch_at(log_end.plus(-1)),
+            latest_timestamp: self.log.latest_timestamp(),
+            unreplicated_bytes: self.log.bytes_after(self.high_watermark),
+            delete_retention_ms: config.compact.then_some(config.delete_retention_ms),
+        }
+    }
+
+    fn leading_mirror(&self) -> Option<&Mirror> {
+        self.mirror.as_deref().filter(|_| self.is_leader())
+    }
+
+    fn with_mirror<R>(&mut self, act: impl FnOnce(&mut Mirror, &MirrorView) -> R) -> Option<R> {
+        let view = self.leading_mirror().map(|_| self.mirror_view())?;
+        self.mirror.as_mut().map(|mirror| act(mirror, &view))
+    }
+
+    /// Returns the next request for the source's leader of `source_epoch`.
+    #[must_use]
+    pub fn mirror_step(&self, source_epoch: LeaderEpoch) -> MirrorStep {
+        self.leading_mirror().map_or(MirrorStep::Wait, |mirror| {
+            mirror.next_step(source_epoch, &self.mirror_view())
+        })
+    }
+
+    /// Returns the partition's progress, if this replica leads it and it follows a source.
+    #[must_use]
+    pub fn mirror_report(&self, now: Now) -> Option<MirrorReport> {
+        let mirror = self.leading_mirror()?;
+        Some(MirrorReport {
+            topic_id: self.identity.topic_id,
+            partition: self.identity.index,
+            leader_epoch: self.known.leader_epoch,
+            log_start_offset: self.log.start_offset(),
+            last_stable_offset: self.last_stable_offset(),
+            high_watermark: self.high_watermark,
+            log_end_offset: self.log.end_offset(),
+            source_end_offset: mirror.source_end(),
+            lag_ms: mirror.lag_ms(&self.mirror_view(), now.wall),
+            error: mirror.error(),
+        })
+    }
+
+    /// See [`Mirror::on_error`].
+    pub fn on_source_error(&mut self, cause: &str) {
+        self.with_mirror(|mirror, _| mirror.on_error(cause));
+    }
+
+    /// See [`Mirror::on_topic`].
+    pub fn on_source_topic(&mut self, recorded: TopicId, found: TopicId) {
+        self.with_mirror(|mirror, _| mirror.on_topic(recorded, found));
+    }
+
+    /// See [`Mirror::on_offsets`].
+    pub fn on_source_offsets(&mut self, ticket: &MirrorTicket, start: Offset, end: Offset) {
+        self.with_mirror(|mirror, log| mirror.on_offsets(ticket, start, end, log));
+    }
+
+    /// See [`Mirror::on_epoch_end`].
+    pub fn on_source_epoch_end(
+        &mut self,
+        ticket: &MirrorTicket,
+        answer: Option<(LeaderEpoch, Offset)>,
+    ) {
+        self.with_mirror(|mirror, log| mirror.on_epoch_end(ticket, answer, log));
+    }
+
+    /// See [`Mirror::on_out_of_range`].
+    pub fn on_source_out_of_range(&mut self, ticket: &MirrorTicket) {
+        self.with_mirror(|mirror, log| mirror.on_out_of_range(ticket, log));
+    }
+
+    /// See [`Mirror::on_committed`].
+    pub fn mirror_epoch_committed(&mut self, entry: &CopiedEpoch) {
+        self.with_mirror(|mirror, _| mirror.on_committed(entry));
+    }
+
+    /// Handles the answer to [`MirrorStep::Fetch`]. If it returns an entry, nothing was appended:
+    /// have the controllers commit it, call [`Self::mirror_epoch_committed`], and call this again.
+    ///
+    /// # Errors
+    /// `Refused`, with nothing appended, if a batch is damaged; `Storage`.
+    pub fn on_source_fetched(
+        &mut self,
+        ticket: &MirrorTicket,
+        fetched: &SourceFetched,
+        now: Now,
+        fx: &mut Effects<T>,
+    ) -> Result<Option<CopiedEpoch>, ProduceError> {
+        let action = self
+            .with_mirror(|mirror, log| mirror.on_fetched(ticket, &fetched.records, log, now.wall));
+        let records = match action {
+            None | Some(CopyAction::Ignore) => return Ok(None),
+            Some(CopyAction::Commit(entry)) => return Ok(Some(entry)),
+            Some(CopyAction::Append(records)) => records,
+        };
+        let offset = ticket.offset;
+        if !records.is_empty() {
+            self.append_with(now, fx, |log, epoch| {
+                log.append_mirrored(records, epoch, now)
+            })?;
+        } else if self.log.end_offset() < offset && fetched.high_watermark == offset {
+            // The source is empty and starts above this log's end. Move the end there, so that the
+            // mirror's offsets continue where the source's would.
+            self.append_with(now, fx, |log, epoch| {
+                log.append_mirrored(&filler(offset.plus(-1), offset, epoch), epoch, now)
+            })?;
+        }
+        let source = (fetched.log_start, fetched.high_watermark);
+        let (own_retention, high_watermark) = (self.has_own_retention(), self.high_watermark);
+        let start = self.with_mirror(|mirror, log| {
+            mirror.on_appended(ticket, source, log.log_end, now.wall);
+            mirror.log_start(own_retention, high_watermark)
+        });
+        // As on a follower, the log start rises in memory only. Every answer repeats the source's,
+        // and retention persists it before it deletes a segment.
+        if let Some(start) = start.filter(|start| *start > self.log.start_offset()) {
+            let raised = self.log.raise_start(start);
+            raised.map_err(|error| ProduceError::Storage(self.log_failed(error, fx)))?;
+            // This wakes the followers' fetches, which carry the new start to them.
+            fx.replicas_changed = true;
+        }
+        Ok(None)
+    }
+
+    /// Prepares the log for producers: aborts the open transactions and forgets the source's
+    /// producers. Call it until that is committed, when it returns what to tell the controllers.
+    /// Returns `None` before, and if this replica does not lead a partition that is opening.
+    ///
+    /// # Errors
+    /// `Refused` if the aborted transaction index is damaged; `Storage`.
+    pub fn open_mirror(
+        &mut self,
+        now: Now,
+        fx: &mut Effects<T>,
+    ) -> Result<Option<Opened>, ProduceError> {
+        let MirrorMode::Opening { since } = self.mirror_mode else {
+            return Ok(None);
+        };
+        let Some(end) = self.end_of_copy(since).filter(|_| self.is_leader()) else {
+            return Ok(None);
+        };
+        if !self.has_forgotten_producers(end) {
+            self.end_copy(now, fx)?;
+        }
+        if self.high_watermark < self.log.end_offset() {
+            return Ok(None);
+        }
+        let aborted = self.log.aborted_since(end).map_err(|error| match error {
+            LogReadError::Storage(failure) => {
+                self.fail(&failure, fx);
+                ProduceError::Storage(failure)
+            }
+            _ => ProduceError::Refused(AppendError::Corrupt {
+                offset: end,
+                reason: "its entry in the aborted transaction index cannot be read",
+            }),
+        })?;
+        let aborted = aborted.iter().map(|it| AbortedTransaction {
+            producer_id: it.producer_id,
+            first_offset: it.first,
+        });
+        Ok(Some(Opened {
+            end,
+            aborted: aborted.collect(),
+        }))
+    }
+
+    /// Returns the offset at which the first leader epoch from `since` on begins.
+    fn end_of_copy(&self, since: LeaderEpoch) -> Option<Offset> {
+        let mut epochs = self.log.leader_epochs().entries().iter();
+        Some(epochs.find(|entry| entry.epoch >= since)?.start)
+    }
+
+    fn end_copy(&mut self, now: Now, fx: &mut Effects<T>) -> Result<Appended, ProduceError> {
+        self.append_with(now, fx, |log, epoch| {
+            log.abort_open_transactions(epoch, now)?;
+            log.forget_producers(epoch, now)
+        })
+    }
+
+    /// Whether this or an earlier leader has appended all that opens a log whose copy ends at `end`.
+    /// If an earlier leader's markers arrived without the last batch, their producers are still known.
+    #[cfg_attr(feature = "mutations", without(
+        MirrorLeavesTransactionsOpen => self.log.end_offset() > end
+    ))]
+    #[cfg_attr(feature = "mutations", without(
+        MirrorKeepsProducers if self.log.producers().open_transactions().next().is_none() => true
+    ))]
+    fn has_forgotten_producers(&self, end: Offset) -> bool {
+        self.log.end_offset() > end && self.log.producers().is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests;

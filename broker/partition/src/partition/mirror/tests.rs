@@ -1,0 +1,293 @@
+//! A mirror of two replicas, with another replica as its source.
+
+use std::time::Duration;
+
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::record::batches;
+use kuorum_replication::mirror::Stop;
+
+use super::*;
+use crate::partition::tests::{Replica, consume, exchange, terms};
+use crate::partition::{ReadError, ReadSpec};
+
+struct Sites {
+    source: Replica,
+    leader: Replica,
+    follower: Replica,
+    epoch: i32,
+    /// What the controllers have committed.
+    epochs: Vec<CopiedEpoch>,
+    own_retention: bool,
+}
+
+impl Sites {
+    fn new(own_retention: bool) -> Self {
+        let mut sites = Self {
+            source: Replica::new(1, terms(1)),
+            leader: Replica::new(1, terms(1)),
+            follower: Replica::new(2, terms(1)),
+            epoch: -1,
+            epochs: Vec::new(),
+            own_retention,
+        };
+        sites.source.lead(50, 1, &[1]);
+        sites.elect_other();
+        sites
+    }
+
+    fn write(&mut self, records: usize) {
+        self.source.append(records).unwrap();
+        self.source.flush();
+    }
+
+    fn delete_at_source(&mut self, before: i64) {
+        let before = Some(Offset(before));
+        let deleted = self.source.step(|it, _, fx| it.delete_records(before, fx));
+        deleted.unwrap();
+    }
+
+    fn elect_other(&mut self) {
+        let mode = MirrorMode::Following {
+            own_retention: self.own_retention,
+            epochs: self.epochs.clone(),
+        };
+        self.elect_other_in(&mode);
+    }
+
+    fn elect_other_in(&mut self, mode: &MirrorMode) {
+        std::mem::swap(&mut self.leader, &mut self.follower);
+        self.epoch += 1;
+        self.set_mode(mode);
+        self.leader.lead(self.epoch, self.epoch, &[1, 2]);
+        let leader = self.leader.it.identity().me.0;
+        self.follower.follow(leader, self.epoch, self.epoch);
+    }
+
+    fn set_mode(&mut self, mode: &MirrorMode) {
+        self.leader.it.set_mirror_mode(mode.clone());
+        self.follower.it.set_mirror_mode(mode.clone());
+    }
+
+    fn replicate(&mut self) {
+        self.leader.flush();
+        (0..4).for_each(|_| exchange(&mut self.leader, &mut self.follower));
+    }
+
+    /// Copies and replicates until nothing changes. Returns why the partition stopped, if it did.
+    fn copy(&mut self) -> Option<Stop> {
+        for _ in 0..6 {
+            let (source, mirror) = (&self.source.it, &mut self.leader.it);
+            match mirror.mirror_step(source.leader_hint().leader_epoch) {
+                MirrorStep::Stopped(stop) => return Some(stop),
+                MirrorStep::Wait | MirrorStep::Outdated => {}
+                MirrorStep::Offsets { ticket } => {
+                    let (start, end) = (source.log().start_offset(), source.high_watermark());
+                    mirror.on_source_offsets(&ticket, start, end);
+                }
+                MirrorStep::EpochEnd { epoch, ticket } => {
+                    let answer = source.end_offset_for_epoch(None, epoch).unwrap();
+                    mirror.on_source_epoch_end(&ticket, answer);
+                }
+                MirrorStep::Fetch { ticket, .. } => self.fetch(&ticket),
+            }
+            self.replicate();
+        }
+        None
+    }
+
+    fn fetch(&mut self, ticket: &MirrorTicket) {
+        let Ok(read) = self.source.read(consume(ticket.offset.0)) else {
+            return self.leader.it.on_source_out_of_range(ticket);
+        };
+        let fetched = SourceFetched {
+            records: read.records,
+            high_watermark: read.high_watermark,
+            log_start: read.log_start,
+        };
+        let before = self.leader.it.log().end_offset();
+        while let Some(entry) = self
+            .leader
+            .step(|it, now, fx| it.on_source_fetched(ticket, &fetched, now, fx).unwrap())
+        {
+            assert_eq!(self.leader.it.log().end_offset(), before);
+            self.epochs.push(entry);
+            self.leader.it.mirror_epoch_committed(&entry);
+        }
+    }
+
+    fn open(&mut self) -> Option<Opened> {
+        self.leader
+            .step(|it, now, fx| it.open_mirror(now, fx).unwrap())
+    }
+
+    /// Returns the start and end that both replicas have.
+    fn range(&self) -> (i64, i64) {
+        let [leader, follower] = [&self.leader, &self.follower]
+            .map(|replica| replica.it.log_view())
+            .map(|log| (log.log_start.0, log.log_end.0));
+        assert_eq!(leader, follower);
+        leader
+    }
+
+    fn refusal(&mut self) -> ErrorCode {
+        ErrorCode::from(&self.leader.append(1).unwrap_err())
+    }
+}
+
+/// KIP-1279.
+#[test]
+fn consumers_resume_in_our_epochs_whatever_the_sources_are() {
+    let mut sites = Sites::new(false);
+    sites.write(3);
+    assert_eq!(sites.copy(), None);
+    sites.source.lead(51, 2, &[1]);
+    sites.write(2);
+    sites.elect_other();
+    assert_eq!((sites.copy(), sites.range()), (None, (0, 5)));
+
+    let resumed = ReadSpec {
+        current_leader_epoch: Some(LeaderEpoch(1)),
+        last_fetched_epoch: Some(LeaderEpoch(0)),
+        ..consume(3)
+    };
+    let read = sites.leader.read(resumed).unwrap();
+    let epochs = batches(&read.records).map(|batch| batch.unwrap().leader_epoch().0);
+    assert_eq!((read.diverging, epochs.collect()), (None, vec![1]));
+    assert_eq!(sites.refusal(), ErrorCode::PolicyViolation);
+}
+
+#[test]
+fn a_copy_begins_at_the_sources_start() {
+    for (name, start) in [("inside a batch", 4), ("between two", 6), ("empty", 9)] {
+        let mut sites = Sites::new(true);
+        (0..3).for_each(|_| sites.write(3));
+        sites.delete_at_source(start);
+        assert_eq!((sites.copy(), sites.range()), (None, (start, 9)), "{name}");
+        sites.elect_other();
+        sites.write(1);
+        assert_eq!((sites.copy(), sites.range()), (None, (start, 10)), "{name}");
+    }
+}
+
+/// redpanda#30996 and #30785.
+#[test]
+fn delete_records_on_an_idle_source_arrives_across_an_election() {
+    for (own_retention, start) in [(false, 6), (true, 0)] {
+        let mut sites = Sites::new(own_retention);
+        sites.write(6);
+        sites.copy();
+        sites.delete_at_source(6);
+        for _ in 0..2 {
+            sites.elect_other();
+            assert_eq!((sites.copy(), sites.range()), (None, (start, 6)));
+        }
+        let deleted = sites.leader.step(|it, _, fx| it.delete_records(None, fx));
+        assert_eq!(matches!(deleted, Err(ReadError::Mirrored)), !own_retention);
+    }
+}
+
+#[test]
+fn only_a_mirror_with_its_own_retention_deletes_old_records_by_itself() {
+    for own_retention in [false, true] {
+        let mut sites = Sites::new(own_retention);
+        sites.write(6);
+        sites.copy();
+        let year = Duration::from_secs(365 * 24 * 3_600);
+        let deleted = sites
+            .leader
+            .step(|it, now, fx| it.delete_expired(now + year, fx));
+        assert_eq!(deleted.is_some(), own_retention);
+    }
+}
+
+/// kafka#22248.
+#[test]
+fn a_source_that_ran_ahead_or_elected_uncleanly_stops_the_copy_and_truncates_nothing() {
+    for is_new_leader in [false, true] {
+        let copied = || {
+            let mut sites = Sites::new(false);
+            (0..2).for_each(|_| sites.write(2));
+            sites.copy();
+            if is_new_leader {
+                sites.elect_other();
+            }
+            sites
+        };
+        let mut sites = copied();
+        sites.write(4);
+        sites.delete_at_source(5);
+        let (end, start) = (Offset(4), Offset(5));
+        assert_eq!(sites.copy(), Some(Stop::RanAhead { end, start }));
+        assert_eq!(sites.range(), (0, 4));
+
+        let mut sites = copied();
+        sites.source = Replica::new(2, terms(1));
+        sites.source.lead(50, 1, &[2]);
+        sites.write(2);
+        sites.source.lead(51, 2, &[2]);
+        (0..3).for_each(|_| sites.write(2));
+        let from = Some(Offset(2));
+        assert_eq!(sites.copy(), Some(Stop::LostRecords { from, end }));
+        assert_eq!(sites.range(), (0, 4));
+    }
+}
+
+/// Returns a mirror that ends at 3, with a transaction that is open from 1.
+fn in_transaction() -> Sites {
+    let mut sites = Sites::new(false);
+    sites.write(1);
+    sites.source.append_in_transaction(2, 0).unwrap();
+    sites.source.flush();
+    sites.copy();
+    assert_eq!(sites.leader.it.last_stable_offset(), Offset(1));
+    sites
+}
+
+#[test]
+fn every_leader_of_an_opening_partition_reports_the_same() {
+    let since = LeaderEpoch(1);
+    for is_replicated in [false, true] {
+        let mut sites = in_transaction();
+        sites.elect_other_in(&MirrorMode::Opening { since });
+        assert_eq!(sites.open(), None, "not committed yet");
+        if is_replicated {
+            sites.replicate();
+        }
+        sites.elect_other_in(&MirrorMode::Opening { since });
+        sites.open();
+        sites.replicate();
+        let opened = sites.open().unwrap();
+        let aborted = opened.aborted.iter().map(|it| it.first_offset.0);
+        assert_eq!((opened.end, aborted.collect()), (Offset(3), vec![1]));
+        assert_eq!(sites.leader.it.last_stable_offset(), Offset(5));
+        assert_eq!(sites.refusal(), ErrorCode::LeaderNotAvailable);
+
+        // The local producer has the id, epoch and sequence of the source's.
+        sites.set_mode(&MirrorMode::Open { since });
+        sites.set_mode(&MirrorMode::Opening { since });
+        let appended = sites.leader.append_in_transaction(2, 0).unwrap();
+        assert_eq!(
+            (appended.duplicate, appended.base_offset),
+            (false, Offset(5))
+        );
+        sites.replicate();
+        sites.elect_other_in(&MirrorMode::Open { since });
+        assert_eq!(
+            sites.range(),
+            (0, 7),
+            "an open partition is not opened again"
+        );
+    }
+}
+
+#[test]
+fn an_unclean_leader_that_missed_the_opening_repeats_it() {
+    let mut sites = in_transaction();
+    let since = LeaderEpoch(1);
+    sites.elect_other_in(&MirrorMode::Opening { since });
+    sites.open();
+    sites.elect_other_in(&MirrorMode::Open { since });
+    sites.replicate();
+    assert_eq!(sites.leader.it.last_stable_offset(), Offset(5));
+    assert!(sites.leader.it.log().producers().is_empty());
+}

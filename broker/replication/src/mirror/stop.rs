@@ -1,0 +1,74 @@
+//! The reasons for which a mirrored partition stops.
+
+use std::fmt;
+
+use kuorum_metadata::mirror::StopReason;
+use kuorum_metadata::rpc::mirror::MirrorChange;
+use kuorum_protocol::Offset;
+
+/// Why the source no longer continues a mirrored partition's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// The source lacks records below `end`, the mirror's end. `from` is the first, if known.
+    LostRecords { from: Option<Offset>, end: Offset },
+    /// The source's topic has another id.
+    Recreated,
+    /// The source's log `start` has passed the mirror's `end`.
+    RanAhead { end: Offset, start: Offset },
+    /// The source may have compacted away tombstones or markers that the mirror needs.
+    CompactionLag {
+        lag_ms: i64,
+        delete_retention_ms: i64,
+    },
+    /// The batch at `offset` is not in format v2.
+    UnsupportedFormat { offset: Offset, magic: i8 },
+}
+
+impl From<&Stop> for MirrorChange {
+    fn from(stop: &Stop) -> Self {
+        Self::Stop {
+            reason: match stop {
+                Stop::LostRecords { .. } => StopReason::SourceLostRecords,
+                Stop::Recreated => StopReason::SourceRecreated,
+                Stop::RanAhead { .. } => StopReason::SourceRanAhead,
+                Stop::CompactionLag { .. } => StopReason::TombstonesExpired,
+                Stop::UnsupportedFormat { .. } => StopReason::OldMessageFormat,
+            },
+            detail: stop.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Stop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LostRecords { from, end } => {
+                f.write_str("the source has lost records that the mirror has")?;
+                if let Some(from) = from {
+                    write!(f, ", from offset {from} on")?;
+                }
+                write!(f, "; the mirror ends at {end}")
+            }
+            Self::Recreated => f.write_str("the source's topic was deleted and created again"),
+            Self::RanAhead { end, start } => write!(
+                f,
+                "the source has deleted records before they were copied: it starts at offset \
+                 {start}, and the mirror ends at {end}"
+            ),
+            Self::CompactionLag {
+                lag_ms,
+                delete_retention_ms,
+            } => write!(
+                f,
+                "the mirror was {lag_ms} ms behind and delete.retention.ms is \
+                 {delete_retention_ms}, so the source's compaction may have removed tombstones or \
+                 transaction markers before they were copied"
+            ),
+            Self::UnsupportedFormat { offset, magic } => write!(
+                f,
+                "the source's records at offset {offset} are in message format v{magic}, and only \
+                 v2 can be copied"
+            ),
+        }
+    }
+}
