@@ -210,7 +210,7 @@ impl Link {
     }
 
     /// Like `call`, but uses no version above `newest`.
-    pub(crate) async fn call_up_to<Q: RequestMessage>(
+    pub async fn call_up_to<Q: RequestMessage>(
         &self,
         newest: i16,
         request: &Q,

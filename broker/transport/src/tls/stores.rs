@@ -206,7 +206,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn exposed(password: Option<&Secret>) -> Option<&str> {
+pub(super) fn exposed(password: Option<&Secret>) -> Option<&str> {
     password.map(|password| password.expose().as_str())
 }
 
@@ -279,7 +279,7 @@ fn load(
     })
 }
 
-fn load_identity(
+pub(super) fn load_identity(
     files: &Files,
     options: &TlsOptions,
     provider: &CryptoProvider,
@@ -387,7 +387,7 @@ fn order_chain(mut certificates: Vec<Certificate>, own: usize) -> Vec<Certificat
 }
 
 /// Returns the trust store's certificates. The result is empty only if there is no trust store.
-fn load_trusted(
+pub(super) fn load_trusted(
     files: &Files,
     options: &TlsOptions,
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
