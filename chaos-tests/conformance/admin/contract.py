@@ -29,6 +29,8 @@ with tempfile.TemporaryDirectory() as folder:
         *["--seed", os.environ.get("SEED", "1"), "--max-examples", EXAMPLES, "--generation-database", "none"],
         # Generated requests would remove the voters, and every later request would then fail.
         *["--exclude-path-regex", "/quorum/voters"],
+        # These would connect to whatever address the fuzzer invents.
+        *["--exclude-operation-id-regex", "^(createMirror|updateMirror|checkMirror)$"],
         # checks.py says what of it can be demanded.
         *["--exclude-checks", "positive_data_acceptance", "--warnings", "off"],
         *["--request-timeout", "35", "--no-color", "--report", "json", "--report-json-path", report],

@@ -20,6 +20,9 @@ mod group;
 mod incident;
 mod index;
 mod matrix;
+mod mirror;
+mod mirror_check;
+mod mirror_verification;
 pub mod moment;
 mod page;
 mod partition;
@@ -65,6 +68,14 @@ pub use incident::{
 };
 pub use index::Index;
 pub use matrix::{MatrixQuery, MatrixTopic, PartitionCounts, PartitionMatrix, PartitionState};
+pub use mirror::{
+    CreateMirror, Mirror, MirrorAbort, MirrorDetail, MirrorPatch, MirrorProblem, MirrorSource,
+    MirrorState, MirrorSwitchReport, MirroredPartition, MirroredTopic, Mirrors, SwitchMirror,
+};
+pub use mirror_check::{CheckMirror, FindingSeverity, MirrorCheck, MirrorFinding};
+pub use mirror_verification::{
+    DifferenceKind, MirrorVerification, PartitionVerification, RecordDifference, VerifyMirror,
+};
 pub use page::{BrokerQuery, MAX_PAGE_SIZE, NameQuery, Page, PageQuery, PlaceQuery};
 pub use partition::{Partition, PartitionDetail, PartitionPage, Replica, ReplicaState};
 pub use problem::{FieldError, KafkaError, Problem};

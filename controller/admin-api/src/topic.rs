@@ -21,6 +21,9 @@ pub struct Topic {
     pub fewest_replicas: Option<usize>,
     /// Whether this is an internal topic.
     pub internal: bool,
+    /// The mirror that copies this topic. Present only while the topic refuses producers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<String>,
     /// Partitions without a leader.
     pub leaderless: usize,
     /// The number of partitions with a replica out of sync.

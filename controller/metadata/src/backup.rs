@@ -9,13 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::control::activation::check_supported;
 use crate::image::MetadataImage;
+use crate::record::MetadataRecord;
 use crate::rpc::is_cluster_id;
 use crate::snapshot::{self, SnapshotError};
 
 const MAGIC: [u8; 8] = *b"KUORBACK";
 
-/// A backup of the cluster's metadata at one point in time. It includes credentials, but not the
-/// records stored in topics or the offsets of consumer groups.
+/// A backup of the cluster's metadata at one point in time. It includes users' credentials, but not
+/// those for mirrors' sources, the records stored in topics or the offsets of consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backup {
     pub cluster_id: String,
@@ -67,7 +68,11 @@ impl Backup {
         };
         let mut text = serde_json::to_vec(&header).expect("the header serializes to JSON");
         text.push(b'\n');
-        for record in self.image.to_records() {
+        for mut record in self.image.to_records() {
+            // Unlike SCRAM credentials, these are passwords in the clear, and to another cluster.
+            if let MetadataRecord::MirrorLink(link) = &mut record {
+                link.properties.0.clear();
+            }
             serde_json::to_writer(&mut text, &record).expect("records serialize to JSON");
             text.push(b'\n');
         }

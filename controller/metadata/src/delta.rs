@@ -40,6 +40,8 @@ pub struct MetadataDelta {
     pub acls_changed: bool,
     /// Whether a quota was set or removed.
     pub quotas_changed: bool,
+    /// Whether a mirror, or the mirror state of a topic or partition, changed.
+    pub mirrors_changed: bool,
     /// The SCRAM credentials that were set or deleted, by user and mechanism.
     pub credentials_changed: BTreeSet<(String, ScramMechanism)>,
     /// Those of `credentials_changed` that were deleted, even if they were then set again.
@@ -69,6 +71,7 @@ impl MetadataDelta {
         self.producer_ids_changed |= later.producer_ids_changed;
         self.acls_changed |= later.acls_changed;
         self.quotas_changed |= later.quotas_changed;
+        self.mirrors_changed |= later.mirrors_changed;
         self.credentials_changed.extend(later.credentials_changed);
         self.credentials_removed.extend(later.credentials_removed);
     }

@@ -9,6 +9,7 @@ mod display;
 mod filter;
 mod history;
 mod kind;
+mod mirrors;
 
 use std::fmt;
 

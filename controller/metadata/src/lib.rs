@@ -17,6 +17,7 @@ pub mod delta;
 pub mod events;
 pub mod image;
 pub mod log_state;
+pub mod mirror;
 pub mod ownership;
 pub mod parts;
 pub mod quota;

@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use crate::acl::AclBinding;
 use crate::command::CommandReply;
+use crate::mirror::{MirrorEpoch, MirrorLink, MirrorOpened, MirrorStop, MirrorTopic};
 use crate::quota::{QuotaEntity, QuotaKey, QuotaValue};
 
 /// The name of the metadata log. No topic may have it.
@@ -234,6 +235,18 @@ pub enum MetadataRecord {
         key: QuotaKey,
         value: Option<QuotaValue>,
     },
+    /// Creates or changes a mirror. Like all mirror records, it needs `kuorum.version` 3.
+    MirrorLink(MirrorLink),
+    /// Deletes a mirror. Its topics, which are all open by then, become ordinary topics.
+    RemoveMirrorLink { name: String },
+    /// Makes a new topic part of a mirror, or records its promotion or failover.
+    MirrorTopic(MirrorTopic),
+    /// Records a leader epoch of a mirrored partition's source.
+    MirrorEpoch(MirrorEpoch),
+    /// Stops a mirrored partition.
+    MirrorStop(MirrorStop),
+    /// Opens a mirrored partition for producers.
+    MirrorOpened(MirrorOpened),
     /// Adds an operator's note to the event history. It needs `kuorum.version` 3.
     Annotation(Annotation),
     /// Names the client whose request produced a range of this log entry's records, for the event

@@ -7,6 +7,8 @@ pub mod activity;
 pub mod inspection;
 pub mod internal;
 pub mod inventory;
+pub mod mirror;
+pub mod mirror_sync;
 pub mod security;
 
 use std::collections::BTreeMap;

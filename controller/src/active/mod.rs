@@ -11,6 +11,7 @@ mod brokers;
 mod commands;
 mod logging;
 mod metrics;
+mod mirrors;
 mod periodic;
 mod pipeline;
 mod state;

@@ -17,7 +17,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use super::Admin;
+use super::{Admin, mirrors};
 use crate::quorum::Status;
 
 /// The maximum number of metadata log entries that may be waiting to be applied while this
@@ -69,6 +69,10 @@ fn waiting(status: &Status) -> i64 {
 
 /// Serves the metrics, named to match existing Kafka dashboards.
 pub(super) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Response {
+    let mirrors = match admin.active.may_decide() {
+        true => mirrors::status::of_all(&admin, &admin.quorum.image()).await,
+        false => Vec::new(),
+    };
     let status = admin.quorum.status();
     let published = admin.quorum.published();
     let image = published.image();
@@ -141,6 +145,7 @@ pub(super) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
     );
     admin.active.metrics().register(&mut registry);
     register_durability(&mut registry, &image);
+    mirrors::metrics::register(&mut registry, &mirrors);
     register_security(&mut registry, &admin.certificates.report(&admin.config));
     register_process(&mut registry);
     let format = MetricsFormat::accepted(&headers);

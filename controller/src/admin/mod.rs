@@ -30,6 +30,8 @@ mod lag;
 mod login;
 mod matrix;
 mod metrics;
+mod mirror_checks;
+mod mirrors;
 mod openapi;
 mod page;
 mod partitions;
@@ -79,11 +81,13 @@ use utoipa::OpenApi;
 use crate::active::Active;
 use crate::activity::Activity;
 use crate::broker_client::BrokerClient;
+use crate::mirrors::Mirrors;
 use crate::quorum::Quorum;
 use crate::replay::Replays;
 use crate::tls::Certificates;
 
 use access::Access;
+use mirrors::switch;
 use permission::Permission::{
     Authenticated, Cluster, ClusterOrTopic, Filtered, Group, InBody, Public, Salvage, Topic,
     TransactionalId,
@@ -106,6 +110,7 @@ pub struct Admin {
     pub quorum: Quorum,
     pub broker_client: BrokerClient,
     pub replays: Replays,
+    pub mirrors: Mirrors,
     pub activity: Activity,
     pub client: Client,
     pub certificates: Certificates,
@@ -239,6 +244,17 @@ paths! {
     get "/reassignments" reassignments::list, Cluster(Describe);
     post "/reassignments" reassignments::run, Cluster(Alter);
     delete "/reassignments/{topic}/{partition}" reassignments::cancel, Cluster(Alter);
+    post "/mirror-checks" mirror_checks::check, Cluster(Alter);
+    get "/mirrors" mirrors::list, Cluster(Describe);
+    post "/mirrors" mirrors::create, Cluster(Alter);
+    get "/mirrors/{name}" mirrors::get, Cluster(Describe);
+    patch "/mirrors/{name}" mirrors::patch, Cluster(Alter);
+    delete "/mirrors/{name}" mirrors::delete, Cluster(Alter);
+    post "/mirrors/{name}/pause" mirrors::pause, Cluster(Alter);
+    post "/mirrors/{name}/resume" mirrors::resume, Cluster(Alter);
+    post "/mirrors/{name}/promote" switch::promote, Cluster(Alter);
+    post "/mirrors/{name}/failover" switch::failover, Cluster(Alter);
+    post "/mirrors/{name}/verify" mirror_checks::verify, Cluster(Alter);
     get "/salvage" salvage::list, Filtered("DESCRIBE on its topic");
     get "/salvage/{id}" salvage::get, Salvage(Describe);
     delete "/salvage/{id}" salvage::delete, Salvage(Delete);

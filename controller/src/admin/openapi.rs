@@ -22,7 +22,7 @@ use super::{ApiDoc, ROUTES};
 const ABOUT: &str = "Any controller accepts requests and forwards them to the active one. With `?int64=string`, all integers except those of the format `int32` are strings.";
 
 /// Default descriptions of the error statuses.
-const ERROR_DESCRIPTIONS: [(u16, &str); 11] = [
+const ERROR_DESCRIPTIONS: [(u16, &str); 12] = [
     (400, "The request is invalid"),
     (401, "The credentials are missing, wrong or expired"),
     (
@@ -33,6 +33,7 @@ const ERROR_DESCRIPTIONS: [(u16, &str); 11] = [
     (409, "The request conflicts with the current state"),
     (413, "The body is larger than 1 MiB"),
     (415, "The Content-Type is not JSON"),
+    (422, "A mirror's source cannot be used"),
     (429, "The controller is overloaded"),
     (500, "An internal error; see the controller's log"),
     (503, "Temporarily unavailable; nothing was changed"),

@@ -57,11 +57,18 @@ problem_codes! {
     InvalidQuery = BAD_REQUEST, "INVALID_QUERY", "a query parameter is unknown or has an invalid value";
     LearnerNotPromoted = CONFLICT, "LEARNER_NOT_PROMOTED", "a new controller did not catch up in time, and is not a voter";
     MethodNotAllowed = METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", "the resource does not support this method";
+    MirrorConflict = CONFLICT, "MIRROR_CONFLICT", "the state of this mirror or the patterns of another one do not allow the change";
     NotFound = NOT_FOUND, "NOT_FOUND", "no resource exists at this path";
     PlanChanged = CONFLICT, "PLAN_CHANGED", "`confirm` is not the id of the recovery's current plan";
     QuorumChangeInProgress = CONFLICT, "QUORUM_CHANGE_IN_PROGRESS", "another change of the voters has not finished";
     ReadOnly = FORBIDDEN, "READ_ONLY", "this controller has `admin.read.only=true`";
     ReplayRefused = CONFLICT, "REPLAY_REFUSED", "the replay's target rejected a record; `detail` gives the reason and the number replayed";
+    SourceChanged = UNPROCESSABLE_ENTITY, "SOURCE_CHANGED", "the mirror's addresses lead to another cluster than its source";
+    SourceDenied = UNPROCESSABLE_ENTITY, "SOURCE_DENIED", "the login lacks a right at the mirror's source; `detail` names it";
+    SourceFailed = UNPROCESSABLE_ENTITY, "SOURCE_FAILED", "the mirror's source gave an answer that cannot be used";
+    SourceLogin = UNPROCESSABLE_ENTITY, "SOURCE_LOGIN", "the mirror's source rejects the password or certificate";
+    SourceSettings = UNPROCESSABLE_ENTITY, "SOURCE_SETTINGS", "the client properties for the mirror's source are invalid";
+    SourceUnreachable = UNPROCESSABLE_ENTITY, "SOURCE_UNREACHABLE", "the mirror's source does not answer";
     UnsuitableController = CONFLICT, "UNSUITABLE_CONTROLLER", "the controller at this address does not answer or cannot be this voter; `detail` says why";
     UnsupportedMediaType = UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_MEDIA_TYPE", "a body needs `Content-Type: application/json`";
     VoterNeeded = CONFLICT, "VOTER_NEEDED", "the quorum would have no majority without this voter";

@@ -141,6 +141,7 @@ pub(super) async fn create(
             most_replicas: None,
             fewest_replicas: None,
             internal: is_internal_topic(&request.name),
+            mirror: None,
             leaderless: 0,
             under_replicated: 0,
             under_min_isr: 0,
@@ -345,6 +346,9 @@ fn view(image: &MetadataImage, topic: &TopicImage) -> Topic {
         most_replicas: most.filter(|_| differ),
         fewest_replicas: fewest.filter(|_| differ),
         internal: is_internal_topic(&topic.name),
+        mirror: (image.mirror_topic(topic.id))
+            .filter(|mirrored| !mirrored.is_open())
+            .map(|mirrored| mirrored.mirror.clone()),
         leaderless: count(&|partition| partition.leader.is_none()),
         under_replicated: count(&|partition| partition.isr.len() < partition.replication_factor()),
         under_min_isr: count(&|partition| {

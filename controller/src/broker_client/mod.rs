@@ -10,6 +10,8 @@ mod hanging;
 mod inspection;
 mod inventory;
 mod listeners;
+mod mirror_sync;
+mod mirrors;
 mod salvage;
 mod security;
 mod strays;
@@ -35,6 +37,7 @@ use serde::de::DeserializeOwned;
 
 pub use coordinated::{Coordinated, Merged};
 pub use hanging::Hanging;
+pub use mirrors::MirrorReports;
 pub use salvage::{LocatedItem, SalvageSurvey, history_of};
 
 /// Default timeout for a broker request.

@@ -20,6 +20,7 @@ use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use kuorum_metadata::command::{Command, MeteredCommand};
+use kuorum_metadata::rpc::mirror::{AlterMirrorsRequest, PATH_ALTER_MIRRORS};
 use kuorum_metadata::rpc::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AssignDirectoriesRequest, CommandQuery,
     HeartbeatRequest, PATH_ALTER_PARTITION, PATH_ASSIGN_DIRECTORIES, PATH_CHANGE_VOTERS,
@@ -67,6 +68,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
         .route(PATH_ALTER_PARTITION, post(alter_partition))
         .route(PATH_ASSIGN_DIRECTORIES, post(assign_directories))
         .route(PATH_REPORT_EVENTS, post(report_events))
+        .route(PATH_ALTER_MIRRORS, post(alter_mirrors))
         .route(PATH_PRODUCER_IDS, post(allocate_producer_ids))
         .route(PATH_COMMAND, post(command))
         .route(PATH_METERED_COMMAND, post(metered_command))
@@ -180,6 +182,13 @@ async fn report_events(
     Payload(request): Payload<ReportEventsRequest>,
 ) -> Response {
     reply(rpc.active.report_events(request).await)
+}
+
+async fn alter_mirrors(
+    State(rpc): State<Rpc>,
+    Payload(request): Payload<AlterMirrorsRequest>,
+) -> Response {
+    reply(rpc.active.alter_mirrors(request).await)
 }
 
 async fn allocate_producer_ids(

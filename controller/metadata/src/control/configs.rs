@@ -12,7 +12,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::command::{
     AlterConfigs, AlterConfigsResult, ConfigOp, ConfigOpKind, Outcome, ReplaceConfigs,
 };
-use super::{Decision, Refusal, brokers};
+use super::{Decision, Refusal, brokers, mirrors};
 use crate::config_def::{
     ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group, items,
     topic_key, unknown_key, why_not_dynamic,
@@ -68,6 +68,12 @@ pub fn topic_values(
     }
     check_cross_key_constraints(image, &resource, &values)?;
     Ok(values)
+}
+
+/// Validates one override of a topic by itself, and returns its canonical form.
+pub(super) fn topic_value(topic: &str, name: &str, value: &str) -> Result<String, Refusal> {
+    let resource = ConfigResource::Topic(topic.to_owned());
+    checked(&resource, key_of(&resource, name)?, value)
 }
 
 /// Validates a value for a resource and returns its canonical form.
@@ -132,11 +138,15 @@ fn record<'a>(
     let mut records = Vec::new();
     let mut response = Vec::new();
     for (resource, wanted) in changes {
-        let outcome = match wanted {
+        let changes = wanted.and_then(|wanted| {
+            let changes = difference(image, resource, &wanted);
+            mirrors::check_settings(image, &changes).map(|()| changes)
+        });
+        let outcome = match changes {
             Err(refusal) => refusal.into(),
-            Ok(wanted) => {
+            Ok(changes) => {
                 if !validate_only {
-                    records.extend(difference(image, resource, &wanted));
+                    records.extend(changes);
                 }
                 Outcome::ok()
             }

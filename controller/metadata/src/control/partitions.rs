@@ -13,7 +13,7 @@ use super::placement::Placer;
 use super::topics::{
     MAX_RECORDS_PER_COMMAND, check_assignment, check_budget, new_partition, partitions_key,
 };
-use super::{Decision, Random, Refusal};
+use super::{Decision, Random, Refusal, mirrors};
 use crate::image::{MetadataImage, TopicImage, is_internal_topic};
 
 /// Adds partitions and returns one result per requested topic.
@@ -21,6 +21,18 @@ pub fn create(
     image: &MetadataImage,
     request: &CreatePartitions,
     random: &mut Random,
+) -> Decision<Vec<CreatePartitionsResult>> {
+    create_if(image, request, random, |topic| {
+        mirrors::check_not_following(image, topic, "add partitions")
+    })
+}
+
+/// Like [`create`], for the topics that `admit` accepts.
+pub(super) fn create_if(
+    image: &MetadataImage,
+    request: &CreatePartitions,
+    random: &mut Random,
+    admit: impl Fn(&TopicImage) -> Result<(), Refusal>,
 ) -> Decision<Vec<CreatePartitionsResult>> {
     let mut placer = Placer::new(image, random);
     let mut records = Vec::new();
@@ -38,9 +50,9 @@ pub fn create(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("there is no topic {}", wanted.name),
             )),
-            Some(topic) => {
-                plan(image, topic, wanted, &mut placer, budget).map(|replicas| (topic, replicas))
-            }
+            Some(topic) => admit(topic)
+                .and_then(|()| plan(image, topic, wanted, &mut placer, budget))
+                .map(|replicas| (topic, replicas)),
         };
         let outcome =
             match planned {

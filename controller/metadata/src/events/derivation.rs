@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionIndex, Timestamp, TopicId};
 
 use super::differences::differences;
-use super::{Event, EventId, EventKind, MAX_EVENTS_PER_ENTRY};
+use super::{Event, EventId, EventKind, MAX_EVENTS_PER_ENTRY, mirrors};
 use crate::delta::MetadataDelta;
 use crate::image::MetadataImage;
 use crate::record::{
@@ -358,14 +358,33 @@ impl Derivation {
                     previous_value: self.image.quotas().get(entity, *key),
                 })
             }
+            MetadataRecord::MirrorLink(_)
+            | MetadataRecord::RemoveMirrorLink { .. }
+            | MetadataRecord::MirrorTopic(_)
+            | MetadataRecord::MirrorStop(_)
+            | MetadataRecord::MirrorOpened(_) => self.mirror(record),
             MetadataRecord::ProducerIds { .. }
             | MetadataRecord::Recovery { .. }
             | MetadataRecord::Part { .. }
             | MetadataRecord::ScramSaltKey { .. }
+            | MetadataRecord::MirrorEpoch(_)
             | MetadataRecord::CommandDecided { .. }
             | MetadataRecord::RequestedBy { .. } => {}
         }
         self.apply(record);
+    }
+
+    fn mirror(&mut self, record: &MetadataRecord) {
+        let Some(event) = mirrors::event(&self.image, record) else {
+            return;
+        };
+        let topic = event.topic_id.and_then(|id| self.image.topic_by_id(id));
+        self.found.push(PendingEvent {
+            topic: topic.map(|topic| topic.name.clone()),
+            topic_id: event.topic_id,
+            partition: event.partition,
+            ..PendingEvent::of(&event.cause, event.what)
+        });
     }
 
     fn requested(&mut self, what: EventKind) {

@@ -5,6 +5,7 @@ use std::fmt;
 use kuorum_protocol::BrokerId;
 
 use super::{Event, EventKind};
+use crate::mirror::SwitchKind;
 use crate::quota::QuotaValue;
 use crate::record::ConfigResource;
 
@@ -236,6 +237,33 @@ impl EventKind {
             Self::SalvageReplayed { item, records } => {
                 write!(f, "{item} was replayed, {records} records")
             }
+            Self::MirrorCreated {
+                mirror,
+                source_cluster_id,
+            } => write!(
+                f,
+                "mirror {mirror}: created for cluster {source_cluster_id}"
+            ),
+            Self::MirrorChanged { mirror, changes } => {
+                write!(f, "mirror {mirror}: changed ({})", changes.join(", "))
+            }
+            Self::MirrorDeleted { mirror } => write!(f, "mirror {mirror}: deleted"),
+            Self::MirrorTopicSwitched { mirror, kind } => match kind {
+                SwitchKind::Promotion => write!(f, "promoted in mirror {mirror}"),
+                SwitchKind::Failover => write!(f, "failed over in mirror {mirror}"),
+            },
+            Self::MirrorPartitionStopped { mirror, reason } => {
+                write!(f, "stopped in mirror {mirror} with {reason}")
+            }
+            Self::MirrorPartitionOpened {
+                end_offset,
+                aborted_transactions,
+                ..
+            } => write!(
+                f,
+                "open for writing, mirrored below offset {end_offset}, {} aborted",
+                Counted(*aborted_transactions, "transaction", "transactions")
+            ),
             Self::Annotation { text, .. } => f.write_str(text),
             Self::AclCreated(acl) => write!(f, "ACL created: {acl}"),
             Self::AclDeleted(acl) => write!(f, "ACL deleted: {acl}"),

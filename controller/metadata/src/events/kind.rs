@@ -12,6 +12,7 @@ use kuorum_security::ScramMechanism;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::AclBinding;
+use crate::mirror::SwitchKind;
 use crate::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::record::{ConfigResource, DeletionReason};
 
@@ -245,6 +246,29 @@ pub enum EventKind {
         value: Option<QuotaValue>,
         previous_value: Option<QuotaValue>,
     },
+    /// A mirror was created.
+    MirrorCreated {
+        mirror: String,
+        source_cluster_id: String,
+    },
+    /// A mirror was changed. `changes` names the settings, or is `paused`, `resumed` or `ended`.
+    MirrorChanged {
+        mirror: String,
+        changes: Vec<String>,
+    },
+    /// A mirror was deleted.
+    MirrorDeleted { mirror: String },
+    /// A mirrored topic was promoted or failed over.
+    MirrorTopicSwitched { mirror: String, kind: SwitchKind },
+    /// A mirrored partition stopped copying.
+    MirrorPartitionStopped { mirror: String, reason: String },
+    /// A partition was opened for writing after a promotion or failover.
+    MirrorPartitionOpened {
+        mirror: String,
+        /// The offset after the last one that came from the source.
+        end_offset: Offset,
+        aborted_transactions: usize,
+    },
     /// A note that an operator added to the event history. See [`crate::record::Annotation`].
     Annotation {
         text: String,
@@ -312,6 +336,12 @@ impl EventKind {
         "scram_credential_set",
         "scram_credential_deleted",
         "quota_changed",
+        "mirror_created",
+        "mirror_changed",
+        "mirror_deleted",
+        "mirror_topic_switched",
+        "mirror_partition_stopped",
+        "mirror_partition_opened",
         "annotation",
         "gap",
     ];
@@ -361,6 +391,12 @@ impl EventKind {
             Self::ScramCredentialSet { .. } => "scram_credential_set",
             Self::ScramCredentialDeleted { .. } => "scram_credential_deleted",
             Self::QuotaChanged { .. } => "quota_changed",
+            Self::MirrorCreated { .. } => "mirror_created",
+            Self::MirrorChanged { .. } => "mirror_changed",
+            Self::MirrorDeleted { .. } => "mirror_deleted",
+            Self::MirrorTopicSwitched { .. } => "mirror_topic_switched",
+            Self::MirrorPartitionStopped { .. } => "mirror_partition_stopped",
+            Self::MirrorPartitionOpened { .. } => "mirror_partition_opened",
             Self::Annotation { .. } => "annotation",
             Self::Gap { .. } => "gap",
         }

@@ -175,6 +175,7 @@ impl MetadataImage {
                     self.balancer_moves.remove(&(*topic_id, *index));
                 }
                 self.forget_replays_into(*topic_id);
+                delta.mirrors_changed |= self.mirrors.remove_topic(*topic_id);
                 delta.forget_topic(*topic_id, topic);
             }
             MetadataRecord::Partition(partition) => {
@@ -285,6 +286,32 @@ impl MetadataImage {
             MetadataRecord::ClientQuota { entity, key, value } => {
                 self.quotas.set(entity, *key, *value);
                 delta.quotas_changed = true;
+            }
+            MetadataRecord::MirrorLink(link) => {
+                self.mirrors.set_link(link);
+                delta.mirrors_changed = true;
+            }
+            MetadataRecord::RemoveMirrorLink { name } => {
+                self.mirrors.remove_link(name);
+                delta.mirrors_changed = true;
+            }
+            MetadataRecord::MirrorTopic(topic) => {
+                if self.topics.contains_key(&topic.topic_id) {
+                    self.mirrors.set_topic(topic);
+                    delta.mirrors_changed = true;
+                }
+            }
+            MetadataRecord::MirrorEpoch(epoch) => {
+                self.mirrors.add_epoch(epoch);
+                delta.mirrors_changed = true;
+            }
+            MetadataRecord::MirrorStop(stop) => {
+                self.mirrors.stop(stop);
+                delta.mirrors_changed = true;
+            }
+            MetadataRecord::MirrorOpened(opened) => {
+                self.mirrors.open(opened);
+                delta.mirrors_changed = true;
             }
             MetadataRecord::BrokerEvent(event) => {
                 if self.is_new_report(event)

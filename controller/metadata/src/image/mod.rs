@@ -7,6 +7,7 @@
 pub mod acls;
 mod apply;
 pub mod configs;
+mod mirrors;
 pub mod quotas;
 mod snapshot_records;
 
@@ -24,6 +25,7 @@ use kuorum_security::{ScramCredential, ScramMechanism, Secret};
 pub use acls::{Acls, Authorization, Authorizer, AuthorizerOptions};
 pub use apply::Applied;
 pub use configs::{ConfigSource, ConfigSynonym, EffectiveValue, is_internal_topic};
+pub use mirrors::{MirrorPhase, MirrorTopicImage};
 pub use quotas::{ClientQuota, Quotas};
 
 use crate::log_state::LogState;
@@ -43,8 +45,8 @@ pub const KUORUM_VERSION: &str = "kuorum.version";
 /// The level of [`KUORUM_VERSION`] from which ACLs, SCRAM credentials and quotas may be stored.
 pub const SECURITY_LEVEL: i16 = 2;
 /// The level of [`KUORUM_VERSION`] from which the quorum's members may change, one atomic batch of
-/// records may span several metadata log entries, and the balancer and cluster recovery may write
-/// their records.
+/// records may span several metadata log entries, and the balancer, cluster recovery and mirrors may
+/// write their records.
 pub const OPERATIONS_LEVEL: i16 = 3;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
@@ -75,6 +77,7 @@ pub struct MetadataImage {
     pub(crate) scram: OrdMap<String, Arc<BTreeMap<ScramMechanism, ScramCredential>>>,
     pub(crate) scram_salt_key: Option<Arc<Secret>>,
     pub(crate) quotas: Quotas,
+    mirrors: mirrors::Mirrors,
 }
 
 /// A registered broker.
@@ -215,6 +218,7 @@ impl Default for MetadataImage {
             scram: OrdMap::new(),
             scram_salt_key: None,
             quotas: Quotas::default(),
+            mirrors: mirrors::Mirrors::default(),
         }
     }
 }

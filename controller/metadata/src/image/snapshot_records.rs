@@ -127,6 +127,7 @@ impl MetadataImage {
                 });
             }
         }
+        records.extend(self.mirrors.to_records());
         records
     }
 
@@ -150,6 +151,7 @@ impl MetadataImage {
             producer_ids_changed: self.producer_ids != earlier.producer_ids,
             acls_changed: self.acls != earlier.acls,
             quotas_changed: self.quotas != earlier.quotas,
+            mirrors_changed: self.mirrors != earlier.mirrors,
             ..MetadataDelta::default()
         };
         for (topic_id, topic) in &earlier.topics {

@@ -61,6 +61,7 @@ mod events;
 mod features;
 mod image;
 mod isr;
+mod mirrors;
 mod ownership;
 mod parts;
 mod properties;

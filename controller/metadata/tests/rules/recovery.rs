@@ -7,6 +7,7 @@ use kuorum_metadata::backup::{Backup, BackupError};
 use kuorum_metadata::control::command::{DeleteTopics, TopicSelector};
 use kuorum_metadata::control::recovery::{self, Action, Choices, Plan, Survey};
 use kuorum_metadata::control::{Command, Random, producer_ids};
+use kuorum_metadata::image::MirrorPhase;
 use kuorum_metadata::ownership::{Owner, Unassigned, missed_recovery};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, Recovery, RecoverySource};
 use kuorum_metadata::rpc::AllocateProducerIdsRequest;
@@ -430,4 +431,20 @@ fn a_backup_that_is_cut_short_damaged_or_newer_is_refused() {
     backup.image = world.image;
     let newer = Backup::decode(&backup.encode());
     assert!(matches!(newer, Err(BackupError::Newer(_))));
+}
+
+#[test]
+fn a_recovered_mirror_copies_nothing_into_topics_that_may_have_been_promoted() {
+    let old = World::mirroring().image;
+    let pay = ("pay", old.topic("pay").unwrap().id);
+    let mut recovering = Recovering::new(&old, RecoverySource::Backup, "1,2,3");
+    assert!(recovering.world.image.mirror("m").unwrap().paused);
+    recovering.log(1, pay, 1, 20);
+    recovering.log(1, pay, 1, 20).partition = 1;
+    let plan = recovering.finish();
+    assert!(plan.warnings.concat().contains("mirrors are paused"));
+    for partition in [0, 1] {
+        let phase = recovering.world.image.mirror_phase(pay.1, partition);
+        assert_eq!(phase, MirrorPhase::Stopped);
+    }
 }

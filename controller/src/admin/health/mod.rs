@@ -7,6 +7,7 @@
 
 mod balancer;
 mod metadata;
+pub(super) mod mirrors;
 mod notes;
 mod orphans;
 mod quorum;
@@ -46,14 +47,24 @@ pub(super) async fn get(
 ) -> Json<Health> {
     let mut reasons = Vec::new();
     let image = admin.quorum.image();
-    let (voters, (orphaned, unidentified), stuck, hanging, full_listeners, security, balancer) = tokio::join!(
+    let (
+        voters,
+        (orphaned, unidentified),
+        stuck,
+        hanging,
+        full_listeners,
+        security,
+        balancer,
+        mirrors,
+    ) = tokio::join!(
         voters::check(&admin),
         orphans::check(&admin, &image),
         stuck_groups(&admin, &image),
         hanging(&admin, &image),
         admin.broker_client.full_listeners(&image, SAMPLE),
         security::check(&admin, &image),
-        balancer::notes(&admin, &image)
+        balancer::notes(&admin, &image),
+        mirrors::check(&admin, &image)
     );
     let silent = voters.iter().filter(|voter| !voter.responds());
     reasons.extend(quorum_reasons(
@@ -83,6 +94,8 @@ pub(super) async fn get(
     let (clients_wait, mut notes) = admin.active.demand().health(&image, now);
     reasons.extend(clients_wait);
     reasons.extend(full_listeners);
+    let (mirror_reasons, paused_mirrors) = mirrors;
+    reasons.extend(mirror_reasons);
     notes.extend(notes::notes(&image));
     notes.extend(wrong_unit_timestamps(
         &image,
@@ -91,6 +104,7 @@ pub(super) async fn get(
     notes.extend(voters::notes(&admin.quorum.status()));
     notes.extend(security);
     notes.extend(balancer);
+    notes.extend(paused_mirrors);
     notes.extend(unidentified);
     notes.extend(stuck_groups_note(stuck));
     let mut health = Health {

@@ -35,7 +35,7 @@ const NEW_LEADER_WAIT: Duration = Duration::from_millis(400);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Responds from the latest metadata image. Missing topics are created if both the request and the
-/// broker allow it.
+/// broker allow it, unless a mirror may come to need the name.
 pub async fn metadata(
     cx: &Context,
     request: MetadataRequest,
@@ -49,6 +49,7 @@ pub async fn metadata(
         for name in query.names() {
             let topic = Resource::topic(name);
             if image.topic(name).is_none()
+                && image.mirror_selecting(name).is_none()
                 && view::is_valid_topic_name(name)
                 && cx.may(Operation::Describe, topic)
             {

@@ -101,6 +101,7 @@ fn revoke_roles(record: &mut MetadataRecord) {
             partition.original_replicas.clear();
         }
         MetadataRecord::SalvageReplay { stopped, .. } => *stopped = true,
+        MetadataRecord::MirrorLink(link) => link.paused = link.ended.is_none(),
         _ => {}
     }
 }
@@ -224,6 +225,14 @@ pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result
     let mut predecessors = image.quorum_predecessors();
     let mut warnings = warnings(recovery, &predecessors, &inventories);
     predecessors.extend(inventories.values().flat_map(|it| &it.quorum_ids));
+    if image.mirrors().any(|link| link.paused) {
+        warnings.push(
+            "mirrors are paused and their topics stopped, because they may have been promoted and \
+             written to since: fail those topics over, or delete them and resume the mirror. A \
+             backup lacks the sources' client properties: set them with `kuorum mirrors update`"
+                .to_owned(),
+        );
+    }
     let brokers = brokers(image, survey, &inventories);
     let missing = brokers.iter().filter(|broker| broker.missing.is_some());
     let missing: Vec<BrokerId> = missing.map(|broker| broker.id).collect();

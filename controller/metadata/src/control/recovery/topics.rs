@@ -11,7 +11,8 @@ use super::list;
 use super::partitions::{self, Copies, PartitionPlan};
 use crate::control::topics::{internal_configs, partitions_key};
 use crate::image::configs::replication_factor_key;
-use crate::image::{MetadataImage, is_internal_topic};
+use crate::image::{MetadataImage, MirrorPhase, is_internal_topic};
+use crate::mirror::{MirrorStop, StopReason};
 use crate::record::{CLUSTER_METADATA, ConfigResource, MetadataRecord, Recovery};
 use crate::rpc::inventory::{Inventory, LogReport, StrayReport};
 
@@ -381,5 +382,20 @@ impl TopicPlan {
         }
         let partitions = self.partitions.iter();
         records.extend(partitions.map(|partition| partition.record(image, topic_id, epoch)));
+        let Some(mirrored) = image.mirror_topic(topic_id) else {
+            return;
+        };
+        for partition in self.partitions.iter().map(|it| it.index) {
+            if mirrored.phase(partition) == MirrorPhase::Following {
+                records.push(MetadataRecord::MirrorStop(MirrorStop {
+                    topic_id,
+                    partition,
+                    reason: StopReason::ClusterRecovered,
+                    detail: "the cluster was recovered from older metadata, so the log may hold \
+                             records that did not come from the source"
+                        .to_owned(),
+                }));
+            }
+        }
     }
 }

@@ -1,0 +1,104 @@
+//! The globs with which a mirror selects topics and groups.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Globs in which `*` stands for any text and `?` for one character. A glob that starts with `!`
+/// excludes the names that it matches, wherever it stands in the list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Patterns(pub Vec<String>);
+
+impl Patterns {
+    pub fn matches(&self, name: &str) -> bool {
+        self.included().any(|glob| matches(glob, name))
+            && !self.excluded().any(|glob| matches(glob, name))
+    }
+
+    /// Returns a glob of each list such that some name matches both. An exclusion resolves such a
+    /// pair only if it covers one of the two globs entirely.
+    pub fn overlap<'a>(&'a self, other: &'a Self) -> Option<(&'a str, &'a str)> {
+        let is_left = |glob: &&str| {
+            let mut exclusions = self.excluded().chain(other.excluded());
+            !exclusions.any(|exclusion| covers(exclusion, glob))
+        };
+        self.included().filter(is_left).find_map(|ours| {
+            let mut theirs = other.included().filter(is_left);
+            Some((ours, theirs.find(|theirs| intersect(ours, theirs))?))
+        })
+    }
+
+    pub fn included(&self) -> impl Iterator<Item = &str> {
+        let globs = self.0.iter().map(String::as_str);
+        globs.filter(|glob| !glob.starts_with('!'))
+    }
+
+    fn excluded(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(|glob| glob.strip_prefix('!'))
+    }
+}
+
+impl fmt::Display for Patterns {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join(","))
+    }
+}
+
+fn matches(glob: &str, name: &str) -> bool {
+    walk(glob, name, |wanted, found| wanted == '?' || wanted == found)
+}
+
+/// Whether every name that matches `inner` also matches `outer`.
+fn covers(outer: &str, inner: &str) -> bool {
+    walk(outer, inner, |wanted, found| {
+        wanted == found || (wanted == '?' && found != '*')
+    })
+}
+
+/// Matches `text` against the stars of `glob`, and compares other characters with `accepts`. Only
+/// the latest star is ever retried, so the time is at most the product of the two lengths.
+fn walk(glob: &str, text: &str, accepts: impl Fn(char, char) -> bool) -> bool {
+    let (mut glob, mut text) = (glob.chars(), text.chars());
+    let mut retry = None;
+    loop {
+        let wanted = glob.next();
+        if wanted == Some('*') {
+            retry = Some((glob.clone(), text.clone()));
+            continue;
+        }
+        match (wanted, text.next()) {
+            (None, None) => return true,
+            (Some(wanted), Some(found)) if accepts(wanted, found) => {}
+            _ => {
+                let Some((after_star, rest)) = &mut retry else {
+                    return false;
+                };
+                if rest.next().is_none() {
+                    return false;
+                }
+                (glob, text) = (after_star.clone(), rest.clone());
+            }
+        }
+    }
+}
+
+/// Whether some name matches both globs.
+fn intersect(left: &str, right: &str) -> bool {
+    if !left.contains('*') || !right.contains('*') {
+        let (glob, fixed) = match left.contains('*') {
+            true => (left, right),
+            false => (right, left),
+        };
+        return walk(glob, fixed, can_be_equal);
+    }
+    // Each glob's star can absorb the middle of the other glob, so only their ends can conflict.
+    let is_fixed = |(left, right): &(char, char)| *left != '*' && *right != '*';
+    let heads = left.chars().zip(right.chars()).take_while(is_fixed);
+    let tails = left.chars().rev().zip(right.chars().rev());
+    let mut ends = heads.chain(tails.take_while(is_fixed));
+    ends.all(|(left, right)| can_be_equal(left, right))
+}
+
+fn can_be_equal(left: char, right: char) -> bool {
+    left == right || left == '?' || right == '?'
+}
