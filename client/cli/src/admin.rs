@@ -128,6 +128,11 @@ impl Admin {
         read(self.request(method, path, Some(body)).await?).await
     }
 
+    /// Sends a POST request without a body and parses the response.
+    pub(crate) async fn post<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        read(self.request(Method::POST, path, None::<&()>).await?).await
+    }
+
     /// Sends a request without a body and ignores the response body.
     pub(crate) async fn execute(&self, method: Method, path: &str) -> Result<(), Failure> {
         self.request(method, path, None::<&()>).await.map(drop)
@@ -510,6 +515,7 @@ fn refusal(problem: &Problem) -> Failure {
     };
     match problem.status {
         408 | 504 => Failure::unreachable(message),
+        _ if problem.code == "SOURCE_UNREACHABLE" => Failure::unreachable(message),
         _ => Failure::refused(message),
     }
 }

@@ -54,25 +54,14 @@ impl CommandConfig {
     }
 
     pub(crate) fn parse(file: &[u8], read: ReadExternal<'_>) -> Result<Self, String> {
-        let raw = properties(file)?;
-        let misspelt = |key: &str| key != PROTOCOL && strsim::levenshtein(key, PROTOCOL) <= 3;
-        if let Some((key, _)) = raw.iter().find(|(key, _)| misspelt(key)) {
-            return Err(format!("unknown setting {key:?}; did you mean {PROTOCOL}?"));
-        }
-        let is_used = |key: &str| {
-            SecuritySettings::accepts(key)
-                || ClientConfig::NAMES.contains(&key)
-                || key == BROKER_LIST
-        };
-        let raw = resolve_providers(&raw, read, is_used).map_err(|error| error.to_string())?;
+        let raw = connection_settings(file, read)?;
         let security = client_security(raw.iter()).map_err(|error| error.to_string())?;
         let client = client_config(&raw).map_err(|error| error.to_string())?;
-        let bootstrap_servers = raw.get(BOOTSTRAP).or_else(|| raw.get(BROKER_LIST));
         Ok(Self {
             path: None,
             security,
             client,
-            bootstrap_servers: bootstrap_servers.map(str::to_owned),
+            bootstrap_servers: bootstrap_servers(&raw).map(str::to_owned),
             has_client_id: raw.get("client.id").is_some(),
         })
     }
@@ -85,6 +74,28 @@ impl CommandConfig {
             false => "http",
         }
     }
+}
+
+/// Parses a client's properties file, and resolves the config providers in its connection settings.
+pub(crate) fn connection_settings(
+    file: &[u8],
+    read: ReadExternal<'_>,
+) -> Result<RawConfig, String> {
+    let raw = properties(file)?;
+    let misspelt = |key: &str| key != PROTOCOL && strsim::levenshtein(key, PROTOCOL) <= 3;
+    if let Some((key, _)) = raw.iter().find(|(key, _)| misspelt(key)) {
+        return Err(format!("unknown setting {key:?}; did you mean {PROTOCOL}?"));
+    }
+    let is_used = |key: &str| {
+        SecuritySettings::accepts(key) || ClientConfig::NAMES.contains(&key) || key == BROKER_LIST
+    };
+    resolve_providers(&raw, read, is_used).map_err(|error| error.to_string())
+}
+
+pub(crate) fn bootstrap_servers(settings: &RawConfig) -> Option<&str> {
+    settings
+        .get(BOOTSTRAP)
+        .or_else(|| settings.get(BROKER_LIST))
 }
 
 fn properties(file: &[u8]) -> Result<RawConfig, String> {
@@ -116,7 +127,7 @@ fn client_config(raw: &RawConfig) -> Result<ClientConfig, ConfigError> {
     Ok(client)
 }
 
-fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
+pub(crate) fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
     match external {
         External::File(path) => std::fs::read(path),
         External::Env(name) => std::env::var(name)

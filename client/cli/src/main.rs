@@ -25,6 +25,7 @@ mod failure;
 mod features;
 mod format;
 mod groups;
+mod mirrors;
 mod output;
 mod produce;
 mod profiles;
@@ -222,6 +223,9 @@ enum Command {
     Reassignments(reassignments::Reassignments),
     /// Show the moves that heal and balance the cluster, and what blocks them
     Balancer(balancer::Balancer),
+    /// Copy topics from another cluster with their offsets, and switch over to the copies
+    #[command(subcommand)]
+    Mirrors(mirrors::Mirrors),
     /// List or follow cluster events
     Events(events::Events),
     /// Show, export, replay and delete records truncated after an unclean election
@@ -371,6 +375,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::ElectLeaders(command) => command.run(&global).await,
         Command::Reassignments(command) => Box::pin(command.run(&global)).await,
         Command::Balancer(command) => command.run(&global).await,
+        Command::Mirrors(command) => Box::pin(command.run(&global)).await,
         Command::Events(command) => Box::pin(command.run(&global)).await,
         Command::Salvage(command) => Box::pin(command.run(&global)).await,
         Command::Status(command) => command.run(&global).await,
@@ -423,6 +428,13 @@ mod tests {
                 &[],
             ),
             ("transactions list --open-for 10", &["10m"], &[]),
+            (
+                "mirrors create m --source a:1",
+                &["required", "--topics"],
+                &[],
+            ),
+            ("mirrors update m", &["required", "--throttle"], &[]),
+            ("mirrors status --wait", &["required", "NAME"], &[]),
             (
                 "groups reset g --execute",
                 &["required", "--to-earliest", "--shift-by", "--all-topics"],
@@ -528,6 +540,14 @@ mod tests {
             "reassignments list",
             "reassignments cancel --topic payments --partition 0,1",
             "reassignments cancel --all",
+            "mirrors check --source-config kafka.properties",
+            "mirrors create kafka --source k1:9092,k2:9092 --topics *,!tmp.* --groups * --acls",
+            "mirrors update kafka --own-retention true --no-throttle",
+            "mirrors status",
+            "mirrors status kafka --partitions --wait",
+            "mirrors promote kafka --topic payments,orders --dry-run",
+            "mirrors failover site-a --yes",
+            "mirrors verify kafka -o json",
             "dump-log data/payments-0 --records",
             "salvage list -o json",
             "salvage show a-0-5-150000 --records 3",

@@ -55,7 +55,7 @@ fn lacks_a_controller(health: &Health) -> bool {
 }
 
 /// Joins the items in `shown` with commas. If the total `count` is larger, appends `and N more`.
-fn sample(shown: &[String], count: usize) -> String {
+pub(crate) fn sample(shown: &[String], count: usize) -> String {
     let more = count.saturating_sub(shown.len());
     let shown = shown.join(", ");
     match more {

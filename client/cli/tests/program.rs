@@ -4,30 +4,44 @@
 #![allow(clippy::unwrap_used, reason = "a story that cannot go on has failed")]
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const KUORUM: &str = env!("CARGO_BIN_EXE_kuorum");
-const PROFILE: &str = "[test]
-bootstrap-server = '127.0.0.1:22492'
-admin = ['127.0.0.1:22532', '127.0.0.1:22533', '127.0.0.1:22534']
-";
+const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.yml");
+const BOARD: &str = include_str!("../../../deploy/monitoring/grafana.json");
 
-struct Cluster(tempfile::TempDir);
+struct Cluster {
+    folder: tempfile::TempDir,
+    port_base: u16,
+}
 
 impl Cluster {
+    fn start(port_base: u16) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let admin = [40, 41, 42].map(|step| format!("127.0.0.1:{}", port_base + step));
+        let profile =
+            format!("[test]\nbootstrap-server = '127.0.0.1:{port_base}'\nadmin = {admin:?}\n");
+        fs::write(folder.path().join("profiles.toml"), profile).unwrap();
+        let cluster = Self { folder, port_base };
+        cluster.must("up");
+        cluster
+    }
+
     fn script(&self, line: &str) -> Output {
         Command::new(concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../../deploy/cluster.sh"
         ))
         .args(line.split(' '))
-        .env("CLUSTER_DIR", self.0.path().join("cluster"))
+        .env("CLUSTER_DIR", self.folder.path().join("cluster"))
         .env("BIN_DIR", Path::new(KUORUM).parent().unwrap())
-        .envs([("PORT_BASE", "22492"), ("SET", "")])
+        .env("PORT_BASE", self.port_base.to_string())
+        .env("SET", "")
         .output()
         .unwrap()
     }
@@ -42,7 +56,10 @@ impl Cluster {
         command
             .args(line.split(' '))
             .args(["--profile", "test", "-o", "json", "--timeout", "60"]);
-        command.env("KUORUM_PROFILE_FILE", self.0.path().join("profiles.toml"));
+        command.env(
+            "KUORUM_PROFILE_FILE",
+            self.folder.path().join("profiles.toml"),
+        );
         command
     }
 
@@ -50,6 +67,33 @@ impl Cluster {
         let output = self.command(line).output().unwrap();
         assert!(output.status.success(), "{line}: {output:?}");
         serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    /// Runs a command that must end with this exit code, and returns its stdout and stderr.
+    fn fail(&self, line: &str, code: i32) -> (Value, String) {
+        let output = self.command(line).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+        let result = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        (result, String::from_utf8(output.stderr).unwrap())
+    }
+
+    fn produce(&self, records: usize) -> Output {
+        let lines = self.folder.path().join("lines");
+        fs::write(&lines, "record\n".repeat(records)).unwrap();
+        let mut produce = self.command("produce -t t");
+        produce.arg("--file").arg(lines).output().unwrap()
+    }
+
+    /// Returns the metrics of all brokers and controllers.
+    fn metrics(&self) -> String {
+        let mut pages = String::new();
+        for step in [20, 21, 22, 40, 41, 42] {
+            let mut node = TcpStream::connect(("127.0.0.1", self.port_base + step)).unwrap();
+            let request = "GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
+            node.write_all(request.as_bytes()).unwrap();
+            node.read_to_string(&mut pages).unwrap();
+        }
+        pages
     }
 
     /// Runs `kuorum doctor`, and returns its exit code and findings.
@@ -71,9 +115,7 @@ impl Drop for Cluster {
 
 #[test]
 fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
-    let cluster = Cluster(tempfile::tempdir().unwrap());
-    fs::write(cluster.0.path().join("profiles.toml"), PROFILE).unwrap();
-    cluster.must("up");
+    let cluster = Cluster::start(22492);
     cluster.run("topics create t --partitions 3");
 
     let report = cluster.run("bench produce -t t --rate 200 --duration 1s --record-size 100");
@@ -89,7 +131,7 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
 
     // `produce` must print its results in input order, and name the line number of a failed record.
     cluster.run("topics create small --partitions 1 --config max.message.bytes=2000");
-    let lines = cluster.0.path().join("lines");
+    let lines = cluster.folder.path().join("lines");
     let good = "1\n".repeat(2_000);
     fs::write(&lines, format!("{good}{}\n{good}", "x".repeat(3_000))).unwrap();
     let produce = cluster
@@ -172,6 +214,58 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
         .iter()
         .any(|one| one["subject"] == "broker 3" && one["level"] == "failed");
     assert!(code == Some(4) && named, "{code:?}: {findings:#?}");
+}
+
+#[test]
+fn a_mirror_is_checked_promoted_and_verified() {
+    let (source, cluster) = (Cluster::start(22792), Cluster::start(22892));
+    source.run("topics create t --partitions 1");
+    assert!(source.produce(10).status.success());
+    assert_eq!(cluster.run("mirrors status"), json!([]));
+    let check = cluster.run("mirrors check --source 127.0.0.1:22792");
+    assert_eq!(check["topics"], 1, "{check}");
+    cluster.fail("mirrors create m --source 127.0.0.1:22892 --topics *", 2);
+    cluster.run("mirrors create m --source 127.0.0.1:22792 --topics *");
+    let status = cluster.run("mirrors status m --wait");
+    assert_eq!(
+        status["mirrored_topics"][0]["partitions"][0]["end_offset"], 10,
+        "{status}"
+    );
+    assert!(!cluster.produce(1).status.success());
+    cluster.fail("mirrors delete m --yes", 2);
+
+    let served = cluster.metrics();
+    let files = format!("{ALERTS}{BOARD}");
+    let words = files.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let named: Vec<&str> = words.filter(|word| word.contains("_mirror_")).collect();
+    assert!(named.len() > 5, "{named:?}");
+    for name in named {
+        assert!(
+            served.contains(&format!("\n{name}{{")),
+            "{name} is not served"
+        );
+    }
+
+    assert_eq!(cluster.run("mirrors pause m")["state"], "paused");
+    assert!(source.produce(5).status.success());
+    let (_, notes) = cluster.fail("mirrors promote m --dry-run", 2);
+    assert!(notes.contains("blocked: "), "{notes}");
+    cluster.run("mirrors resume m");
+    cluster.fail("mirrors promote m", 1);
+    assert_eq!(cluster.run("mirrors promote m --yes")["complete"], true);
+    assert!(cluster.produce(1).status.success());
+
+    let report = cluster.run("mirrors verify m");
+    let partition = &report["partitions"][0];
+    assert_eq!(report["source_cluster_id"], check["source_cluster_id"]);
+    assert_eq!(partition["mirror_records"], 15, "{report}");
+    assert_eq!(partition["mirror_checksum"], partition["source_checksum"]);
+    assert!(source.produce(2).status.success());
+    let (report, _) = cluster.fail("mirrors verify m", 4);
+    let missing = json!([{"kind": "missing", "first_offset": 15, "last_offset": 16, "records": 2}]);
+    assert_eq!(report["partitions"][0]["differences"], missing, "{report}");
+    cluster.run("mirrors delete m --yes");
+    assert!(cluster.produce(1).status.success());
 }
 
 #[test]
