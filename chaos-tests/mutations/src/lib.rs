@@ -166,6 +166,28 @@ pub enum Mutation {
     UnstableOffsetsTold,
     /// Whoever believes that it coordinates a group says at once where its consumers begin.
     OffsetsUnconfirmed,
+    /// A mirror continues after an election without comparing its history with the source's.
+    MirrorSkipsEpochCheck,
+    /// A mirror appends batches of a source epoch that the controllers have not recorded.
+    MirrorAppendsBeforeEpoch,
+    /// A mirror continues although the source deleted records that it had not copied yet.
+    MirrorSkipsLostStart,
+    /// A mirror continues with a source topic that was deleted and created again.
+    MirrorIgnoresTopicId,
+    /// A mirror continues although the source may have removed tombstones that it never saw.
+    MirrorIgnoresCompactionLag,
+    /// A promoted partition remembers the source's producers (redpanda#31659).
+    MirrorKeepsProducers,
+    /// A failover leaves the source's open transactions open.
+    MirrorLeavesTransactionsOpen,
+    /// A mirror numbers batches itself, as a producer's, where the source has a gap.
+    MirrorClosesGaps,
+    /// A mirror's log start does not follow the source's (redpanda#30996).
+    MirrorKeepsLogStart,
+    /// Groups' offsets are copied before the records that they refer to (KAFKA-12468).
+    MirrorOffsetsDoNotWait,
+    /// A promotion does not check that a partition has all of the source.
+    MirrorPromotesUnchecked,
 }
 
 impl Mutation {
@@ -244,6 +266,17 @@ impl Mutation {
         Self::StagedOffsetsCount,
         Self::UnstableOffsetsTold,
         Self::OffsetsUnconfirmed,
+        Self::MirrorSkipsEpochCheck,
+        Self::MirrorAppendsBeforeEpoch,
+        Self::MirrorSkipsLostStart,
+        Self::MirrorIgnoresTopicId,
+        Self::MirrorIgnoresCompactionLag,
+        Self::MirrorKeepsProducers,
+        Self::MirrorLeavesTransactionsOpen,
+        Self::MirrorClosesGaps,
+        Self::MirrorKeepsLogStart,
+        Self::MirrorOffsetsDoNotWait,
+        Self::MirrorPromotesUnchecked,
     ];
 
     /// The rule of this name.

@@ -17,7 +17,11 @@ use kuorum_sim::{Options, Outcome, replication, transactions};
 /// A seed takes a fraction of a second. One that does not end by then never will.
 const HANGS: Duration = Duration::from_secs(120);
 
-/// Seeded simulation of replication and elections, of consumer groups, and of transactions.
+const GROUPS: &str = "groups";
+const WORLDS: [&str; 5] = ["replication", "balancer", "mirror", GROUPS, "transactions"];
+
+/// Seeded simulation of replication and elections, of mirrors, of consumer groups, and of
+/// transactions.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// How many seeds to run.
@@ -29,6 +33,9 @@ struct Arguments {
     /// One seed to replay, with the last events before its end.
     #[arg(long)]
     seed: Option<u64>,
+    /// The only world to run.
+    #[arg(long, value_parser = WORLDS)]
+    world: Option<String>,
     /// Seeds at once; as many as there are processors if left out.
     #[arg(long)]
     threads: Option<usize>,
@@ -42,6 +49,10 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn runs(&self, world: &str) -> bool {
+        self.world.as_ref().is_none_or(|only| only == world)
+    }
+
     #[cfg(feature = "mutations")]
     fn options(&self) -> Options {
         let named = |name: &String| {
@@ -64,14 +75,11 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let passed = match arguments.seed {
         Some(seed) => {
-            let options = Options {
-                trace: true,
-                ..arguments.options()
-            };
-            replay("replication", &replication::run(seed, options))
-                && replay("balancer", &replication::run_with_balancer(seed, options))
-                && replay("consumer groups", &groups::run(seed, options))
-                && replay("transactions", &transactions::run(seed, options))
+            replay("replication", replication::run, seed, &arguments)
+                && replay("balancer", replication::run_with_balancer, seed, &arguments)
+                && replay("mirror", replication::run_with_mirror, seed, &arguments)
+                && replay(GROUPS, groups::run, seed, &arguments)
+                && replay("transactions", transactions::run, seed, &arguments)
         }
         None => search(&arguments),
     };
@@ -82,7 +90,20 @@ fn main() -> ExitCode {
 }
 
 /// Prints one run with its trace, and returns whether it passed.
-fn replay<T: Display>(world: &str, outcome: &Outcome<T>) -> bool {
+fn replay<T: Display>(
+    world: &str,
+    run: fn(u64, Options) -> Outcome<T>,
+    seed: u64,
+    arguments: &Arguments,
+) -> bool {
+    if !arguments.runs(world) {
+        return true;
+    }
+    let options = Options {
+        trace: true,
+        ..arguments.options()
+    };
+    let outcome = run(seed, options);
     for line in &outcome.trace {
         println!("{line}");
     }
@@ -118,22 +139,28 @@ fn watched<R>(seed: u64, work: impl FnOnce() -> R) -> R {
 /// Runs all seeds of all worlds, and returns whether they passed.
 fn search(arguments: &Arguments) -> bool {
     let (failed, explored) = thread::scope(|scope| {
-        let explored = scope.spawn(|| orders::explore(arguments.mishaps));
+        let explored = scope.spawn(|| {
+            arguments
+                .runs(GROUPS)
+                .then(|| orders::explore(arguments.mishaps))
+        });
         let failed = search_world("replication", replication::run, arguments)
             + search_world("balancer", replication::run_with_balancer, arguments)
-            + search_world("consumer groups", groups::run, arguments)
+            + search_world("mirror", replication::run_with_mirror, arguments)
+            + search_world(GROUPS, groups::run, arguments)
             + search_world("transactions", transactions::run, arguments);
         (failed, explored.join())
     });
     let explored = explored.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     match &explored {
-        Ok(explored) => println!("every order of events of a small group: {explored}"),
-        Err(violation) => println!("orders of events of a small group: {violation}"),
+        Some(Ok(explored)) => println!("every order of events of a small group: {explored}"),
+        Some(Err(violation)) => println!("orders of events of a small group: {violation}"),
+        None => {}
     }
     if failed > 0 {
         println!("{failed} runs of {} seeds failed", arguments.seeds);
     }
-    failed == 0 && explored.is_ok()
+    failed == 0 && explored.is_none_or(|explored| explored.is_ok())
 }
 
 /// Runs all seeds of one world, and returns how many failed.
@@ -141,6 +168,9 @@ fn search_world<T>(world: &str, run: fn(u64, Options) -> Outcome<T>, arguments: 
 where
     T: AddAssign + Default + Display + Send,
 {
+    if !arguments.runs(world) {
+        return 0;
+    }
     let seeds = arguments.from..arguments.from + arguments.seeds;
     let options = arguments.options();
     let outcomes = seeds::run_all(seeds.clone(), arguments.threads, |seed| {

@@ -8,6 +8,7 @@ mod broker;
 mod clients;
 mod controller;
 mod faults;
+mod mirror;
 mod network;
 mod plan;
 mod probes;
@@ -32,9 +33,10 @@ use kuorum_replication::{Durability, Ticket};
 use self::broker::Node;
 use self::clients::Clients;
 use self::controller::Controller;
+use self::mirror::{Mirror, MirrorEvent};
 use self::network::{Envelope, Message, Network, Peer};
 use self::plan::TELEMETRY;
-pub use self::plan::{Plan, Topic};
+pub use self::plan::{MirrorPlan, Plan, Topic};
 use self::view::state_of;
 use super::queue::Queue;
 use super::runner::{self, Options, Outcome};
@@ -67,6 +69,13 @@ kuorum_checks::tally! {
     taken_back: "reassignments cancelled",
     balanced: "moves of the balancer",
     set_aside: "truncations salvaged",
+    mirrored: "batches mirrored",
+    gaps: "gaps",
+    offsets: "group offsets copied",
+    stopped: "partitions stopped",
+    promoted: "promoted",
+    failed_over: "failed over",
+    aborted: "transactions aborted by failovers",
 }
 
 /// Runs one seed to its end or to its first violation.
@@ -79,6 +88,12 @@ pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
 #[must_use]
 pub fn run_with_balancer(seed: u64, options: Options) -> Outcome<Tally> {
     run_plan(&Plan::with_balancer(seed), options)
+}
+
+/// Like [`run`], with a topic that mirrors another cluster until it is promoted or failed over.
+#[must_use]
+pub fn run_with_mirror(seed: u64, options: Options) -> Outcome<Tally> {
+    run_plan(&Plan::with_mirror(seed), options)
 }
 
 fn run_plan(plan: &Plan, options: Options) -> Outcome<Tally> {
@@ -174,6 +189,7 @@ enum WorldEvent {
     HurtMove {
         partition: PartitionNumber,
     },
+    Mirror(Box<MirrorEvent>),
 }
 
 /// One run.
@@ -186,6 +202,7 @@ struct World {
     controller: Controller,
     nodes: BTreeMap<BrokerId, Node>,
     clients: Clients,
+    mirror: Option<Mirror>,
     /// The partitions of all topics, by number; empty until they are created.
     partitions: Vec<(TopicId, PartitionIndex)>,
     ledgers: Vec<Ledger>,
@@ -222,6 +239,7 @@ impl World {
             controller,
             nodes,
             clients: Clients::new(&plan),
+            mirror: None,
             partitions: Vec::new(),
             ledgers: Vec::new(),
             deleted: Vec::new(),
@@ -240,7 +258,17 @@ impl World {
 
     /// Plays all four acts, or up to the first violation.
     fn play(mut self) -> Outcome<Tally> {
-        let acts = [Self::come_up, Self::be_hurt, Self::heal, Self::be_probed];
+        let acts: &[fn(&mut Self)] = match self.plan.mirror {
+            None => &[Self::come_up, Self::be_hurt, Self::heal, Self::be_probed],
+            Some(_) => &[
+                Self::come_up,
+                Self::be_hurt,
+                Self::heal_source,
+                Self::heal,
+                Self::finish_mirror,
+                Self::look_at_rest,
+            ],
+        };
         for act in acts {
             if self.checkers.found().is_none() {
                 act(&mut self);
@@ -270,8 +298,13 @@ impl World {
             return self.not_healed("the brokers did not come up".to_owned());
         }
         let now = self.now();
-        let random = &mut self.random;
-        if !self.controller.create_topics(&self.plan, random, now) {
+        let created = match self.plan.mirror {
+            Some(mirror) => self.create_mirror(mirror),
+            None => self
+                .controller
+                .create_topics(&self.plan, &mut self.random, now),
+        };
+        if !created {
             return self.not_healed("a topic was refused".to_owned());
         }
         let image = self.controller.image();
@@ -282,14 +315,19 @@ impl World {
             .collect();
         self.ledgers = self.partitions.iter().map(|_| Ledger::default()).collect();
         self.deleted = self.partitions.iter().map(|_| Offset::ZERO).collect();
-        self.start_clients();
+        if self.mirror.is_none() {
+            self.start_clients();
+        }
         self.await_convergence("the topic did not come up");
     }
 
     /// Act two: load and faults.
     fn be_hurt(&mut self) {
-        self.resume_producers();
         self.rough = true;
+        match self.mirror {
+            Some(_) => self.start_mirror(),
+            None => self.resume_producers(),
+        }
         self.network.set_rough(true);
         self.plan_fault();
         self.run_for(self.plan.rough);
@@ -398,6 +436,7 @@ impl World {
                 self.plan_in(again, WorldEvent::FetchPoll { broker, run });
                 for partition in self.nodes[&broker].hosted() {
                     self.fetch_now(broker, partition);
+                    self.copy_now(broker, partition);
                 }
             }
             WorldEvent::FetchTimeout {
@@ -467,6 +506,7 @@ impl World {
             WorldEvent::Fault => self.fault(),
             WorldEvent::Mend { from, to } => self.network.mend(from, to),
             WorldEvent::HurtMove { partition } => self.hurt_move(partition),
+            WorldEvent::Mirror(event) => self.mirror_event(*event),
         }
     }
 
@@ -719,6 +759,7 @@ impl World {
             }
             Peer::Controller => self.controller_hears(envelope.from, envelope.message),
             Peer::Client(client) => self.client_hears(client, envelope.message),
+            Peer::Source => unreachable!("requests to the source are mirror events"),
         }
     }
 
@@ -938,6 +979,7 @@ fn peer_number(peer: Peer) -> u64 {
         Peer::Controller => 0,
         Peer::Broker(broker) => 1 + broker.0 as u64,
         Peer::Client(client) => 1_000 + client as u64,
+        Peer::Source => 999,
     }
 }
 
@@ -954,6 +996,7 @@ fn process_of(happening: &WorldEvent) -> Option<(BrokerId, u64)> {
         | WorldEvent::Feed { broker, run }
         | WorldEvent::Checkpoint { broker, run }
         | WorldEvent::DiskDied { broker, run } => Some((*broker, *run)),
+        WorldEvent::Mirror(event) => event.process(),
         _ => None,
     }
 }

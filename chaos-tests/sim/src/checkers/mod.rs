@@ -48,7 +48,7 @@ pub use state::{Leading, Logged, PartitionState, ReplicaState, Salvaged, SetAsid
 /// A partition of the simulated cluster, by number.
 pub type PartitionNumber = usize;
 
-/// The value of a record that was deleted before anybody saw it.
+/// The value of a record that was deleted before anybody saw it, or of an offset without a value.
 pub const NOT_SEEN: u64 = u64::MAX;
 
 /// Properties that no single rule, switched off, is sure to break first. That they refuse is shown
@@ -177,6 +177,11 @@ impl Checkers {
     #[must_use]
     pub fn found(&self) -> Option<&Violation> {
         self.found.as_ref()
+    }
+
+    /// Notes a violation of a property that is checked elsewhere.
+    pub fn report(&mut self, violation: Violation) {
+        self.found.get_or_insert(violation);
     }
 
     /// Shows every checker what happened.

@@ -126,6 +126,11 @@ impl Node {
         self.run
     }
 
+    /// The epoch under which its process is registered.
+    pub(super) fn broker_epoch(&self) -> Option<BrokerEpoch> {
+        self.process.as_ref()?.broker_epoch
+    }
+
     pub(super) fn is_up(&self) -> bool {
         self.process.is_some()
     }

@@ -132,6 +132,15 @@ impl Clients {
         })
     }
 
+    /// The id under which the first producer of a partition writes.
+    pub(super) fn producer_id(&self, partition: PartitionNumber) -> ProducerId {
+        let ids = self.all.iter().find_map(|client| match client {
+            Client::Producer(it) if it.partition == partition => it.idempotence,
+            _ => None,
+        });
+        ids.expect("the first producer is idempotent").producer_id
+    }
+
     fn producer(&mut self, client: usize) -> Option<&mut Producer> {
         match self.all.get_mut(client)? {
             Client::Producer(producer) => Some(producer),

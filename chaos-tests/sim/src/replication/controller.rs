@@ -15,7 +15,7 @@ use kuorum_metadata::control::command::{
 };
 use kuorum_metadata::control::heartbeats::{SessionId, Timings};
 use kuorum_metadata::control::{
-    Command, CommandReply, Decision, Heartbeats, activation, brokers, decide, isr, tick,
+    Command, CommandReply, Decision, Heartbeats, Refusal, activation, brokers, decide, isr, tick,
 };
 use kuorum_metadata::image::{Applied, MetadataImage};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, RecordBatch};
@@ -76,8 +76,19 @@ impl Controller {
                 (balance::REPLACE_AFTER, delay.to_string()),
             ]
         });
+        // A mirror creates its topics with the cluster's defaults.
+        let defaults = plan.mirror.into_iter().flat_map(|_| {
+            [
+                (
+                    "default.replication.factor",
+                    plan.replication_factor.to_string(),
+                ),
+                ("min.insync.replicas", plan.topics[0].min_isr.to_string()),
+            ]
+        });
         let mut controller = Self {
             file: settings
+                .chain(defaults)
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
             standings: Standings::default(),
@@ -473,6 +484,17 @@ impl Controller {
             });
             let _ = self.command(&command, random, now);
         }
+    }
+
+    /// Commits what `rule` decides. Returns `None` if nobody is in office, or it refuses.
+    pub(super) fn decide_by<R>(
+        &mut self,
+        rule: impl FnOnce(&MetadataImage, &mut control::Random) -> Result<Decision<R>, Refusal>,
+        random: &mut Random,
+    ) -> Option<R> {
+        self.active?;
+        let decision = rule(&self.image, &mut control::Random::new(random.number())).ok()?;
+        Some(self.commit(decision))
     }
 
     fn command(&mut self, command: &Command, random: &mut Random, now: Now) -> CommandReply {

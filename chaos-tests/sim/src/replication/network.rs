@@ -21,6 +21,8 @@ pub(super) enum Peer {
     Broker(BrokerId),
     Controller,
     Client(usize),
+    /// The cluster that a mirror copies.
+    Source,
 }
 
 /// A message on its way.

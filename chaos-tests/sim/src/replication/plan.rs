@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::random::Random;
+use kuorum_metadata::mirror::SwitchKind;
 use kuorum_replication::Durability;
 
 /// What one run is like.
@@ -31,6 +32,25 @@ pub struct Plan {
     pub network: Network,
     /// `balancer.mode` and `balancer.replace.after.ms`, if the balancer runs.
     pub balancer: Option<(&'static str, u64)>,
+    /// Set if the topic is a mirror.
+    pub mirror: Option<MirrorPlan>,
+}
+
+/// What a mirror's source does, and how the mirror ends.
+#[derive(Clone, Copy, Debug)]
+pub struct MirrorPlan {
+    pub own_retention: bool,
+    /// `delete.retention.ms`, if the topic is compacted.
+    pub delete_retention: Option<Duration>,
+    pub deletions: bool,
+    pub unclean_elections: bool,
+    pub recreation: bool,
+    /// If not, the leaders must notice a recreation by themselves.
+    pub controller_sees_recreation: bool,
+    pub outages: bool,
+    pub switch: SwitchKind,
+    /// From the start of the faults. If they end sooner, the switch follows the healing.
+    pub switch_after: Duration,
 }
 
 /// One topic of a run.
@@ -200,6 +220,7 @@ impl Plan {
             faults,
             network,
             balancer: None,
+            mirror: None,
         };
         if random.below(2) == 0 {
             plan.faults.reassign = 4;
@@ -223,6 +244,51 @@ impl Plan {
             pick(random, &["heal", "balance"]),
             pick(random, &[300, 800]),
         ));
+        plan
+    }
+
+    /// The plan of a seed with one mirrored topic, and short but frequent faults.
+    #[must_use]
+    pub fn with_mirror(seed: u64) -> Self {
+        let random = &mut Random::new(seed ^ 0x6d69_7272_6f72);
+        let mut plan = Self::from_seed(seed);
+        plan.topics = vec![Topic {
+            name: TRANSFERS,
+            partitions: pick(random, &[1, 2]),
+            min_isr: 2,
+            unclean: false,
+        }];
+        plan.brokers = if plan.faults.reassign > 0 { 4 } else { 3 };
+        plan.replication_factor = 3;
+        plan.durability = Durability::Flushed;
+        plan.producers = 1;
+        // A local producer must keep the id that it shares with one of the source's.
+        plan.delivery_timeout = Duration::from_secs(120);
+        plan.rough = Duration::from_secs(4);
+        plan.faults = Faults {
+            every: Duration::from_millis(pick(random, &[300, 600, 1_500])),
+            kill: 4,
+            preferred_election: 3,
+            disk: 0,
+            delete_records: 0,
+            // A mirror measures its lag by the wall clock.
+            clock: 0,
+            policy: 0,
+            unclean_election: 0,
+            ..plan.faults
+        };
+        plan.mirror = Some(MirrorPlan {
+            own_retention: random.below(4) == 0,
+            delete_retention: pick(random, &[None, Some(300), Some(3_600_000)])
+                .map(Duration::from_millis),
+            deletions: random.below(3) == 0,
+            unclean_elections: random.below(3) == 0,
+            recreation: random.below(6) == 0,
+            controller_sees_recreation: random.below(2) == 0,
+            outages: random.below(2) == 0,
+            switch: pick(random, &[SwitchKind::Promotion, SwitchKind::Failover]),
+            switch_after: Duration::from_millis(1_000 + random.below(5_000) as u64),
+        });
         plan
     }
 
@@ -271,6 +337,7 @@ impl Plan {
                 latest: Duration::from_millis(1),
             },
             balancer: None,
+            mirror: None,
         }
     }
 
@@ -305,6 +372,9 @@ impl fmt::Display for Plan {
             self.faults,
             self.network
         )?;
+        if let Some(mirror) = self.mirror {
+            write!(f, ", {mirror:?}")?;
+        }
         match self.balancer {
             Some((mode, delay)) => write!(f, ", balancer in mode {mode} after {delay} ms"),
             None => Ok(()),

@@ -9,7 +9,7 @@ use kuorum_protocol::{
 use kuorum_storage::salvage::{self, SALVAGE};
 use kuorum_storage::{Dir, Log, SimDir};
 
-use crate::checkers::{Logged, Salvaged};
+use crate::checkers::{Logged, NOT_SEEN, Salvaged};
 
 /// Who sends a batch: an idempotent producer and the sequence of its first record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,8 @@ pub(super) fn batch(values: &[u64], now: Timestamp, idempotence: Option<Idempote
     builder.build()
 }
 
-/// The records of whole batches, each with its offset.
+/// The records of whole batches, each with its offset. A mirror's log also has gaps, tombstones and
+/// markers, whose offsets get the value [`NOT_SEEN`].
 ///
 /// # Errors
 /// What is wrong with the bytes.
@@ -45,22 +46,20 @@ pub(super) fn records(bytes: &[u8]) -> Result<Vec<(Offset, Logged)>, String> {
         if !batch.crc_is_valid() {
             return Err(format!("the batch at {} is damaged", batch.base_offset()));
         }
+        let (first, epoch, value) = (found.len(), batch.leader_epoch(), NOT_SEEN);
+        let offsets = batch.base_offset().0..batch.next_offset().0;
+        found.extend(offsets.map(|offset| (Offset(offset), Logged { epoch, value })));
         for record in RawRecords::new(batch.payload(), batch.record_count()) {
             let record = record.map_err(|error| error.to_string())?;
-            let value = record
-                .value
-                .and_then(|value| value.try_into().ok())
-                .map(u64::from_be_bytes)
-                .ok_or_else(|| "a record of another making".to_owned())?;
-            let offset = batch.base_offset().plus(i64::from(record.offset_delta));
-            let epoch = batch.leader_epoch();
-            found.push((offset, Logged { epoch, value }));
+            if let Some(value) = record.value.and_then(|value| value.try_into().ok()) {
+                found[first + record.offset_delta as usize].1.value = u64::from_be_bytes(value);
+            }
         }
     }
     Ok(found)
 }
 
-/// The records of a log in `[from, until)`: one read ends with its segment, so it may take several.
+/// The records of a log in `[from, until)`.
 ///
 /// # Errors
 /// What cannot be read.
@@ -69,21 +68,32 @@ pub(super) fn read_log(
     from: Offset,
     until: Offset,
 ) -> Result<Vec<(Offset, Logged)>, String> {
-    let mut found: Vec<(Offset, Logged)> = Vec::new();
+    let mut found = records(&read_batches(log, from, until)?)?;
+    found.retain(|(offset, _)| *offset >= from);
+    Ok(found)
+}
+
+/// The batches of a log that cover `[from, until)`. One read ends with its segment, so it may take
+/// several.
+///
+/// # Errors
+/// What cannot be read.
+pub(super) fn read_batches(
+    log: &Log<SimDir>,
+    from: Offset,
+    until: Offset,
+) -> Result<Vec<u8>, String> {
+    let mut found = Vec::new();
     let mut next = from;
     while next < until {
         let bytes = log
             .read(next, until, usize::MAX, true)
             .map_err(|error| error.to_string())?;
-        found.extend(
-            records(&bytes)?
-                .into_iter()
-                .filter(|(offset, _)| *offset >= next),
-        );
-        match found.last() {
-            Some((last, _)) if *last >= next => next = last.plus(1),
+        match batches(&bytes).map_while(Result::ok).last() {
+            Some(last) if last.next_offset() > next => next = last.next_offset(),
             _ => return Err(format!("nothing was read at {next}")),
         }
+        found.extend_from_slice(&bytes);
     }
     Ok(found)
 }

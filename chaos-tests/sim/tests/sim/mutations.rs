@@ -6,7 +6,7 @@ use kuorum_checks::MUTATIONS_OF_REAL_PROCESSES;
 use kuorum_replication::{Mutation, mutation};
 use kuorum_sim::checkers::{self, Checkers};
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::replication::{run, run_with_balancer};
+use kuorum_sim::replication::{run, run_with_balancer, run_with_mirror};
 use kuorum_sim::{Options, transactions};
 
 /// A rule, how many seeds it may take, and the properties that may be the first to notice.
@@ -201,6 +201,45 @@ const OF_BALANCER: &[Row] = &[
     ),
 ];
 
+/// Rules of mirrors, which the runs with one must notice.
+const OF_MIRRORS: &[Row] = &[
+    (Mutation::MirrorSkipsEpochCheck, 200, &["one-history"]),
+    (
+        Mutation::MirrorAppendsBeforeEpoch,
+        200,
+        &["stops-for-a-cause"],
+    ),
+    (Mutation::MirrorSkipsLostStart, 200, &["nothing-is-skipped"]),
+    (Mutation::MirrorIgnoresTopicId, 200, &["stops-or-follows"]),
+    (
+        Mutation::MirrorIgnoresCompactionLag,
+        200,
+        &["nothing-is-skipped"],
+    ),
+    (Mutation::MirrorClosesGaps, 200, &["copies-are-exact"]),
+    (Mutation::MirrorKeepsLogStart, 200, &["start-follows"]),
+    (
+        Mutation::MirrorOffsetsDoNotWait,
+        200,
+        &["offsets-stay-within"],
+    ),
+    (
+        Mutation::MirrorPromotesUnchecked,
+        200,
+        &["promotion-loses-nothing"],
+    ),
+    (
+        Mutation::MirrorLeavesTransactionsOpen,
+        200,
+        &["switch-is-reported"],
+    ),
+    (
+        Mutation::MirrorKeepsProducers,
+        200,
+        &["sequences-are-kept", "acked-is-durable"],
+    ),
+];
+
 /// Rules of consumer groups, which the world of groups must notice.
 const OF_GROUPS: &[Row] = &[
     (
@@ -296,6 +335,20 @@ fn every_rule_of_the_balancer_is_missed() {
 }
 
 #[test]
+fn every_rule_of_mirrors_is_missed() {
+    let mut unnoticed = Vec::new();
+    for (rule, seeds, guards) in OF_MIRRORS {
+        let mut found = (1..=*seeds)
+            .filter_map(|seed| Some((seed, run_with_mirror(seed, without(*rule)).violation?)));
+        match found.find(|(_, violation)| guards.contains(&violation.checker)) {
+            Some((seed, violation)) => println!("{rule:?}: seed {seed}: {violation}"),
+            None => unnoticed.push(*rule),
+        }
+    }
+    assert_eq!(unnoticed, vec![], "rules nobody missed");
+}
+
+#[test]
 fn every_rule_of_groups_is_missed() {
     for (rule, seeds, guards) in OF_GROUPS {
         let mut found = (1..=*seeds).filter_map(|seed| groups::run(seed, without(*rule)).violation);
@@ -329,6 +382,7 @@ fn every_rule_has_a_row() {
     let rows: BTreeSet<String> = ROWS
         .iter()
         .chain(OF_BALANCER)
+        .chain(OF_MIRRORS)
         .chain(OF_GROUPS)
         .chain(OF_TRANSACTIONS)
         .map(|(rule, ..)| *rule)

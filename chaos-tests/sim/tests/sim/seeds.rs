@@ -1,7 +1,7 @@
 //! A few seeds of each world pass and replay exactly. `make sim SEEDS=n` runs more.
 
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::replication::{Tally, run, run_with_balancer};
+use kuorum_sim::replication::{Tally, run, run_with_balancer, run_with_mirror};
 use kuorum_sim::{Options, transactions};
 
 /// Seeds enough to meet every kind of fault, and few enough for every build.
@@ -48,6 +48,30 @@ fn nothing_is_found_with_the_balancer() {
         }
     }
     assert!(total.balanced > 10, "{total}");
+}
+
+#[test]
+fn nothing_is_found_with_a_mirror() {
+    let mut total = Tally::default();
+    for seed in SEEDS {
+        let outcome = run_with_mirror(seed, Options::default());
+        total += outcome.tally;
+        if let Some(violation) = outcome.violation {
+            panic!(
+                "{violation}\n{}\nreplay with: make sim SEED={seed}",
+                outcome.plan
+            );
+        }
+    }
+    assert!(total.mirrored > 1_000, "{total}");
+    assert!(total.gaps > 10, "{total}");
+    assert!(total.offsets > 100, "{total}");
+    assert!(total.stopped > 3, "{total}");
+    assert!(total.promoted > 3, "{total}");
+    assert!(total.aborted > 3, "{total}");
+    assert!(total.acked > 100, "{total}");
+    let [first, again] = [1, 1].map(|seed| run_with_mirror(seed, Options::default()).digest);
+    assert_eq!(first, again);
 }
 
 /// A run follows from its seed alone, event by event: not from what else runs, nor from whether it

@@ -123,5 +123,6 @@ impl World {
                 });
             }
         }
+        self.watch_copies(broker, number, (from, end));
     }
 }

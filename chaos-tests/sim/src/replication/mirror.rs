@@ -1,0 +1,369 @@
+//! The replication world with a topic that mirrors a simulated source cluster.
+//!
+//! Both sides suffer faults. The run ends in a promotion or a failover, during the faults or after
+//! them, and local producers then write under ids that the source's producers had.
+
+mod checks;
+mod fetcher;
+mod operator;
+mod source;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kuorum_metadata::image::MirrorPhase;
+use kuorum_metadata::mirror::SwitchKind;
+use kuorum_metadata::record::MetadataRecord;
+use kuorum_protocol::record::retain::is_filler;
+use kuorum_protocol::record::{BatchView, batches};
+use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId};
+
+use self::checks::{Checked, VisibleCopy};
+use self::fetcher::{Answer, Caller, Fetcher, Request};
+use self::operator::Operator;
+use self::source::SourcePartition;
+use super::plan::{MirrorPlan, pick};
+use super::{CONVERGENCE_TIMEOUT, World, WorldEvent, records};
+use crate::checkers::{PartitionNumber, Violation};
+
+/// How much longer than `delete.retention.ms` the source keeps a tombstone. It covers an answer's time
+/// in flight and a deposed leader's, which matter only because retention is so short here.
+const CLEANER_DELAY: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+pub(super) enum MirrorEvent {
+    /// The source's producers, followers and consumers act.
+    SourceStep,
+    SourceFault,
+    /// The controller's periodic task runs, and the operator acts.
+    Round,
+    /// A request arrives. The duration is its deadline.
+    Request(Caller, Duration, Request),
+    Answer(Caller, Duration, Result<Answer, ErrorCode>),
+}
+
+/// The source, and what is known of its copy.
+#[derive(Debug)]
+pub(super) struct Mirror {
+    plan: MirrorPlan,
+    source: Vec<SourcePartition>,
+    /// The id of the source's topic when the mirror was created.
+    first_topic_id: TopicId,
+    source_topic_id: TopicId,
+    unreachable_until: Duration,
+    /// Whether the source's producers run. It loses records only while they do.
+    is_writing: bool,
+    fetchers: BTreeMap<Caller, Fetcher>,
+    operator: Operator,
+    copies: Vec<VisibleCopy>,
+}
+
+impl Mirror {
+    fn was_recreated(&self) -> bool {
+        self.source_topic_id != self.first_topic_id
+    }
+}
+
+impl MirrorEvent {
+    /// The process that it happens to, if any.
+    pub(super) fn process(&self) -> Option<(BrokerId, u64)> {
+        match self {
+            Self::Answer(caller, ..) => Some((caller.broker, caller.run)),
+            _ => None,
+        }
+    }
+}
+
+impl World {
+    fn mirror(&mut self) -> &mut Mirror {
+        let mirror = self.mirror.as_mut();
+        mirror.expect("only a world with a mirror has its events")
+    }
+
+    /// Gives the source a past and creates the mirror, which copies nothing until the faults begin.
+    /// Returns whether its topic was created.
+    pub(super) fn create_mirror(&mut self, plan: MirrorPlan) -> bool {
+        let topic_id = TopicId(self.random.uuid());
+        let partitions = 0..self.plan.topics[0].partitions;
+        let source = partitions.clone().map(|number| {
+            let epoch = LeaderEpoch(pick(&mut self.random, &[0, 50]));
+            SourcePartition::new(self.clients.producer_id(number), epoch)
+        });
+        self.mirror = Some(Mirror {
+            plan,
+            source: source.collect(),
+            first_topic_id: topic_id,
+            source_topic_id: topic_id,
+            unreachable_until: Duration::MAX,
+            is_writing: true,
+            fetchers: BTreeMap::new(),
+            operator: Operator::default(),
+            copies: partitions.map(|_| VisibleCopy::default()).collect(),
+        });
+        for _ in 0..pick(&mut self.random, &[0, 10, 40]) {
+            self.source_step();
+            if self.random.below(10) == 0 {
+                self.clean_source();
+            }
+        }
+        self.record_mirror()
+    }
+
+    pub(super) fn start_mirror(&mut self) {
+        let elapsed = self.queue.elapsed();
+        let mirror = self.mirror();
+        mirror.unreachable_until = elapsed;
+        mirror.operator = Operator::switching_at(elapsed + mirror.plan.switch_after);
+        for event in [
+            MirrorEvent::SourceStep,
+            MirrorEvent::SourceFault,
+            MirrorEvent::Round,
+        ] {
+            self.mirror_event(event);
+        }
+    }
+
+    pub(super) fn mirror_event(&mut self, event: MirrorEvent) {
+        let again = match event {
+            MirrorEvent::Request(caller, deadline, it) => return self.serve(caller, deadline, it),
+            MirrorEvent::Answer(caller, deadline, it) => return self.hear(caller, deadline, it),
+            MirrorEvent::SourceStep => {
+                self.source_step();
+                self.between(5_000, 80_000)
+            }
+            MirrorEvent::SourceFault if self.rough => {
+                self.source_fault();
+                self.between(20_000, 400_000)
+            }
+            MirrorEvent::SourceFault => return,
+            MirrorEvent::Round => {
+                self.round();
+                self.between(30_000, 150_000)
+            }
+        };
+        self.plan_in(again, WorldEvent::Mirror(Box::new(event)));
+    }
+
+    fn source_is_reachable(&mut self) -> bool {
+        self.queue.elapsed() >= self.mirror().unreachable_until
+    }
+
+    fn source_step(&mut self) {
+        let (now, random) = (self.queue.now(), &mut self.random);
+        let Some(mirror) = &mut self.mirror else {
+            return;
+        };
+        for source in &mut mirror.source {
+            if mirror.is_writing {
+                source.write(random, now.wall);
+            } else if random.below(10) == 0 {
+                source.abort_open_transactions(now.wall);
+            }
+            if !mirror.is_writing || random.below(2) == 0 {
+                source.replicate();
+            }
+            source.group_offset = source.last_stable_offset();
+        }
+    }
+
+    fn stop_source_writers(&mut self) {
+        let mirror = self.mirror();
+        mirror.is_writing = false;
+        mirror
+            .source
+            .iter_mut()
+            .for_each(SourcePartition::replicate);
+    }
+
+    fn source_fault(&mut self) {
+        let (elapsed, outage) = (self.queue.elapsed(), self.between(100_000, 2_000_000));
+        let learns_at = elapsed + self.between(1_000, 200_000);
+        let (now, random) = (self.queue.now(), &mut self.random);
+        let Some(mirror) = &mut self.mirror else {
+            return;
+        };
+        let number = random.below(mirror.source.len());
+        let (plan, source) = (mirror.plan, &mut mirror.source[number]);
+        let fault = match random.below(20) {
+            0..=4 => {
+                source.elect(false, random, learns_at);
+                "a clean election"
+            }
+            5 | 6 if plan.unclean_elections && mirror.is_writing => {
+                source.elect(true, random, learns_at);
+                // The new leader may pass the mirror's end before the mirror asks again.
+                (0..random.below(12)).for_each(|_| source.write(random, now.wall));
+                source.replicate();
+                "an unclean election"
+            }
+            7 if plan.recreation && mirror.is_writing => {
+                mirror.source_topic_id = TopicId(random.uuid());
+                mirror.source.iter_mut().for_each(SourcePartition::recreate);
+                "recreation"
+            }
+            8 | 9 if plan.outages => {
+                mirror.unreachable_until = mirror.unreachable_until.max(elapsed + outage);
+                "an outage"
+            }
+            _ => return self.clean_source(),
+        };
+        self.note(|| format!("source, partition {number}: {fault}"));
+    }
+
+    /// The source compacts and deletes records, as far as the plan allows.
+    fn clean_source(&mut self) {
+        let (now, random) = (self.queue.now(), &mut self.random);
+        let Some(mirror) = &mut self.mirror else {
+            return;
+        };
+        for source in &mut mirror.source {
+            if let Some(retention) = mirror.plan.delete_retention {
+                source.compact(now, retention + CLEANER_DELAY, random);
+            }
+            if mirror.plan.deletions && random.below(6) == 0 {
+                source.delete_records(random);
+            }
+        }
+    }
+
+    /// Checks the batches in `[from, end)`, which a leader has just made visible.
+    pub(super) fn watch_copies(
+        &mut self,
+        broker: BrokerId,
+        number: PartitionNumber,
+        (from, end): (Offset, Offset),
+    ) {
+        let hosted = self.hosted(broker, number);
+        let (Some(mirror), Some(hosted)) = (&mut self.mirror, hosted) else {
+            return;
+        };
+        let (topic, index) = self.partitions[number];
+        let mirrored = self.controller.image().mirror_topic(topic);
+        let since = mirrored.and_then(|it| it.switch_epoch(index));
+        let bytes = records::read_batches(hosted.lock().partition.log(), from, end);
+        let bytes = bytes.expect("the ledger has just read them");
+        let is_copied = |batch: &BatchView<'_>| since.is_none_or(|it| batch.leader_epoch() < it);
+        let (copy, source) = (&mut mirror.copies[number], &mirror.source[number]);
+        let mut copied = batches(&bytes).flatten().filter(is_copied);
+        let checked = copied.try_for_each(|batch| {
+            if is_filler(&batch) {
+                self.tally.gaps += 1;
+            } else {
+                self.tally.mirrored += 1;
+                copy.add(&batch, source)?;
+            }
+            copy.end = batch.next_offset();
+            Ok(())
+        });
+        self.report(number, checked);
+    }
+
+    /// Checks the stops and openings in the metadata log from `from` on.
+    fn watch_mirror_records(&mut self, from: i64) {
+        let entries = self.controller.entries(from);
+        let records: Vec<_> = entries.flat_map(|(_, it)| it.records.clone()).collect();
+        for record in records {
+            let mirror = self
+                .mirror
+                .as_ref()
+                .expect("only a mirror has such records");
+            let (number, checked) = match &record {
+                MetadataRecord::MirrorStop(stop) => {
+                    let number = stop.partition as usize;
+                    let (copy, source) = (&mirror.copies[number], &mirror.source[number]);
+                    self.tally.stopped += 1;
+                    (
+                        number,
+                        copy.was_stopped(stop, source, mirror.was_recreated()),
+                    )
+                }
+                MetadataRecord::MirrorOpened(opened) => {
+                    let number = opened.partition as usize;
+                    let (copy, source) = (&mirror.copies[number], &mirror.source[number]);
+                    let kind = mirror.operator.switched.expect("only a switch opens it");
+                    match kind {
+                        SwitchKind::Promotion => self.tally.promoted += 1,
+                        SwitchKind::Failover => self.tally.failed_over += 1,
+                    }
+                    self.tally.aborted += opened.aborted.len() as u64;
+                    (number, copy.was_opened(opened, kind, source))
+                }
+                _ => continue,
+            };
+            self.note(|| format!("decided: {record:?}"));
+            self.report(number, checked);
+        }
+    }
+
+    fn report(&mut self, number: PartitionNumber, checked: Checked) {
+        if let Err(Violation { checker, what }) = checked {
+            let what = format!("partition {number}: {what}");
+            self.checkers.report(Violation { checker, what });
+        }
+    }
+
+    /// Ends the source's writes and outages, so that the cluster can converge.
+    pub(super) fn heal_source(&mut self) {
+        self.stop_source_writers();
+        self.postpone_switch();
+        self.mirror().unreachable_until = Duration::ZERO;
+    }
+
+    /// After healing, every partition must be stopped or complete. The topic is then switched, if it
+    /// was not yet, and must take writes.
+    pub(super) fn finish_mirror(&mut self) {
+        if self.mirror().operator.switched.is_none() {
+            self.await_all(Self::check_settled);
+            self.switch_at_rest();
+        }
+        self.await_all(|world, number| {
+            let (topic, index) = world.partitions[number];
+            let phase = world.controller.image().mirror_phase(topic, index);
+            checks::ensure(phase == MirrorPhase::Open, "switch-ends", || {
+                format!("it is still {phase:?}")
+            })
+        });
+        self.resume_producers();
+        self.run_for(Duration::from_millis(300));
+        self.await_convergence("the switched topic did not come to rest");
+        self.await_all(|world, number| {
+            let stable = world.at_leader(number, |it| it.last_stable_offset());
+            let end = world.ledgers[number].end();
+            checks::ensure(stable == Some(end), "switch-ends", || {
+                format!("it ends at {end}, and a transaction is open since {stable:?}")
+            })
+        });
+    }
+
+    /// Whether a partition is stopped, or has all of the source and starts where it should.
+    fn check_settled(&mut self, number: PartitionNumber) -> Checked {
+        let (topic, index) = self.partitions[number];
+        if self.controller.image().mirror_phase(topic, index) == MirrorPhase::Stopped {
+            return Ok(());
+        }
+        let start = self.at_leader(number, |it| it.log().start_offset());
+        let mirror = self.mirror();
+        let (copy, source) = (&mirror.copies[number], &mirror.source[number]);
+        checks::ensure(!mirror.was_recreated(), "stops-or-follows", || {
+            "the source's topic was created again".to_owned()
+        })?;
+        copy.is_complete(source)?;
+        copy.starts_at(start, source, mirror.plan.own_retention)
+    }
+
+    /// Runs until `check` passes for every partition. Otherwise its last complaint is the violation.
+    fn await_all(&mut self, check: fn(&mut Self, PartitionNumber) -> Checked) {
+        for number in 0..self.partitions.len() {
+            let deadline = self.queue.elapsed() + CONVERGENCE_TIMEOUT;
+            let mut checked = check(self, number);
+            while checked.is_err() && self.queue.elapsed() < deadline {
+                if self.checkers.found().is_some() {
+                    return;
+                }
+                self.run_for(Duration::from_millis(50));
+                checked = check(self, number);
+            }
+            self.report(number, checked);
+        }
+    }
+}

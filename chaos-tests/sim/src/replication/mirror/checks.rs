@@ -1,0 +1,203 @@
+//! The properties of a mirror. They compare what its leaders made visible, and what the controllers
+//! recorded, with everything that the source ever wrote.
+//!
+//! That a mirror never truncates, and that it appends a local producer's records under an id that the
+//! source used, is checked by the replication world's own properties.
+
+use std::collections::BTreeSet;
+
+use kuorum_metadata::mirror::{MirrorOpened, MirrorStop, StopReason, SwitchKind};
+use kuorum_protocol::Offset;
+use kuorum_protocol::record::{BatchView, RawRecords};
+
+use super::source::{BatchId, Content, OpenTransactions, Removal, SourcePartition};
+use crate::checkers::Violation;
+
+/// Where a batch's CRC begins. The fields before it are its offset, length, leader epoch and format.
+const CRC_OFFSET: usize = 17;
+
+pub(super) type Checked = Result<(), Violation>;
+
+pub(super) fn ensure(holds: bool, checker: &'static str, what: impl FnOnce() -> String) -> Checked {
+    match holds {
+        true => Ok(()),
+        false => Err(Violation {
+            checker,
+            what: what(),
+        }),
+    }
+}
+
+/// What has become visible of the copy of one partition.
+#[derive(Debug, Default)]
+pub(super) struct VisibleCopy {
+    /// The offset after the last copied batch or gap.
+    pub(super) end: Offset,
+    /// The offset after the first copied batch.
+    first_end: Option<Offset>,
+    /// The last copied batch.
+    last: Option<BatchId>,
+    /// The keys whose last record here is not a tombstone.
+    keys: BTreeSet<u8>,
+    open: OpenTransactions,
+}
+
+impl VisibleCopy {
+    /// `copies-are-exact`: the batch has the offsets and bytes of one that the source wrote.
+    pub(super) fn add(&mut self, batch: &BatchView<'_>, source: &SourcePartition) -> Checked {
+        let base = batch.base_offset();
+        let is_same = |form: &[u8]| form[CRC_OFFSET..] == batch.as_bytes()[CRC_OFFSET..];
+        // Two markers can have the same bytes. The one that continues this copy is meant then.
+        let ids = (0..source.history.len()).filter(|id| {
+            let written = &source.history[*id];
+            written.base == base && written.forms.iter().any(|form| is_same(form))
+        });
+        let Some(id) = ids.max_by_key(|id| self.leads_to(Some(*id), source)) else {
+            return ensure(false, "copies-are-exact", || {
+                format!("the source never had the batch at offset {base}")
+            });
+        };
+        let written = &source.history[id];
+        self.continues_with(written.parent, source)?;
+        self.first_end.get_or_insert(batch.next_offset());
+        self.last = Some(id);
+        written.content.track(base, &mut self.open);
+        for record in RawRecords::new(batch.payload(), batch.record_count()).flatten() {
+            match (record.key, record.value) {
+                (Some(&[key]), Some(_)) => self.keys.insert(key),
+                (Some(&[key]), None) => self.keys.remove(&key),
+                _ => continue,
+            };
+        }
+        Ok(())
+    }
+
+    fn leads_to(&self, batch: Option<BatchId>, source: &SourcePartition) -> bool {
+        let mut ancestors = source.ancestors(batch);
+        self.last.is_none_or(|last| ancestors.any(|id| id == last))
+    }
+
+    /// Checks that the copy may go on after `batch`.
+    ///
+    /// `one-history`: it never continues past records that the source has lost, unless the source
+    /// has deleted all that replaced them, which no client can detect.
+    ///
+    /// `nothing-is-skipped`: it lacks only what was deleted before it began, and what compaction
+    /// removed. A missed tombstone or marker must not concern records that it has.
+    fn continues_with(&self, batch: Option<BatchId>, source: &SourcePartition) -> Checked {
+        if !self.leads_to(batch, source) {
+            let end = self.end;
+            return ensure(source.log.start >= end, "one-history", || {
+                format!("the copy goes on at offset {end}, after records that the source has lost")
+            });
+        }
+        for id in source
+            .ancestors(batch)
+            .take_while(|id| Some(*id) != self.last)
+        {
+            let skipped = &source.history[id];
+            let is_harmless = match (skipped.removed, &skipped.content) {
+                (Some(Removal::Expired), Content::Tombstone(key)) => !self.keys.contains(key),
+                (Some(Removal::Expired), Content::Marker(id, _)) => !self.open.contains_key(id),
+                (Some(_), _) => true,
+                (None, _) => self.last.is_none() && skipped.next <= source.log.start,
+            };
+            ensure(is_harmless, "nothing-is-skipped", || {
+                let (base, content, removed) = (skipped.base, &skipped.content, skipped.removed);
+                format!("the copy lacks {content:?} at offset {base}; compaction: {removed:?}")
+            })?;
+        }
+        Ok(())
+    }
+
+    /// `stops-or-follows`: once nothing fails, a partition that is not stopped has all of the source.
+    pub(super) fn is_complete(&self, source: &SourcePartition) -> Checked {
+        let (end, source_end) = (self.end, source.log.end);
+        ensure(end == source_end, "stops-or-follows", || {
+            format!("the copy ends at {end} and the source at {source_end}")
+        })?;
+        self.continues_with(source.head, source)
+    }
+
+    /// `start-follows`: a complete copy starts where the source does. With its own retention it
+    /// keeps its first batch instead.
+    pub(super) fn starts_at(
+        &self,
+        start: Option<Offset>,
+        source: &SourcePartition,
+        own_retention: bool,
+    ) -> Checked {
+        let holds = start.is_some_and(|start| match (own_retention, self.first_end) {
+            (true, Some(first_end)) => start < first_end,
+            (true, None) => true,
+            (false, _) => start == source.log.start,
+        });
+        ensure(holds, "start-follows", || {
+            format!(
+                "the copy starts at {start:?} and the source at {}",
+                source.log.start
+            )
+        })
+    }
+
+    /// `switch-is-reported`: the report names the copy's end and every transaction that was open.
+    ///
+    /// `promotion-loses-nothing`: after a promotion the copy is complete, and nothing was aborted.
+    pub(super) fn was_opened(
+        &self,
+        opened: &MirrorOpened,
+        kind: SwitchKind,
+        source: &SourcePartition,
+    ) -> Checked {
+        let aborted = opened.aborted.iter();
+        let aborted: OpenTransactions = aborted
+            .map(|it| (it.producer_id, it.first_offset))
+            .collect();
+        let is_exact = opened.end_offset == self.end && aborted == self.open;
+        ensure(is_exact, "switch-is-reported", || {
+            let (end, open) = (self.end, &self.open);
+            format!("the copy ends at {end} with {open:?} open, but the report is {opened:?}")
+        })?;
+        if kind == SwitchKind::Failover {
+            return Ok(());
+        }
+        let checker = "promotion-loses-nothing";
+        ensure(aborted.is_empty(), checker, || {
+            format!("it aborted {aborted:?}")
+        })?;
+        self.is_complete(source).map_err(|violation| Violation {
+            checker,
+            ..violation
+        })
+    }
+
+    /// `stops-for-a-cause`: what a stop names has happened at the source.
+    pub(super) fn was_stopped(
+        &self,
+        stop: &MirrorStop,
+        source: &SourcePartition,
+        was_recreated: bool,
+    ) -> Checked {
+        let has_happened = match stop.reason {
+            StopReason::SourceRecreated => was_recreated,
+            // Requests other than Fetch name the topic, so they may reach the new one unawares.
+            StopReason::SourceLostRecords => source.has_lost_records || was_recreated,
+            StopReason::SourceRanAhead => source.log.start > self.end || was_recreated,
+            StopReason::TombstonesExpired => source.has_compacted(),
+            _ => false,
+        };
+        ensure(has_happened, "stops-for-a-cause", || {
+            format!("{}: {}", stop.reason, stop.detail)
+        })
+    }
+
+    /// `offsets-stay-within`: no group's offset passes the end of the copy.
+    pub(super) fn holds_offset(&self, offset: Offset) -> Checked {
+        ensure(offset <= self.end, "offsets-stay-within", || {
+            format!(
+                "a group gets offset {offset}, and the copy ends at {}",
+                self.end
+            )
+        })
+    }
+}

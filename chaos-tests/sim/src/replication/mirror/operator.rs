@@ -1,0 +1,261 @@
+//! The controller's part: it follows the source's topic and copies a group's offsets in rounds. An
+//! operator promotes the mirror or fails it over.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::control::mirrors::promotion::{self, Evidence, SourceEnd, TopicEnds};
+use kuorum_metadata::control::mirrors::{self, MirrorCommand, SourceTopic};
+use kuorum_metadata::control::{self, Decision, Refusal};
+use kuorum_metadata::mirror::offsets::{GroupOffset, GroupOffsets, Progress, Round};
+use kuorum_metadata::mirror::{MirrorLink, Patterns, SourceProperties, SwitchKind};
+use kuorum_metadata::rpc::mirror::MirrorReport;
+use kuorum_partition::Partition;
+use kuorum_partition::replica_set::Key;
+use kuorum_storage::SimDir;
+
+use crate::checkers::PartitionNumber;
+use crate::replication::broker::Token;
+use crate::replication::plan::TRANSFERS;
+use crate::replication::{CONVERGENCE_TIMEOUT, World};
+
+const MIRROR: &str = "simulated";
+
+#[derive(Debug, Default)]
+pub(super) struct Operator {
+    /// When the operator acts, if the faults last that long.
+    switches_at: Duration,
+    /// Set while the operator repeats the command.
+    wanted: Option<SwitchKind>,
+    pub(super) switched: Option<SwitchKind>,
+    /// The source's ends one round earlier.
+    earlier: Option<TopicEnds>,
+    /// The group's offsets, read one round before the ends that go with them.
+    offsets: Option<GroupOffsets>,
+    pending: Option<Round>,
+}
+
+impl Operator {
+    pub(super) fn switching_at(switches_at: Duration) -> Self {
+        Self {
+            switches_at,
+            ..Self::default()
+        }
+    }
+}
+
+impl World {
+    /// Commits a decision of the active controller. Returns `None` if there is none or it refuses.
+    pub(super) fn decide_for_mirror<R>(
+        &mut self,
+        rule: impl FnOnce(&MetadataImage, &mut control::Random) -> Result<Decision<R>, Refusal>,
+    ) -> Option<R> {
+        let from = self.controller.end();
+        let response = self.decided(|controller, random| controller.decide_by(rule, random));
+        self.watch_mirror_records(from);
+        response
+    }
+
+    fn command_mirror(&mut self, command: &MirrorCommand) -> bool {
+        let now = self.now().wall;
+        let decided = self.decide_for_mirror(|image, _| mirrors::decide(image, command, now));
+        decided.is_some()
+    }
+
+    /// Creates the mirror and its topic, and returns whether both were accepted.
+    pub(super) fn record_mirror(&mut self) -> bool {
+        let link = MirrorLink {
+            name: MIRROR.to_owned(),
+            addresses: vec!["source:9092".to_owned()],
+            properties: SourceProperties::default(),
+            source_cluster_id: "source".to_owned(),
+            topics: Patterns(vec!["*".to_owned()]),
+            groups: Patterns(vec!["*".to_owned()]),
+            copy_acls: false,
+            own_retention: self.mirror().plan.own_retention,
+            throttle: None,
+            paused: false,
+            created_at: self.now().wall,
+            ended: None,
+        };
+        let cluster_id = "mirror".to_owned();
+        self.command_mirror(&MirrorCommand::Create { link, cluster_id }) && self.follow_topic()
+    }
+
+    fn follow_topic(&mut self) -> bool {
+        let mut configs = vec![("segment.bytes", self.plan.segment_bytes.to_string())];
+        let mirror = self.mirror();
+        if let Some(retention) = mirror.plan.delete_retention {
+            configs.push(("cleanup.policy", "compact,delete".to_owned()));
+            configs.push(("delete.retention.ms", retention.as_millis().to_string()));
+        }
+        let topic = [SourceTopic {
+            name: TRANSFERS.to_owned(),
+            id: mirror.source_topic_id,
+            partitions: mirror.source.len() as i32,
+            configs: configs
+                .into_iter()
+                .map(|(name, it)| (name.to_owned(), it))
+                .collect(),
+        }];
+        let refused =
+            self.decide_for_mirror(|image, random| mirrors::follow(image, MIRROR, &topic, random));
+        refused.is_some_and(|topics| topics.is_empty())
+    }
+
+    pub(super) fn round(&mut self) {
+        let (elapsed, rough) = (self.queue.elapsed(), self.rough);
+        let mirror = self.mirror();
+        let (plan, operator) = (mirror.plan, &mut mirror.operator);
+        if operator.switched.is_some() {
+            return;
+        }
+        if rough && elapsed >= operator.switches_at && operator.wanted.is_none() {
+            operator.wanted = Some(plan.switch);
+            if plan.switch == SwitchKind::Promotion {
+                self.stop_source_writers();
+            }
+        }
+        let ends = self.source_ends();
+        if let Some(ends) = &ends {
+            if plan.controller_sees_recreation {
+                self.follow_topic();
+            }
+            self.copy_offsets(ends);
+        }
+        let operator = &mut self.mirror().operator;
+        let earlier = std::mem::replace(&mut operator.earlier, ends.clone());
+        match (operator.wanted, earlier.zip(ends)) {
+            (Some(SwitchKind::Failover), _) => self.switch(SwitchKind::Failover),
+            (Some(SwitchKind::Promotion), Some((earlier, later))) => self.promote(earlier, later),
+            _ => {}
+        }
+    }
+
+    /// The operator gives up until [`Self::switch_at_rest`].
+    pub(super) fn postpone_switch(&mut self) {
+        self.mirror().operator.wanted = None;
+    }
+
+    /// Fails over if a partition has stopped. Otherwise a promotion must succeed.
+    pub(super) fn switch_at_rest(&mut self) {
+        let image = self.controller.image();
+        let has_stopped = image
+            .mirrored_topics()
+            .any(|(_, it)| it.stops().next().is_some());
+        self.mirror().operator.wanted = Some(match has_stopped {
+            true => SwitchKind::Failover,
+            false => SwitchKind::Promotion,
+        });
+        self.run_until(CONVERGENCE_TIMEOUT, |world| {
+            world.mirror().operator.switched.is_some()
+        });
+    }
+
+    /// The source's ends, if the active controller gets them all.
+    fn source_ends(&mut self) -> Option<TopicEnds> {
+        if !self.source_is_reachable() || !self.controller.is_active() {
+            return None;
+        }
+        let mirror = self.mirror();
+        let ends = mirror.source.iter().map(|source| {
+            let (_, end) = source.log.offsets().ok()?;
+            let stable = source.last_stable_offset();
+            Some(SourceEnd { end, stable })
+        });
+        Some(TopicEnds {
+            id: mirror.source_topic_id,
+            partitions: ends.collect::<Option<_>>()?,
+        })
+    }
+
+    /// Looks at the replica of the leader that the controllers have elected, if it runs.
+    pub(super) fn at_leader<R>(
+        &self,
+        number: PartitionNumber,
+        look: impl FnOnce(&Partition<SimDir, Token>) -> R,
+    ) -> Option<R> {
+        let (topic, index) = self.partitions[number];
+        let leader = self.controller.image().partition(topic, index)?.leader?;
+        let hosted = self.hosted(leader, number)?;
+        Some(look(&hosted.lock().partition))
+    }
+
+    fn reports(&self) -> BTreeMap<Key, MirrorReport> {
+        let report = |number| self.at_leader(number, |it| it.mirror_report(self.now()))?;
+        let reports = (0..self.partitions.len()).filter_map(report);
+        reports
+            .map(|it| ((it.topic_id, it.partition), it))
+            .collect()
+    }
+
+    fn copy_offsets(&mut self, ends: &TopicEnds) {
+        let reports = self.reports();
+        let Some(mirror) = &mut self.mirror else {
+            return;
+        };
+        let ends = ends.partitions.iter().map(|it| it.end).collect();
+        let ends = BTreeMap::from([(TRANSFERS.to_owned(), Some(ends))]);
+        let offsets = (0..)
+            .zip(&mirror.source)
+            .map(|(partition, source)| GroupOffset {
+                topic: TRANSFERS.to_owned(),
+                partition,
+                offset: source.group_offset,
+                metadata: String::new(),
+            });
+        let read_before = mirror.operator.offsets.replace(GroupOffsets {
+            group: "readers".to_owned(),
+            offsets: offsets.collect(),
+        });
+        let pending = mirror.operator.pending.take();
+        let round = pending
+            .filter(|it| !it.is_outdated(&ends))
+            .unwrap_or(Round {
+                groups: Vec::from_iter(read_before),
+                ends,
+            });
+        let decided = round.decide(|topic, index| {
+            let stable = |id| reports.get(&(id, index)).map(|it| it.last_stable_offset);
+            Progress::of(self.controller.image(), MIRROR, topic, index, stable)
+        });
+        match decided {
+            Ok(groups) => {
+                for copied in groups.into_iter().flat_map(|it| it.offsets) {
+                    let number = copied.partition as usize;
+                    self.tally.offsets += 1;
+                    let checked = self.mirror().copies[number].holds_offset(copied.offset);
+                    self.report(number, checked);
+                }
+            }
+            Err(held) => mirror.operator.pending = held.is_temporary().then_some(round),
+        }
+    }
+
+    fn promote(&mut self, earlier: TopicEnds, later: TopicEnds) {
+        let evidence = Evidence {
+            earlier: [(TRANSFERS.to_owned(), earlier)].into(),
+            later: [(TRANSFERS.to_owned(), later)].into(),
+            reports: self.reports(),
+        };
+        let image = self.controller.image();
+        let link = image.mirror(MIRROR).expect("the mirror is never deleted");
+        match promotion::blockers(image, link, None, &evidence).as_deref() {
+            Ok([]) => self.switch(SwitchKind::Promotion),
+            blocked => self.note(|| format!("the promotion is blocked: {blocked:?}")),
+        }
+    }
+
+    fn switch(&mut self, kind: SwitchKind) {
+        let command = MirrorCommand::Switch {
+            name: MIRROR.to_owned(),
+            kind,
+            topics: None,
+        };
+        if self.command_mirror(&command) {
+            self.mirror().operator.switched = Some(kind);
+            self.resume_producers();
+        }
+    }
+}
