@@ -19,8 +19,8 @@ kuorum-replication: kuorum-protocol kuorum-metadata kuorum-mutations
 kuorum-partition: kuorum-protocol kuorum-metadata kuorum-replication kuorum-storage kuorum-mutations
 kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuorum-transport kuorum-metadata
-kuorum-controller: kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
-kuorum-broker: kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
+kuorum-controller: kuorum-client kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
+kuorum-broker: kuorum-client kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
 kuorum-server: kuorum-broker kuorum-controller kuorum-metadata kuorum-security kuorum-storage kuorum-transport
 kuorum-checks: kuorum-protocol kuorum-metadata kuorum-coordinator kuorum-mutations
 kuorum-sim: kuorum-checks kuorum-partition kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::routing::get;
+use futures_util::future::LocalBoxFuture;
 use kuorum_metadata::config_def::{ControllerConfig, ListenAddress, ListenerConfig};
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
 use kuorum_transport::audit::AuditLog;
@@ -26,6 +27,7 @@ use crate::broker_client::BrokerClient;
 use crate::events;
 use crate::identity::{self, IdentityError, MetadataDir};
 use crate::initial_users;
+use crate::mirrors::Mirrors;
 use crate::probe;
 use crate::quorum::{Founding, Quorum, QuorumConfig, Threads};
 use crate::replay::Replays;
@@ -93,7 +95,17 @@ impl Controller {
     ///
     /// # Errors
     /// If a directory, a certificate or a port cannot be used.
-    pub async fn start(config: ControllerConfig, clock: Clock) -> Result<Self, StartError> {
+    #[inline(never)]
+    pub fn start(
+        config: ControllerConfig,
+        clock: Clock,
+    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        // A future is compiled in the crate that polls it, so boxing it here saves each program
+        // from compiling the whole controller again.
+        Box::pin(Self::start_unboxed(config, clock))
+    }
+
+    async fn start_unboxed(config: ControllerConfig, clock: Clock) -> Result<Self, StartError> {
         let directory = identity::open(&config.metadata_log_dir, config.node_id)?;
         let initial_users = initial_users::load(&directory).map_err(StartError::InitialUsers)?;
         let config = Arc::new(config);
@@ -165,11 +177,18 @@ impl Controller {
                 clock.clone(),
             ),
         );
+        let mirrors = Mirrors::new(
+            active.clone(),
+            quorum.clone(),
+            broker_client.clone(),
+            clock.clone(),
+        );
         let admin = Admin {
             security: Arc::clone(&security),
             active: active.clone(),
             quorum: quorum.clone(),
             replays: replays.clone(),
+            mirrors: mirrors.clone(),
             activity,
             broker_client: broker_client.clone(),
             client: controller_client(),
@@ -219,8 +238,8 @@ impl Controller {
                 http::serve_with(listener, options, router, clock.clone(), going_down.clone());
             supervisor.spawn(what, serving);
         }
-        // Spawn this as a task that is allowed to exit. It exits when this controller's Raft node
-        // stops, and that failure is already reported separately.
+        // This task is allowed to exit. It does so when this controller's Raft node stops, and that
+        // failure is already reported separately.
         supervisor.spawn_finite("active controller's loop", active.clone().run());
         let member = quorum.clone();
         let founding = founding(&config, &directory, rpc_address);
@@ -245,6 +264,7 @@ impl Controller {
             "partition report refresh",
             ticker::refresh_reports(active.clone(), quorum.clone(), broker_client, clock),
         );
+        supervisor.spawn_until_shutdown("mirrors", mirrors.run());
         supervisor.spawn_until_shutdown("salvage replays", replays.resume_all());
         Ok(Self {
             quorum,

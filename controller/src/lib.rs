@@ -21,6 +21,7 @@ pub mod foreign_brokers;
 pub mod format;
 pub mod identity;
 pub mod initial_users;
+pub mod mirrors;
 mod probe;
 pub mod quorum;
 pub mod recover;

@@ -3,6 +3,7 @@
 //! Invariant: responses are bounded, no secret leaves the broker, and a request that reads or
 //! deletes records must carry this cluster's id. The controller has checked the caller's ACLs.
 
+mod batches;
 mod scan;
 mod truncate;
 mod view;
@@ -12,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::extract::{Query, State};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
@@ -20,6 +21,7 @@ use kuorum_metadata::rpc::activity::{ActivityCursor, BROKER_INTERVAL_MS, PATH_AC
 use kuorum_metadata::rpc::inspection::{
     PATH_CLIENTS, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE, RecordScan, TruncateRequest,
 };
+use kuorum_metadata::rpc::mirror_sync::{PATH_READ_BATCHES, ReadBatches};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -37,6 +39,7 @@ pub fn routes(shutdown: CancellationToken) -> Router<Weak<HttpServices>> {
     Router::new()
         .route(PATH_ACTIVITY, get(activity))
         .route(PATH_SCAN, post(scan_records))
+        .route(PATH_READ_BATCHES, post(read_batches))
         .route(PATH_TRUNCATE, post(truncate_records))
         .route(PATH_SETTINGS, get(settings))
         .route(PATH_CLIENTS, get(clients))
@@ -96,6 +99,24 @@ async fn scan_records(
         return wrong_cluster();
     }
     Json(scan::partitions(&services.replicas, request).await).into_response()
+}
+
+async fn read_batches(
+    State(services): WeakServices,
+    Extension(permits): Extension<Arc<Semaphore>>,
+    headers: HeaderMap,
+    Json(request): Json<ReadBatches>,
+) -> Response {
+    let (Ok(_permit), Some(services)) = (permits.acquire().await, services.upgrade()) else {
+        return shutting_down();
+    };
+    if !has_cluster_id(&services, &headers) {
+        return wrong_cluster();
+    }
+    match batches::read(&services.replicas, request).await {
+        Some(batches) => batches.into_response(),
+        None => (StatusCode::CONFLICT, "the offset cannot be read here\n").into_response(),
+    }
 }
 
 async fn truncate_records(

@@ -261,6 +261,16 @@ impl GroupWatch {
         if commits.is_empty() {
             return Ok(());
         }
+        let committed = self.commit_to_empty(group, commits).await;
+        committed.map_err(|error| self.refused(group, error))
+    }
+
+    /// Commits offsets without being a member, which the coordinator allows only in an empty group.
+    pub(super) async fn commit_to_empty(
+        &self,
+        group: &str,
+        commits: Vec<Commit>,
+    ) -> Result<(), ErrorCode> {
         let nobody = Committer {
             generation: -1,
             ..Committer::default()
@@ -272,9 +282,7 @@ impl GroupWatch {
             })
             .await;
         self.invalidate();
-        committed
-            .map(drop)
-            .map_err(|error| self.refused(group, error))
+        committed.map(drop)
     }
 
     /// Deletes a group and its committed offsets.

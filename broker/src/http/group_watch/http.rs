@@ -15,6 +15,7 @@ use kuorum_metadata::rpc::internal::{
     CoordinatorPage, GroupRequest, ListQuery, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS,
     PATH_OFFSETS, PATH_RESET_GROUP,
 };
+use kuorum_metadata::rpc::mirror_sync::{CopyOffsets, PATH_COPY_OFFSETS};
 
 use super::change::Reset;
 use super::leaders::OffsetsQuery;
@@ -35,6 +36,7 @@ pub fn routes() -> Router<Weak<HttpServices>> {
         .route(PATH_GROUPS, get(list))
         .route(PATH_DESCRIBE_GROUP, post(describe))
         .route(PATH_RESET_GROUP, post(reset))
+        .route(PATH_COPY_OFFSETS, post(copy_offsets))
         .route(PATH_DELETE_GROUP, post(delete))
         .route(PATH_OFFSETS, post(places))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
@@ -91,6 +93,20 @@ async fn reset(
     };
     match has_cluster_id(&services, &headers) {
         true => reply(services.group_watch.reset(&asked).await),
+        false => wrong_cluster(),
+    }
+}
+
+async fn copy_offsets(
+    State(services): WeakServices,
+    headers: HeaderMap,
+    Json(request): Json<CopyOffsets>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    match has_cluster_id(&services, &headers) {
+        true => Json(services.group_watch.copy_offsets(request).await).into_response(),
         false => wrong_cluster(),
     }
 }

@@ -1,0 +1,309 @@
+//! Decides when the offsets that groups committed at a mirror's source may be committed here.
+//!
+//! Offsets are copied in rounds. A round reads the groups' offsets first and the source's end offsets
+//! afterwards, so whatever a group wrote before it committed an offset lies below those ends.
+//!
+//! Invariant: a round is committed only once every following partition's last stable offset has
+//! reached the round's end for it. After a failover a group may repeat work, but it never skips an
+//! input whose output was lost, and no offset is beyond what the mirror holds.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use kuorum_protocol::{Offset, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+
+use crate::MetadataImage;
+
+/// A group's committed offset. The source's leader epoch is left out, because consumers would compare
+/// it with this cluster's epochs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupOffset {
+    pub topic: String,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
+    /// Applications keep state here, such as the stream time of Kafka Streams.
+    pub metadata: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupOffsets {
+    pub group: String,
+    pub offsets: Vec<GroupOffset>,
+}
+
+/// What one round read from the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Round {
+    pub groups: Vec<GroupOffsets>,
+    /// For each topic that the mirror copies or is about to copy, the high watermark of each
+    /// partition, read after the groups' offsets. `None` if the source no longer has that topic.
+    pub ends: BTreeMap<String, Option<Vec<Offset>>>,
+}
+
+/// How far a partition has been copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// The partition does not exist here yet.
+    Absent,
+    /// The partition follows the source. Its last stable offset is `None` if no leader reported it.
+    Following(Option<Offset>),
+    Stopped,
+    /// The topic was promoted or failed over, or is not the mirror's. It gets no offsets, and no
+    /// round waits for it.
+    Independent,
+}
+
+impl Progress {
+    /// Returns the progress of a partition for the mirror named `mirror`.
+    pub fn of(
+        image: &MetadataImage,
+        mirror: &str,
+        topic: &str,
+        partition: PartitionIndex,
+        last_stable_offset: impl FnOnce(TopicId) -> Option<Offset>,
+    ) -> Self {
+        let Some(topic) = image.topic(topic) else {
+            return Self::Absent;
+        };
+        match image.mirror_topic(topic.id) {
+            Some(it) if it.mirror == mirror && it.is_following() => match it.stop(partition) {
+                Some(_) => Self::Stopped,
+                None if topic.partition(partition).is_none() => Self::Absent,
+                None => Self::Following(last_stable_offset(topic.id)),
+            },
+            _ => Self::Independent,
+        }
+    }
+}
+
+/// The partition that keeps a round from being committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeldBack {
+    pub topic: String,
+    pub partition: PartitionIndex,
+    pub reason: HoldReason,
+}
+
+/// Sorted by importance: if several partitions hold a round back, the first reason is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HoldReason {
+    Stopped,
+    GoneFromSource,
+    NotCreated,
+    NoReport,
+    Behind { stable: Offset, end: Offset },
+}
+
+impl HeldBack {
+    /// Whether the round only has to wait for copying. Such a round must be kept: if each new round
+    /// replaced it, a mirror that always lags a little would never commit one.
+    pub fn is_temporary(&self) -> bool {
+        matches!(
+            self.reason,
+            HoldReason::NoReport | HoldReason::Behind { .. }
+        )
+    }
+}
+
+impl fmt::Display for HeldBack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{} ", self.topic, self.partition)?;
+        match self.reason {
+            HoldReason::Stopped => f.write_str("is stopped; fail its topic over, or delete it"),
+            HoldReason::GoneFromSource => f.write_str(
+                "was deleted at the source, or the login may no longer describe it; fail its topic \
+                 over, or delete it",
+            ),
+            HoldReason::NotCreated => f.write_str("is not mirrored yet"),
+            HoldReason::NoReport => f.write_str("has no leader that answers"),
+            HoldReason::Behind { stable, end } => {
+                write!(f, "is stable up to offset {stable}, and has to reach {end}")
+            }
+        }
+    }
+}
+
+impl Round {
+    /// Returns the offsets to commit, or what the round has to wait for.
+    pub fn decide(
+        &self,
+        progress: impl Fn(&str, PartitionIndex) -> Progress,
+    ) -> Result<Vec<GroupOffsets>, HeldBack> {
+        let mut holds = Vec::new();
+        for (topic, ends) in &self.ends {
+            let ends = match ends {
+                Some(ends) => ends.iter().copied().map(Some).collect(),
+                None => vec![None],
+            };
+            for (partition, end) in (0..).zip(ends) {
+                let reason = Self::hold(progress(topic, partition), end);
+                holds.extend(reason.map(|reason| (reason, topic, partition)));
+            }
+        }
+        if let Some((reason, topic, partition)) = holds.into_iter().min() {
+            return Err(HeldBack {
+                topic: topic.clone(),
+                partition,
+                reason,
+            });
+        }
+        // A source accepts any number as an offset, even one beyond the end of its log.
+        let copy = |committed: &GroupOffset| {
+            let ends = self.ends.get(&committed.topic)?.as_ref()?;
+            let end = *ends.get(usize::try_from(committed.partition).ok()?)?;
+            let progress = progress(&committed.topic, committed.partition);
+            matches!(progress, Progress::Following(_)).then(|| GroupOffset {
+                offset: committed.offset.min(end),
+                ..committed.clone()
+            })
+        };
+        let groups = self.groups.iter().map(|it| GroupOffsets {
+            group: it.group.clone(),
+            offsets: it.offsets.iter().filter_map(copy).collect(),
+        });
+        Ok(groups.filter(|it| !it.offsets.is_empty()).collect())
+    }
+
+    fn hold(progress: Progress, end: Option<Offset>) -> Option<HoldReason> {
+        match (progress, end) {
+            (Progress::Independent, _) | (Progress::Absent, None) => None,
+            (Progress::Stopped, _) => Some(HoldReason::Stopped),
+            (Progress::Absent, Some(_)) => Some(HoldReason::NotCreated),
+            (Progress::Following(_), None) => Some(HoldReason::GoneFromSource),
+            (Progress::Following(None), Some(_)) => Some(HoldReason::NoReport),
+            (Progress::Following(Some(stable)), Some(end)) => {
+                (!Self::has_arrived(stable, end)).then_some(HoldReason::Behind { stable, end })
+            }
+        }
+    }
+
+    #[cfg_attr(feature = "mutations", without(MirrorOffsetsDoNotWait => true))]
+    fn has_arrived(stable: Offset, end: Offset) -> bool {
+        stable >= end
+    }
+
+    /// Whether the source has lost records since this round, as the ends that were read later show.
+    /// The mirror might never reach this round's ends then.
+    pub fn is_outdated(&self, later: &BTreeMap<String, Option<Vec<Offset>>>) -> bool {
+        self.ends
+            .iter()
+            .any(|(topic, ends)| match (ends, later.get(topic)) {
+                (Some(ends), Some(Some(later))) => {
+                    ends.iter().zip(later).any(|(end, now)| now < end)
+                }
+                (Some(_), Some(None)) => true,
+                _ => false,
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn offset(topic: &str, partition: i32, offset: i64) -> GroupOffset {
+        GroupOffset {
+            topic: topic.to_owned(),
+            partition,
+            offset: Offset(offset),
+            metadata: "stream time".to_owned(),
+        }
+    }
+
+    /// A group has read `in` up to `committed`, and has written to `out`. Both topics end at 100.
+    fn round(committed: i64) -> Round {
+        let offsets = vec![
+            offset("in", 0, committed),
+            offset("in", 1, 5),
+            offset("unmirrored", 0, 5),
+        ];
+        let ends = ["in", "out"].map(|topic| (topic.to_owned(), Some(vec![Offset(100)])));
+        Round {
+            groups: vec![GroupOffsets {
+                group: "g".to_owned(),
+                offsets,
+            }],
+            ends: ends.into(),
+        }
+    }
+
+    fn at(stable: i64) -> Progress {
+        Progress::Following(Some(Offset(stable)))
+    }
+
+    #[test]
+    fn a_round_is_committed_once_every_partition_has_reached_its_end() {
+        let behind = |stable| HoldReason::Behind {
+            stable: Offset(stable),
+            end: Offset(100),
+        };
+        let rows = [
+            // The committed offset, the progress of `in` and `out`, and the expected result.
+            (90, at(100), at(100), Ok(Some(90))),
+            (90, at(250), at(101), Ok(Some(90))),
+            (0, at(100), at(100), Ok(Some(0))),
+            (5_000, at(250), at(100), Ok(Some(100))),
+            (90, at(95), at(100), Err(("in", behind(95)))),
+            (90, at(100), at(99), Err(("out", behind(99)))),
+            (
+                90,
+                at(3),
+                Progress::Stopped,
+                Err(("out", HoldReason::Stopped)),
+            ),
+            (
+                90,
+                at(100),
+                Progress::Absent,
+                Err(("out", HoldReason::NotCreated)),
+            ),
+            (
+                90,
+                at(100),
+                Progress::Following(None),
+                Err(("out", HoldReason::NoReport)),
+            ),
+            (90, at(100), Progress::Independent, Ok(Some(90))),
+            (90, Progress::Independent, at(100), Ok(None)),
+        ];
+        for (committed, input, output, expected) in rows {
+            let decided = round(committed).decide(|topic, _| match topic {
+                "out" => output,
+                _ => input,
+            });
+            let decided = decided
+                .map(|groups| groups.into_iter().next().map(|it| it.offsets))
+                .map_err(|held| (held.topic, held.reason));
+            let expected = expected
+                .map(|copied| copied.map(|it| vec![offset("in", 0, it)]))
+                .map_err(|(topic, reason)| (topic.to_owned(), reason));
+            assert_eq!(decided, expected, "{committed} {input:?} {output:?}");
+        }
+    }
+
+    #[test]
+    fn a_topic_that_left_the_source_holds_the_round_while_it_follows() {
+        let mut round = round(90);
+        round.ends.insert("out".to_owned(), None);
+        let decide =
+            |output| round.decide(|topic, _| if topic == "out" { output } else { at(100) });
+        let held = decide(at(100)).unwrap_err();
+        assert_eq!(held.reason, HoldReason::GoneFromSource);
+        assert!(!held.is_temporary());
+        assert!(decide(Progress::Independent).is_ok() && decide(Progress::Absent).is_ok());
+    }
+
+    #[test]
+    fn a_round_is_outdated_if_the_source_shrank() {
+        for (later, expected) in [
+            (Some(100), false),
+            (Some(101), false),
+            (Some(99), true),
+            (None, true),
+        ] {
+            let later = [("out".to_owned(), later.map(|end| vec![Offset(end)]))].into();
+            assert_eq!(round(90).is_outdated(&later), expected, "{later:?}");
+        }
+    }
+}

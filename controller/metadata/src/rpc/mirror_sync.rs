@@ -1,0 +1,29 @@
+//! The brokers' routes with which a controller commits a mirror's group offsets and verifies its
+//! records. Both need this cluster's id.
+
+use kuorum_protocol::{Offset, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+
+use crate::mirror::offsets::GroupOffsets;
+
+/// POST, [`CopyOffsets`] → an array with one Kafka error code per group, in the request's order.
+/// NON_EMPTY_GROUP means that the group has members and other offsets.
+pub const PATH_COPY_OFFSETS: &str = "/internal/v1/groups/copy-offsets";
+/// POST, [`ReadBatches`] → record batches as they are stored, starting with the one that contains the
+/// offset. Returns 409 unless the broker leads the partition and the offset is committed.
+pub const PATH_READ_BATCHES: &str = "/internal/v1/batches";
+
+/// Offsets from a mirror's source, for groups that the broker coordinates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyOffsets {
+    pub groups: Vec<GroupOffsets>,
+    /// Only check that the offsets could be committed.
+    pub dry_run: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadBatches {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
+}

@@ -1,0 +1,357 @@
+//! Reads a mirror's partitions from both clusters and compares them.
+//!
+//! Invariant: a request works for a bounded time, and either makes progress or fails. A request that
+//! continues at the returned position neither skips nor repeats an offset.
+
+mod compare;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kuorum_admin_api::{DifferenceKind, PartitionVerification};
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::image::MirrorPhase;
+use kuorum_metadata::mirror::{MirrorLink, is_never_mirrored};
+use kuorum_metadata::rpc::mirror_sync::ReadBatches;
+use kuorum_protocol::{Offset, PartitionIndex};
+use kuorum_transport::Instant;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::follower::is_same_topic;
+use super::source::Listing;
+use super::{Mirrors, Source, SourceError};
+use compare::{Comparison, Extent, Side, Step};
+
+/// After this long, a request returns what it has compared.
+const WORK_TIME: Duration = Duration::from_secs(3);
+const CLEANUP_POLICY: &str = "cleanup.policy";
+/// How often a fetch is repeated if it is empty, as the first one after a burst is under a quota.
+const EMPTY_FETCHES: usize = 3;
+
+/// Where a comparison continues.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    topic: String,
+    partition: PartitionIndex,
+    /// What is left of a partition that has been started. The end stays as it was then, so that the
+    /// comparison finishes even while producers write.
+    rest: Option<(Offset, Offset)>,
+}
+
+#[derive(Clone, Debug, Error)]
+pub enum VerifyError {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("the mirror has no topic {0}")]
+    UnknownTopic(String),
+    /// This cluster cannot provide its side at the moment.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl Mirrors {
+    /// Compares `topics`, or all of the mirror's, starting at `from`. Returns the results, and the
+    /// position at which to continue if there is more.
+    ///
+    /// # Errors
+    /// If a topic is not the mirror's, or one of the sides cannot be read.
+    pub async fn verify(
+        &self,
+        link: &MirrorLink,
+        topics: Option<&[String]>,
+        from: Position,
+    ) -> Result<(Vec<PartitionVerification>, Option<Position>), VerifyError> {
+        let source = Source::of(link, &self.clock)?;
+        let (listing, image) = (source.topics(false).await?, self.quorum.image());
+        // A selected topic that was never created here is compared too: all of it is missing.
+        let is_absent = |name: &&String| {
+            link.topics.matches(name) && !is_never_mirrored(name) && image.topic(name).is_none()
+        };
+        let mut names: BTreeSet<String> = listing.keys().filter(is_absent).cloned().collect();
+        names.extend(
+            image
+                .topics_of_mirror(&link.name)
+                .map(|(it, _)| it.name.to_string()),
+        );
+        if let Some(chosen) = topics {
+            if let Some(unknown) = chosen.iter().find(|name| !names.contains(*name)) {
+                return Err(VerifyError::UnknownTopic(unknown.clone()));
+            }
+            names = chosen.iter().cloned().collect();
+        }
+
+        let mut run = Run {
+            mirrors: self,
+            link,
+            source,
+            listing,
+            image: &image,
+            deadline: Instant::now() + WORK_TIME,
+            position: from.clone(),
+            results: Vec::new(),
+        };
+        for name in names.range(from.topic..) {
+            if *name != run.position.topic {
+                run.position = Position {
+                    topic: name.clone(),
+                    ..Position::default()
+                };
+            }
+            match run.topic().await {
+                Ok(true) => {}
+                Err(error) if run.results.is_empty() => return Err(error),
+                // The next request reads the offsets and leaders anew, which clears most errors. If
+                // it does not, that request reports the error.
+                Ok(false) | Err(_) => return Ok((run.results, Some(run.position))),
+            }
+        }
+        Ok((run.results, None))
+    }
+}
+
+/// The work of one request.
+struct Run<'a> {
+    mirrors: &'a Mirrors,
+    link: &'a MirrorLink,
+    source: Source,
+    listing: Listing,
+    image: &'a MetadataImage,
+    deadline: Instant,
+    position: Position,
+    results: Vec<PartitionVerification>,
+}
+
+impl Run<'_> {
+    fn is_out_of_time(&self) -> bool {
+        !self.results.is_empty() && Instant::now() >= self.deadline
+    }
+
+    /// Compares the rest of the current topic. Returns whether it got to the end.
+    async fn topic(&mut self) -> Result<bool, VerifyError> {
+        if self.is_out_of_time() {
+            return Ok(false);
+        }
+        let extents = Box::pin(self.extents()).await?;
+        let first = usize::try_from(self.position.partition).unwrap_or(usize::MAX);
+        for (extent, is_at_source) in extents.iter().skip(first) {
+            if self.is_out_of_time() {
+                return Ok(false);
+            }
+            let Position {
+                topic,
+                partition,
+                rest,
+            } = &self.position;
+            let (start, end) = rest.unwrap_or((extent.start(), extent.end()));
+            let mut comparison = Comparison::new(topic, *partition, start);
+            let result = if *is_at_source {
+                Box::pin(self.partition(extent, &mut comparison, end)).await
+            } else {
+                comparison.skip(
+                    Some(DifferenceKind::SourceGone).filter(|_| start < end),
+                    end,
+                );
+                Ok(())
+            };
+            let reached = comparison.position();
+            if reached > start || reached >= end {
+                self.results.push(comparison.finish());
+            }
+            if reached < end {
+                self.position.rest = (reached > start).then_some((reached, end)).or(*rest);
+                return result.map(|()| false);
+            }
+            self.position.partition += 1;
+            self.position.rest = None;
+        }
+        Ok(true)
+    }
+
+    /// Returns the extent of each partition of the current topic, and whether the source has it.
+    async fn extents(&self) -> Result<Vec<(Extent, bool)>, VerifyError> {
+        let (name, names) = (
+            &self.position.topic,
+            std::slice::from_ref(&self.position.topic),
+        );
+        // The mirror is asked first. Otherwise it could seem to have more than the source.
+        let mut extents = self.mirror_extents().await?;
+        let starts = self.source.start_offsets(names).await?.remove(name);
+        let ends = self.source.high_watermarks(names).await?.remove(name);
+        let mirrored = self
+            .image
+            .topic(name)
+            .and_then(|it| self.image.mirror_topic(it.id));
+        let is_same = |id| mirrored.is_none_or(|it| is_same_topic(it.source_topic_id, id));
+        let Some(((_, starts), (_, ends))) = starts.zip(ends).filter(|(_, (id, _))| is_same(*id))
+        else {
+            return Ok(extents.into_iter().map(|extent| (extent, false)).collect());
+        };
+        let mut settings = self.source.settings(names, Some(&[CLEANUP_POLICY])).await?;
+        let settings = settings.remove(name).transpose()?.unwrap_or_default();
+        let policy = settings.get(CLEANUP_POLICY);
+        let absent = Extent {
+            is_final: mirrored.map_or(self.link.ended.is_some(), |it| !it.is_following()),
+            ..Extent::default()
+        };
+        let count = starts.len().min(ends.len());
+        extents.resize(extents.len().max(count), absent);
+        for (extent, (start, end)) in extents.iter_mut().zip(starts.into_iter().zip(ends)) {
+            extent.source = start..end;
+            extent.is_source_compacted = policy.is_some_and(|it| it.value.contains("compact"));
+        }
+        let extents = extents.into_iter().enumerate();
+        Ok(extents
+            .map(|(index, extent)| (extent, index < count))
+            .collect())
+    }
+
+    async fn mirror_extents(&self) -> Result<Vec<Extent>, VerifyError> {
+        let (image, name) = (self.image, &self.position.topic);
+        let Some((topic, mirrored)) = image
+            .topic(name)
+            .and_then(|it| Some((it, image.mirror_topic(it.id)?)))
+        else {
+            return Ok(Vec::new());
+        };
+        // Partitions that were added here after a switch hold nothing from the source.
+        let was_copied =
+            |index: &i32| mirrored.is_following() || mirrored.switch_epoch(*index).is_some();
+        let partitions: Vec<_> = topic
+            .partitions
+            .keys()
+            .copied()
+            .filter(was_copied)
+            .collect();
+        let survey = self
+            .mirrors
+            .broker_client
+            .survey(image, topic.id, &partitions)
+            .await;
+        let is_mirror_compacted = image.effective_topic_config(name).cleanup_policy.compact;
+        let extent = |index: PartitionIndex| {
+            let unavailable = |why| VerifyError::Unavailable(format!("{name}-{index} {why}"));
+            let report = survey.reports.get(&index).filter(|(_, age)| age.is_none());
+            let held = report.and_then(|(it, _)| it.log_start_offset.zip(it.high_watermark));
+            let (start, end) = held.ok_or_else(|| unavailable("has no leader that answers"))?;
+            let phase = mirrored.phase(index);
+            if matches!(phase, MirrorPhase::Opening { .. }) {
+                return Err(unavailable("is still being opened for writing"));
+            }
+            let end = mirrored
+                .opened(index)
+                .map_or(end, |it| it.end_offset.0.min(end));
+            Ok(Extent {
+                mirror: Offset(start.min(end))..Offset(end),
+                is_final: phase != MirrorPhase::Following,
+                is_mirror_compacted,
+                ..Extent::default()
+            })
+        };
+        partitions.into_iter().map(extent).collect()
+    }
+
+    /// Advances the comparison towards `end`, until the time is up.
+    async fn partition(
+        &self,
+        extent: &Extent,
+        comparison: &mut Comparison,
+        end: Offset,
+    ) -> Result<(), VerifyError> {
+        while comparison.position() < end {
+            let at = comparison.position();
+            let (step, until) = extent.step(at);
+            let until = until.min(end);
+            let (mut source, mut mirror) = match step {
+                Step::Skip(kind) => {
+                    comparison.skip(kind, until);
+                    continue;
+                }
+                Step::Read { source, mirror } => {
+                    let side = |is_read| Side::at(if is_read { at } else { until });
+                    (side(source), side(mirror))
+                }
+            };
+            while comparison.position() < until {
+                let at = comparison.position();
+                (source, mirror) = tokio::try_join!(
+                    self.read_source(source, at, until),
+                    self.read_mirror(mirror, at, until)
+                )?;
+                comparison.compare(extent, &mut source, &mut mirror);
+                if Instant::now() >= self.deadline {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads more from the source, unless it has been read beyond `at` already.
+    async fn read_source(
+        &self,
+        mut side: Side,
+        at: Offset,
+        until: Offset,
+    ) -> Result<Side, VerifyError> {
+        let Position {
+            topic, partition, ..
+        } = &self.position;
+        let leaders = self.listing.get(topic).map(|it| it.leaders.as_slice());
+        let leader = leaders
+            .and_then(|it| it.get(*partition as usize))
+            .map_or(-1, |it| *it);
+        for _ in 0..EMPTY_FETCHES {
+            if side.read_until > at {
+                break;
+            }
+            let bytes = self.source.fetch(leader, topic, *partition, at).await?;
+            let failed = |why| SourceError::Failed(format!("{topic}-{partition}: {why}"));
+            side = decode(side, bytes, until).await.map_err(failed)?;
+        }
+        if side.read_until <= at {
+            let why = format!("it returns no records for {topic}-{partition} at offset {at}");
+            return Err(SourceError::Unreachable(why).into());
+        }
+        Ok(side)
+    }
+
+    /// Reads more from the mirror, unless it has been read beyond `at` already.
+    async fn read_mirror(
+        &self,
+        side: Side,
+        at: Offset,
+        until: Offset,
+    ) -> Result<Side, VerifyError> {
+        let Position {
+            topic, partition, ..
+        } = &self.position;
+        let Some(local) = self.image.topic(topic).filter(|_| side.read_until <= at) else {
+            return Ok(side);
+        };
+        let read = ReadBatches {
+            topic_id: local.id,
+            partition: *partition,
+            offset: at,
+        };
+        let failed = |why: String| VerifyError::Unavailable(format!("{topic}-{partition}: {why}"));
+        let (brokers, cluster_id) = (&self.mirrors.broker_client, self.mirrors.cluster_id());
+        let bytes = brokers.read_batches(self.image, cluster_id, read).await;
+        let bytes = bytes.ok_or_else(|| failed(format!("its leader cannot read offset {at}")))?;
+        let side = decode(side, bytes, until).await.map_err(failed)?;
+        // If no batch reaches beyond a committed offset, compaction has removed the rest.
+        Ok(if side.read_until > at {
+            side
+        } else {
+            Side::at(until)
+        })
+    }
+}
+
+/// Decompressing and hashing take long enough to delay heartbeats, so they run on the blocking pool.
+async fn decode(mut side: Side, bytes: Bytes, until: Offset) -> Result<Side, String> {
+    let work = move || side.decode(&bytes, until).map(|()| side);
+    let decoded = tokio::task::spawn_blocking(work).await;
+    decoded.map_err(|error| error.to_string())?
+}
