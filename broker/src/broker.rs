@@ -18,6 +18,7 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use kuorum_metadata::config_def::{self, ListenAddress};
 use kuorum_metadata::rpc::is_cluster_id;
 use kuorum_protocol::{DirectoryId, IncarnationId};
@@ -132,6 +133,16 @@ impl Environment<SystemNetwork> {
 }
 
 impl Broker {
+    /// [`Broker::start`] on the real network. A future is compiled in the crate that polls it, so
+    /// boxing it here saves each program from compiling the whole broker again.
+    #[inline(never)]
+    pub fn start_on_system(
+        values: config_def::BrokerConfig,
+        environment: Environment<SystemNetwork>,
+    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::start(values, environment))
+    }
+
     /// Starts the broker. Returns once the ports are bound and the logs are open. The broker then
     /// joins the cluster in the background, retrying indefinitely.
     pub async fn start<N: Network>(

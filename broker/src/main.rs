@@ -103,7 +103,7 @@ async fn serve(values: kuorum_metadata::config_def::BrokerConfig, loggers: Logge
         loggers,
         ..Environment::system(&values, Clock::system())?
     };
-    let broker = Broker::start(values, environment).await?;
+    let broker = Broker::start_on_system(values, environment).await?;
     tracing::info!(
         node_id,
         listeners = broker.addresses(),

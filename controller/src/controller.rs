@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::routing::get;
+use futures_util::future::LocalBoxFuture;
 use kuorum_metadata::config_def::{ControllerConfig, ListenAddress, ListenerConfig};
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
 use kuorum_transport::audit::AuditLog;
@@ -93,7 +94,17 @@ impl Controller {
     ///
     /// # Errors
     /// If a directory, a certificate or a port cannot be used.
-    pub async fn start(config: ControllerConfig, clock: Clock) -> Result<Self, StartError> {
+    #[inline(never)]
+    pub fn start(
+        config: ControllerConfig,
+        clock: Clock,
+    ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        // A future is compiled in the crate that polls it, so boxing it here saves each program
+        // from compiling the whole controller again.
+        Box::pin(Self::start_unboxed(config, clock))
+    }
+
+    async fn start_unboxed(config: ControllerConfig, clock: Clock) -> Result<Self, StartError> {
         let directory = identity::open(&config.metadata_log_dir, config.node_id)?;
         let initial_users = initial_users::load(&directory).map_err(StartError::InitialUsers)?;
         let config = Arc::new(config);

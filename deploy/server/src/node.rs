@@ -127,7 +127,7 @@ impl Node {
                     loggers,
                     ..Environment::system(&config, Clock::system())?
                 };
-                Broker::start(config, environment).await
+                Broker::start_on_system(config, environment).await
             })?;
             tracing::info!(
                 node_id,

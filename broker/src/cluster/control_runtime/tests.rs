@@ -79,7 +79,7 @@ fn heartbeats_and_metadata_do_not_wait_for_the_runtime_that_serves_requests() {
     let requests = Builder::new_current_thread().enable_all().build().unwrap();
     let environment = Environment::system(&values, Clock::system()).unwrap();
     let broker = requests
-        .block_on(Broker::start(values, environment))
+        .block_on(Broker::start_on_system(values, environment))
         .unwrap();
 
     let next = || {
