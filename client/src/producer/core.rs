@@ -37,6 +37,9 @@ use kuorum_transport::Backoff;
 
 use crate::error::{ClientError, ProduceError};
 
+const NEVER_SENT: &str =
+    "it was never sent: the leader is slow, or cannot be reached at its advertised address";
+
 /// If a partition has had no batch acknowledged for this long, assume that its leader may have
 /// forgotten this producer's sequence numbers. The producer then sends only one batch at a time to
 /// that partition until one is acknowledged.
@@ -557,7 +560,7 @@ impl<T> Core<T> {
                 attempts: 0,
                 in_doubt: false,
                 unresponsive: Vec::new(),
-                last_error: "it was never sent: the cluster is slow or does not answer".to_owned(),
+                last_error: NEVER_SENT.to_owned(),
             });
             self.next_batch_id += SPAN;
         }

@@ -459,7 +459,7 @@ fn an_attempt_without_a_response_may_be_persisted() {
             "not acknowledged in time (the record may be in the log; last: broker 1 has not answered; before that: \
              NOT_ENOUGH_REPLICAS)",
             "not acknowledged in time (the record is not in the log; last: it was never sent: \
-             the cluster is slow or does not answer)",
+             the leader is slow, or cannot be reached at its advertised address)",
         ]
     );
 }
