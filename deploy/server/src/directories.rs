@@ -233,6 +233,12 @@ fn check_writable(path: &Path) -> Result<()> {
 }
 
 fn unusable(path: &Path, cause: &io::Error) -> anyhow::Error {
+    if cause.kind() == io::ErrorKind::NotADirectory {
+        return anyhow!(
+            "{} is a file or lies below one; name a directory",
+            path.display()
+        );
+    }
     let user = rustix::process::getuid().as_raw();
     anyhow!(
         "{} is not a writable directory: {cause}; give it to user {user} (chown, or fsGroup in Kubernetes), or \

@@ -124,7 +124,7 @@ fn main() -> ExitCode {
 
 fn execute(command: Command) -> Result<()> {
     match command {
-        Command::Run(config) => run(config.load()?, None),
+        Command::Run(config) => run(|| Ok((None, config.load()?))),
         Command::Format { config, options } => {
             print(directories::format(&config.load()?, &options)?)
         }
@@ -154,20 +154,23 @@ fn execute(command: Command) -> Result<()> {
             let path = query.map_or(path.to_owned(), |query| format!("{path}?{query}"));
             main_runtime()?.block_on(health::check(&config.load()?, &path))
         }
-        Command::Dev { port, data, set } => {
+        Command::Dev { port, data, set } => run(|| {
             let (dev, settings) = DevNode::plan(port, data.as_deref(), &set)?;
-            run(settings, Some(&dev))
-        }
+            Ok((Some(dev), settings))
+        }),
     }
 }
 
 /// Runs a node until it receives a stop signal, or its broker or controller fails.
-fn run(settings: Settings, dev: Option<&DevNode>) -> Result<()> {
-    let loggers = start_logging(&settings, dev.is_some())?;
-    descriptors::raise();
+fn run(plan: impl FnOnce() -> Result<(Option<DevNode>, Settings)>) -> Result<()> {
+    // Listen for signals first, so that an early Ctrl-C does not leave a temporary directory behind.
     let runtime = main_runtime()?;
     let signals = runtime.block_on(async { StopSignals::listen() });
     let mut signals = signals.context("cannot listen for signals")?;
+    let (dev, settings) = plan()?;
+    let dev = dev.as_ref();
+    let loggers = start_logging(&settings, dev.is_some())?;
+    descriptors::raise();
     let node = Node::start(settings, loggers)?;
     // Start the thread that keeps the runtime responsive when a disk hangs. A development node does
     // without it, to avoid the thread's frequent wake-ups.

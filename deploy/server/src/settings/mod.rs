@@ -16,6 +16,7 @@ use kuorum_broker::config::read_external;
 use kuorum_metadata::config_def::{
     BrokerConfig, ConfigError, ControllerConfig, RawConfig, read_properties, resolve_providers,
 };
+use kuorum_storage::META_PROPERTIES;
 
 pub use addresses::Host;
 pub(crate) use addresses::dialable;
@@ -249,13 +250,16 @@ impl Draft {
             false => "/var/lib/kafka/data",
         };
         self.set_default("log.dirs", default);
-        let log_dirs = self.get("log.dirs").unwrap_or(default).to_owned();
-        let mut log_dirs = items(&log_dirs).map(Path::new);
+        let all = self.get("log.dirs").unwrap_or(default).to_owned();
+        let mut log_dirs = items(&all).map(Path::new);
         // Kafka lets the metadata log share a log directory, but here the broker and the controller
         // each lock their own directory. Give the controller a subdirectory instead.
         let parent = match self.get("metadata.log.dir") {
             Some(given) => log_dirs.find(|dir| *dir == Path::new(given)),
-            None => log_dirs.next(),
+            // Keep the metadata where it already is, so that log.dirs can be reordered.
+            None => log_dirs
+                .find(|dir| dir.join(METADATA_DIRECTORY).join(META_PROPERTIES).exists())
+                .or_else(|| items(&all).map(Path::new).next()),
         };
         if let Some(path) = parent.map(|parent| parent.join(METADATA_DIRECTORY)) {
             self.raw.set("metadata.log.dir", path.to_string_lossy());

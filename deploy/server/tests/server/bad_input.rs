@@ -76,7 +76,7 @@ fn one_directory_that_cannot_be_written_keeps_all_from_being_formatted() {
     assert_refused(
         &sandbox,
         &more,
-        &format!("{bad} is not a writable directory"),
+        &format!("{bad} is a file or lies below one"),
     );
 }
 

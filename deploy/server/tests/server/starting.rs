@@ -89,6 +89,23 @@ async fn a_killed_node_that_founded_its_quorum_with_cluster_id_loses_nothing() {
 }
 
 #[tokio::test]
+async fn log_directories_can_be_reordered() {
+    let sandbox = Sandbox::new();
+    let file = sandbox.path("server.properties");
+    std::fs::write(&file, sandbox.localize(SERVER_PROPERTIES)).unwrap();
+    let start = |names: [&str; 2]| {
+        let dirs = names.map(|name| sandbox.path(name).display().to_string());
+        let mut command = sandbox.command("CLUSTER_ID=a-cluster", NO_DELAY);
+        Process::ready(command.env("KUORUM_LOG_DIRS", dirs.join(",")).arg(&file))
+    };
+    let (node, bootstrap) = (start(["a", "b"]), sandbox.address(9092));
+    commit(&bootstrap, "before").await;
+    drop(node);
+    let _node = start(["b", "a"]);
+    assert_eq!(read(&bootstrap, 1).await, ["before"]);
+}
+
+#[tokio::test]
 async fn the_roles_run_in_separate_processes() {
     let (of_controller, of_broker) = (Sandbox::new(), Sandbox::new());
     let voters = format!(
