@@ -83,6 +83,8 @@ PREFIX ?= /usr/local
 DIST_DIR ?= $(TARGET_DIR)/dist
 STATIC_TARGET ?= $(shell uname -m)-unknown-linux-gnu
 STATIC_BINS ?= $(addprefix --bin ,kuorum kuorum-server kuorum-broker kuorum-controller)
+# Merge identical functions. This needs lld, which Rust uses by default only on x86-64.
+SMALLER = $(if $(filter x86_64-%,$(STATIC_TARGET)),-Clink-arg=-Xlinker -Clink-arg=--icf=all)
 STATIC := $(if $(FROM),,static)
 STATIC_DIR = $(or $(FROM),$(TARGET_DIR)/$(STATIC_TARGET)/release)
 
@@ -93,7 +95,7 @@ install: $(if $(FROM),,product) ## programs, completions and manual pages: PREFI
 
 # Naming the target keeps the flag away from procedural macros, which cannot be linked statically.
 static: ## the programs, optimised and without shared libraries
-	RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static" $(RELEASE_BUILD) --target $(STATIC_TARGET) $(STATIC_BINS)
+	RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static $(SMALLER)" $(RELEASE_BUILD) --target $(STATIC_TARGET) $(STATIC_BINS)
 
 dist: $(STATIC) ## a static archive, a Debian package, a list of dependencies and checksums: DIST_DIR=target/dist
 	@deploy/package/dist.sh "$(STATIC_DIR)" "$(DIST_DIR)"
