@@ -76,9 +76,9 @@ impl Admin {
         .await
     }
 
-    /// Reads the state of the quorum. A new or removed controller responds without knowing the
-    /// leader, so in that case the other controllers are asked. If one of them knows the leader,
-    /// its response is returned, and later requests go to that controller first.
+    /// Reads the state of the quorum. A controller that is new or was removed does not know the
+    /// leader. If the first response names no leader, the other controllers are asked. The first of
+    /// them that knows the leader supplies the result, and is tried first for later requests.
     pub(crate) async fn quorum(&mut self) -> Result<kuorum_admin_api::Quorum, Failure> {
         let first: kuorum_admin_api::Quorum = self.get("/quorum").await?;
         if first.leader.is_some() || self.addresses.len() == 1 {
@@ -238,9 +238,9 @@ impl Admin {
                     )));
                 }
                 // A suspended controller process accepts connections but never responds, so check
-                // that the controller is alive before sending the request. Limit that check to an
-                // equal share of the remaining time, divided among the controllers not yet tried in
-                // this pass through the list.
+                // that the controller is alive before sending the request. Divide the remaining
+                // time equally among the controllers not yet tried in this round, so that this
+                // check cannot use it all.
                 let share = left / u32::try_from(self.addresses.len() - at).unwrap_or(1);
                 let url = format!("{address}/livez");
                 let check = self.http.anonymous(Method::GET, &url).await?;
@@ -376,7 +376,8 @@ impl Outcome {
 }
 
 /// The outcome of the latest request to each controller. Its `Display` output shows the errors that
-/// controllers returned or, if none responded, why the request failed at each address.
+/// the controllers returned. If no controller responded, it shows why the request failed at each
+/// address.
 #[derive(Debug)]
 struct Attempts<'a> {
     outcomes: Vec<(&'a str, Outcome)>,

@@ -145,8 +145,8 @@ pub(crate) fn show(brokers: &[Broker]) -> Result<(), Failure> {
     )
 }
 
-/// Formats a broker's state, such as `active` or `fenced`. If the controller has stopped hearing
-/// from the broker, returns for how long instead.
+/// Formats a broker's state, such as `active` or `fenced`. If the broker's heartbeat is overdue,
+/// returns `silent for` and the duration instead.
 fn state(broker: &Broker) -> String {
     let state = match broker.state {
         BrokerState::Active => "active",

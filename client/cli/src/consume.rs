@@ -28,9 +28,8 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long to retry an unknown topic, since a new topic takes time to reach all brokers.
 const UNKNOWN_TOPIC_GRACE: Duration = Duration::from_secs(1);
 
-/// When the command needs end offsets, as it does with `--exit`, this is how long to wait for the
-/// end offsets of all partitions. After that, reading starts with the partitions whose end offsets
-/// are known.
+/// How long `--exit` waits for the end offsets of all partitions before it starts reading those
+/// partitions whose end offsets are known.
 const END_OFFSETS_WAIT: Duration = Duration::from_secs(1);
 
 /// The metadata refresh interval, which decides how soon newly added partitions are read. With
@@ -90,8 +89,8 @@ pub(crate) struct Consume {
     property: Vec<String>,
 }
 
-/// Where to start reading, and a consumer config. The config is needed if the user asked for the
-/// last N records, because a separate consumer then searches for the offsets at which they begin.
+/// The position at which to start reading, and the consumer config. The config is used only for
+/// `--offset -N`, to create a second consumer that finds where the last N records begin.
 type Start<'a> = (StartAt, &'a ConsumerConfig);
 
 impl Consume {
@@ -168,9 +167,9 @@ impl Consume {
         }
     }
 
-    /// Reads `partitions`. With `--exit`, reading needs each partition's end offset. Partitions
-    /// whose leaders report it promptly are read first, and the rest afterwards if their leaders
-    /// respond in time.
+    /// Reads `partitions`. With `--exit`, reading needs each partition's end offset. The partitions
+    /// whose end offsets arrive within `END_OFFSETS_WAIT` are read first. The end offsets of the
+    /// other partitions are then requested again, with the full timeout.
     async fn read_all(
         &self,
         consumer: &mut Consumer,
@@ -261,9 +260,9 @@ impl Consume {
             .or_else(|| self.exit.then(|| global.timeout()))
     }
 
-    /// Returns the command's result when no record has arrived for the duration `limit`. `silent`
-    /// names the partitions that cannot be read, and `left` is how many of the `--count` records
-    /// have not arrived.
+    /// Returns the command's result after no record has arrived for `limit`. `silent` names the
+    /// partitions that cannot be read. `left` is the number of records still needed to reach
+    /// `--count`.
     fn idle(&self, silent: &str, limit: Duration, left: u64) -> Result<(), Failure> {
         let mut message = format!("no record came for {limit:?}");
         match (self.exit, self.count) {

@@ -44,8 +44,9 @@ impl Doctor {
             || set.bootstrap_server.is_some()
             || global.config.bootstrap_servers.is_some();
         let has_admin = global.admin.is_some() || set.admin.is_some();
-        // If the user gave only broker addresses or only controller addresses, probe only those.
-        // The other kind would default to localhost, which may be a different cluster.
+        // If the user gave broker addresses but no controller addresses, or the reverse, probe only
+        // the addresses that were given. The missing ones would default to localhost, which may be
+        // a different cluster.
         let mut findings = Vec::new();
         let mut view = None;
         if has_brokers || !has_admin {

@@ -27,8 +27,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long events about internal topics are held back before they are shown, so that similar
 /// events on many partitions can be merged into one line.
 const MERGE_DELAY: Duration = Duration::from_secs(1);
-/// The minimum number of events to request per page when similar events are being merged, because
-/// many events may then produce only one output line.
+/// The minimum number of events to request per page while similar events are being merged. Many
+/// events may merge into one output line, so a small page could yield too few lines.
 const MIN_FOLDED_PAGE: usize = 200;
 /// How long to wait before another controller is asked.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);

@@ -171,7 +171,8 @@ impl From<ProduceError> for Failure {
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        // These properties of Kafka's console tools are command-line options in `kuorum`.
+        // Kafka's console producer and consumer accept these properties. `kuorum` has command-line
+        // options instead, so the error points to those.
         let of_console = ["parse.key", "print.key", "key.separator"];
         let hint = match &error {
             ConfigError::Unknown { name, .. } if of_console.contains(&name.as_str()) => {

@@ -67,8 +67,8 @@ pub(crate) async fn stdout_closed() {
 async fn reader_gone(written_to: &impl AsFd) {
     // Wrap the descriptor in a tokio pipe `Sender` to wait for the error event that signals a
     // closed read end. `from_owned_fd_unchecked` is used because it leaves the descriptor in
-    // blocking mode. It fails for a regular file, which cannot be polled, and this function then
-    // never completes.
+    // blocking mode. The conversion fails for a regular file, which cannot be polled. In that case
+    // this function never completes.
     let end = written_to.as_fd().try_clone_to_owned();
     if let Ok(end) = end.and_then(Sender::from_owned_fd_unchecked)
         && end.ready(Interest::ERROR).await.is_ok()

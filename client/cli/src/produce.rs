@@ -31,8 +31,8 @@ use crate::{Bootstrap, Global, waiting};
 
 /// Lines read ahead of the producer.
 const READ_AHEAD: usize = 1024;
-/// The maximum number of input lines sent since the oldest one that is still unacknowledged. The
-/// producer's buffer size is a second limit.
+/// The maximum number of sent lines whose results have not been collected yet. Results are
+/// collected in input order. The producer's `buffer.memory` also limits how much is in flight.
 const MAX_IN_FLIGHT: usize = 100_000;
 /// How many failures are reported individually.
 const MAX_REPORTED_FAILURES: u64 = 10;
@@ -256,8 +256,8 @@ impl Produce {
     fn cut(&self) -> Cut {
         Cut {
             raw: self.raw,
-            // Keep trailing blank lines in raw mode, and also when they are tombstones, which is
-            // the case with `--null-value ''` and no key separator.
+            // Keep trailing blank lines in raw mode. Also keep them if a blank line means a
+            // tombstone, which is the case with `--null-value ''` and no key separator.
             blank_counts: self.raw
                 || (self.key_separator.is_none() && self.null_value.as_deref() == Some("")),
         }

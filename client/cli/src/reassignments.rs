@@ -41,8 +41,8 @@ pub(crate) struct Targets {
     brokers: Vec<i32>,
 }
 
-// The clap `ArgGroup` here lists its arguments explicitly. The group that clap derives for the
-// struct would include every argument, even `--throttle`.
+// The clap `ArgGroup` below lists its arguments explicitly. The default group that clap derives for
+// a struct cannot be used, because it includes every argument, even `--throttle`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("what").required(true).multiple(true).args(["topics", "file", "partition"])))]
 pub(crate) struct Run {

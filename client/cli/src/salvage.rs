@@ -230,7 +230,7 @@ impl Show {
     }
 }
 
-/// Returns the details of one saved range of truncated records as label-value pairs, for display.
+/// Returns the details of one salvaged item as label-value pairs, for display.
 fn lines(item: &SalvageItem) -> Vec<(&'static str, String)> {
     let time = |at: Option<i64>| or_dash(at.map(rfc3339));
     let epochs = item.epochs.iter();
@@ -276,7 +276,7 @@ fn sentence(replay: &SalvageReplay) -> String {
     format!("{records} replayed into {target}, partition {partition}, {state}")
 }
 
-/// Passes each record of a saved range of truncated records to `take` as a line of JSON, until
+/// Fetches the records of a salvaged item, and passes each to `take` as a line of JSON. Stops when
 /// `take` returns false.
 async fn each_record(
     global: &Global,
@@ -368,8 +368,7 @@ impl Export {
         }
     }
 
-    /// Writes a saved range of truncated records to `out`, and returns a summary of what was
-    /// written.
+    /// Writes the records of a salvaged item to `out`, and returns a summary of what was written.
     async fn write(
         &self,
         global: &Global,

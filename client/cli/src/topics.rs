@@ -306,8 +306,8 @@ impl Epochs {
     }
 }
 
-/// Returns the text that says why a leader epoch began. Appends `, unclean` if the election was
-/// unclean and the text does not say so yet.
+/// Returns `cause`, the reason why a leader epoch began. Appends `, unclean` if the election was
+/// unclean and `cause` does not already say so.
 fn cause_of(cause: String, unclean: Option<bool>) -> String {
     match unclean {
         Some(true) if !cause.contains("unclean") => cause + ", unclean",

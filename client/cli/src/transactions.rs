@@ -272,8 +272,8 @@ impl Abort {
                 )
             }
             (None, Some(topic)) => {
-                // `unwrap_or_default` never falls back to its default here, because clap requires
-                // the partition and the start offset whenever `--topic` is given.
+                // The partition and the start offset are always set here, because clap requires
+                // both whenever `--topic` is given.
                 let (partition, start) = (
                     self.partition.unwrap_or_default(),
                     self.start_offset.unwrap_or_default(),

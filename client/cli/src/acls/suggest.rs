@@ -1,8 +1,8 @@
 //! `kuorum acls suggest`: turns denied requests into `kuorum acls create` commands.
 //!
-//! Invariant: the names in audit records come from clients and are untrusted, so a suggested
-//! command never lets a name act as shell syntax, another option or a wildcard. A suggested rule
-//! allows no more than the request that was denied.
+//! Invariant: the names in audit records come from clients and are untrusted, so a name in a
+//! suggested command is never interpreted as shell syntax, as an option or as a wildcard. A
+//! suggested rule allows no more than the request that was denied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

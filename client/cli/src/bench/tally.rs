@@ -113,8 +113,8 @@ pub(super) struct Stall {
     pub(super) longest: Duration,
     pub(super) began: Duration,
     last_acknowledged: Duration,
-    /// The time since which this partition has had a record due but no acknowledgement, if that is
-    /// the case now. A record that fails does not reset it.
+    /// When this partition's current stall began, or `None` if it is not stalled. A failed record
+    /// does not end a stall.
     open_since: Option<Duration>,
 }
 

@@ -63,7 +63,8 @@ impl Backup {
     }
 }
 
-/// Durably creates a file with mode 0600. A file that could not be completed is removed.
+/// Creates a file with mode 0600, writes `bytes` to it and syncs it to disk. If the write fails,
+/// the partial file is removed.
 fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options

@@ -1,7 +1,7 @@
 //! `kuorum cluster roll`: restarts one node at a time.
 //!
-//! Invariant: a node is restarted only right after the controllers said that it may stop, and only
-//! after the previous one has restarted and caught up.
+//! Invariant: a node is restarted only immediately after the controllers have confirmed that it may
+//! stop, and only after the previous node has restarted and caught up.
 
 use std::time::{Duration, Instant};
 

@@ -24,8 +24,8 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member may have no partitions before a note explains why.
 const UNASSIGNED_NOTE_DELAY: Duration = Duration::from_secs(5);
 
-/// The extra time to wait for a rebalance to finish, after the session of a group member that was
-/// killed has expired.
+/// If a group member was killed, a rebalance cannot finish until that member's session expires.
+/// This is how much longer than the session timeout the command waits for the rebalance.
 const REBALANCE_GRACE: Duration = Duration::from_secs(15);
 
 /// What a member without partitions waits for.
@@ -60,7 +60,7 @@ impl WaitReason {
 
     /// Returns how long this group member waits for partitions before giving up. Normally that is
     /// the `idle` timeout. During a rebalance the wait is longer, because the group may first have
-    /// to wait for a dead member's session timeout, `session`, to pass.
+    /// to wait for a dead member's session to expire. `session` is the session timeout.
     fn limit(self, idle: Duration, session: Duration) -> Duration {
         match self {
             Self::ForGroup => idle.max(session + REBALANCE_GRACE),
@@ -88,8 +88,8 @@ struct Progress {
     /// Each partition's end offset when it was first seen. `--exit` stops at these offsets, even if
     /// the log grows afterwards.
     ends: BTreeMap<TopicPartition, i64>,
-    /// The explanation that was last printed for why this group member has no partitions assigned,
-    /// if any. It is kept so that the same one is not printed again.
+    /// The last printed reason why this member has no partitions. It is kept so that the same
+    /// reason is not printed twice in a row.
     reported: Option<WaitReason>,
 }
 

@@ -21,8 +21,8 @@ struct Search {
     log_start: i64,
     /// The offsets that are being read.
     window: std::ops::Range<i64>,
-    /// How many more records must be found, after those in the offset ranges that the backward
-    /// search has already read.
+    /// How many more records the search must find. Records found in previous windows have
+    /// already been subtracted.
     wanted: usize,
     /// The offsets of the latest records read from the offset range that is currently being
     /// searched. At most `wanted` are kept.
@@ -69,8 +69,8 @@ impl Search {
     }
 }
 
-/// Returns, for each partition in `ends`, the offset at which its last `count` records before the
-/// given end offset begin.
+/// Returns the offset at which the last `count` records of each partition begin. `ends` lists the
+/// partitions and their end offsets.
 pub(super) async fn starts(
     mut config: ConsumerConfig,
     ends: &BTreeMap<TopicPartition, i64>,

@@ -102,9 +102,9 @@ pub(super) fn each(events: impl IntoIterator<Item = Event>) -> Vec<Line> {
     lines.collect()
 }
 
-/// Whether `lines` are final, given that events have been fetched back to the time `oldest_ms`.
-/// They are not if a line that accepts merges begins within `MERGE_WINDOW_MS` of that time, because
-/// an older event that has not been fetched yet might belong to that line.
+/// Whether fetching older events could no longer change `lines`. `oldest_ms` is the time of the
+/// oldest event fetched so far. A line can still change if it accepts merges and begins within
+/// `MERGE_WINDOW_MS` of that time, because an older event might belong to it.
 pub(super) fn are_complete(lines: &[Line], oldest_ms: i64) -> bool {
     let may_grow =
         |line: &Line| line.merge_key.is_some() && line.begun_ms - oldest_ms <= MERGE_WINDOW_MS;

@@ -31,8 +31,9 @@ pub(super) struct Reading {
     member_id: Option<String>,
 }
 
-/// Returns a group's lag in one partition: the number of offsets in the range `log` at or after the
-/// `committed` offset. Returns `None` if the lag cannot be known.
+/// Returns a group's lag in one partition: the number of offsets from `committed` to the end of the
+/// log. `log` is the log's offset range. Offsets below its start are not counted. Returns `None` if
+/// the lag cannot be known.
 fn left(log: &Range<i64>, committed: Option<i64>) -> Option<i64> {
     match committed {
         // The committed offset is past the end, so the consumer will reset to an unknown position.

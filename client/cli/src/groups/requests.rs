@@ -391,8 +391,8 @@ impl Brokers {
     }
 }
 
-/// Builds the error for the case that a member joined the group after the command had found it
-/// empty.
+/// Builds the error that is returned if a member joins the group after the command has checked that
+/// it is empty.
 fn has_members_now(group: &str) -> Failure {
     Failure::refused(format!(
         "nothing was changed: a member has just joined group {group}; `kuorum groups describe` shows it"

@@ -16,8 +16,8 @@ use crate::failure::Failure;
 use crate::output::{Output, json, note, or_dash, table};
 use crate::{Bootstrap, time};
 
-// Each clap `ArgGroup` here lists its arguments explicitly. The group that clap derives for the
-// struct would include every argument, even `--execute`.
+// Each clap `ArgGroup` below lists its arguments explicitly. The default group that clap derives
+// for a struct cannot be used, because it includes every argument, even `--execute`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("to").required(true).args(
     ["to_earliest", "to_latest", "to_offset", "to_time", "shift_by"])))]
@@ -90,8 +90,8 @@ fn chosen(text: &str) -> Result<TopicSelection, String> {
     }
 }
 
-/// Parses the value of `--to-offset`, which must not be negative. A user may try a negative one
-/// because `kuorum consume` accepts those, so the error suggests `--shift-by` instead.
+/// Parses the value of `--to-offset`, which must not be negative. Users may try a negative offset,
+/// because `kuorum consume` accepts one. The error message therefore points them to `--shift-by`.
 fn offset(text: &str) -> Result<i64, String> {
     text.parse().ok().filter(|offset| *offset >= 0).ok_or_else(|| {
         "an offset is a number from 0 on; --shift-by -5 goes five records back from what is committed".to_owned()

@@ -223,8 +223,8 @@ fn create_authority_and_administrator(directory: &Path) -> Result<Authority, Fai
     let authority = Authority::generate()?;
     let administrator = Administrator::generate();
     let trusted = directory.join(CA_CERTIFICATE);
-    // The CA certificate is written last, because a later run takes its presence to mean that all
-    // the other files were written.
+    // Write the CA certificate last. If a later run finds that file, it assumes that all the other
+    // files were written too.
     let files = [
         (CA_KEY, authority.key_pem(), PRIVATE),
         (ADMIN_SCRAM, administrator.add_scram(), PRIVATE),
