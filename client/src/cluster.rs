@@ -736,9 +736,10 @@ impl Cluster {
         }
     }
 
-    /// Returns an error if the broker closed the connection `link` because it requires a SASL login
-    /// that this client did not attempt. The check is skipped once the client has received
-    /// metadata, because a closed connection then more likely means that the broker restarted.
+    /// Called after the broker has closed the connection `link`. Returns an error if the reason is
+    /// that the broker requires a SASL login and this client is not configured for one. The check
+    /// is skipped once the client has received metadata, because a closed connection then more
+    /// likely means that the broker restarted.
     async fn check_login(
         &self,
         link: &Link,

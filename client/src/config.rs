@@ -69,8 +69,8 @@ impl ConfigError {
         }
     }
 
-    /// Checks `rules`, each a flag that says whether some settings conflict and a message that
-    /// describes the conflict. Returns a `Conflict` error for every rule whose flag is `true`.
+    /// Returns a `Conflict` error for each rule that is broken. A rule is a pair of a flag, which
+    /// is `true` if the rule is broken, and the error message.
     pub(crate) fn check(rules: &[(bool, &'static str)]) -> Result<(), Self> {
         let broken = rules.iter().filter(|(is_broken, _)| *is_broken);
         Self::of_all(broken.map(|(_, why)| Self::Conflict(why)))
@@ -416,7 +416,7 @@ settings! {
     /// assert_eq!(config.client.to_properties()["client.id"], "billing");
     /// ```
     ClientConfig {
-        /// the addresses for the first connection, from which the other brokers are discovered.
+        /// the brokers that the client contacts first. It discovers the other brokers through them.
         bootstrap_servers: Vec<String> = "bootstrap.servers", vec!["localhost:9092".to_owned()];
         /// the client name sent with every request.
         client_id: String = "client.id", "kuorum".to_owned();
@@ -569,7 +569,8 @@ settings! {
         auto_offset_reset: OffsetReset = "auto.offset.reset", OffsetReset::Latest;
         /// whether records of open and aborted transactions are returned.
         isolation_level: IsolationLevel = "isolation.level", IsolationLevel::ReadUncommitted;
-        /// the rack that this consumer runs in: it reads from a replica there, if brokers allow it.
+        /// the rack that this consumer runs in. If the brokers allow it, the consumer fetches from
+        /// a replica in the same rack.
         client_rack: Option<String> = "client.rack", None;
         /// whether to verify the CRC of every batch.
         check_crcs: bool = "check.crcs", true;
@@ -584,7 +585,7 @@ settings! {
         /// `heartbeat.interval.ms` is an error.
         group_protocol: GroupProtocol = "group.protocol", GroupProtocol::Classic;
         /// the coordinator's assignor with `group.protocol=consumer`, such as `uniform` or `range`.
-        /// `None`: the first of the brokers' `group.consumer.assignors`.
+        /// `None` selects the first of the brokers' `group.consumer.assignors`.
         group_remote_assignor: Option<String> = "group.remote.assignor", None;
         /// the supported assignment strategies, in order of preference. Members keep consuming
         /// during a rebalance only if all of them are cooperative.
@@ -721,8 +722,8 @@ fn distance(one: &str, two: &str) -> usize {
 pub struct Idempotence {
     /// Whether idempotence is enabled.
     pub enabled: bool,
-    /// Idempotence is on by default. If another setting is incompatible with it and so turned it
-    /// off, this holds the reason, which the producer logs as a warning.
+    /// The reason why idempotence is off although it is the default: another setting is
+    /// incompatible with it. The producer logs this reason as a warning.
     pub ruled_out_by: Option<&'static str>,
 }
 

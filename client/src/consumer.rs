@@ -36,9 +36,9 @@ use crate::error::{ClientError, ConsumeError};
 /// refreshes its metadata.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Once a poll has collected this many bytes, it returns instead of taking records from another
-/// broker's fetch response. The consumer can then send the next fetch to the broker whose response
-/// it has used up, while the application is still processing the other responses.
+/// Once a poll has collected this many bytes, it does not start on another broker's fetch response.
+/// Returning early lets the consumer send its next fetch to the broker whose records were just
+/// taken. That fetch then runs while the application processes the other brokers' records.
 const LARGE_POLL: usize = 512 * 1024;
 
 /// Reads records from manually assigned partitions. [`poll`](Self::poll) is cancel safe: dropping
@@ -182,7 +182,7 @@ impl Consumer {
     }
 
     /// Assigns a partition. `epoch` is the leader epoch of the record before `start`, or −1. A
-    /// `topic_id` of zero means the topic that currently has the name.
+    /// `topic_id` of zero stands for whichever topic currently has the partition's topic name.
     pub(crate) fn add_after(
         &mut self,
         partition: TopicPartition,
@@ -244,10 +244,10 @@ impl Consumer {
     pub fn seek(&mut self, partition: &TopicPartition, to: StartAt) -> Result<(), ConsumeError> {
         let assigned = self.get(partition)?;
         let paused = assigned.paused;
-        // Decide which topic the new offset refers to, in case the topic was deleted and recreated.
-        // Until the application has been told about that, its offsets still refer to the old topic,
-        // so keep the old topic id. Afterwards use the zero id, which stands for whichever topic
-        // now has the name.
+        // The topic may have been deleted and recreated, so decide which of the two topics the new
+        // offset refers to. Until `TopicRecreated` has been reported, the application's offsets
+        // refer to the old topic, so keep the old topic id. After that report, use the zero id,
+        // which stands for whichever topic now has the name.
         let topic_id = match assigned.recreation_reported {
             true => TopicId::ZERO,
             false => assigned.topic_id,
@@ -356,8 +356,9 @@ impl Consumer {
         }
     }
 
-    /// Processes completed requests. Errors are returned ahead of records, because busy partitions
-    /// would otherwise hide them.
+    /// Processes completed requests, and returns the pending error, if any. A poll returns errors
+    /// before records. If records came first, a partition that always has records could keep an
+    /// error from ever being returned.
     pub(crate) fn collect(&mut self) -> Result<(), ConsumeError> {
         while let Some(joined) = self.tasks.try_join_next() {
             self.on_joined(joined);

@@ -142,9 +142,9 @@ impl ClientError {
         }
     }
 
-    /// Chooses which error to report after retries. Returns `before`, the previous attempt's error,
-    /// if `self` is only a timeout that was too short for any broker to respond. Otherwise returns
-    /// `self`.
+    /// Chooses which error to report after retries. This is normally `self`, the last attempt's
+    /// error. But if the last attempt timed out too quickly for any broker to respond, its error
+    /// says nothing useful, so the previous attempt's error (`before`) is returned.
     pub(crate) fn or_earlier(self, before: Option<Self>) -> Self {
         match (self, before) {
             (Self::Unreachable { waited, .. }, Some(before)) if waited < MIN_CONCLUSIVE_WAIT => {
@@ -246,7 +246,8 @@ pub enum ProduceError {
     /// The producer was closed or dropped before the record was acknowledged.
     #[error("the producer was closed")]
     Closed,
-    /// No connection could be opened, for a reason given at [`ClientError::Authentication`].
+    /// No connection could be opened, for one of the reasons listed under
+    /// [`ClientError::Authentication`].
     #[error("{reason}{}", if *.possibly_persisted { " (the record may be in the log)" } else { "" })]
     Authentication {
         /// The cause.

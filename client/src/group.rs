@@ -127,8 +127,8 @@ pub struct GroupConsumer {
     changes: BTreeMap<TopicPartition, PartitionChange>,
     /// Partitions reported as revoked, to be released at the next poll.
     revoking: BTreeSet<TopicPartition>,
-    /// For each partition, the first offset among the records that the last poll returned and that
-    /// do not count as processed yet. Automatic commits do not go past it.
+    /// For each partition, the offset of the first record from the last poll that does not count as
+    /// processed yet. Automatic commits do not go past this offset.
     unfinished: BTreeMap<TopicPartition, i64>,
     /// Assigned partitions with no committed offset under `auto.offset.reset=none`, awaiting a
     /// seek.
@@ -313,7 +313,7 @@ impl GroupConsumer {
     }
 
     /// Gives up the partitions that were reported to the application as revoked. All records that
-    /// were returned from them now count as processed.
+    /// `poll` returned from those partitions now count as processed.
     fn release_revoked(&mut self, now: Monotonic) {
         if self.revoking.is_empty() {
             return;
@@ -797,7 +797,8 @@ impl Drop for GroupConsumer {
     }
 }
 
-/// Ignores errors caused by a deleted topic, because the group will revoke its partitions.
+/// Turns an error caused by a deleted topic into `Ok`. The application need not handle it, because
+/// the group will revoke that topic's partitions.
 fn unless_deleted(outcome: Result<(), ConsumeError>) -> Result<(), ConsumeError> {
     match outcome {
         Err(ConsumeError::Client(

@@ -125,9 +125,10 @@ impl DeliverySemantics {
 
     /// Configures only a consumer, for when the producers run elsewhere.
     ///
-    /// Except with `AtMostOnce`, `auto.offset.reset=latest` becomes `earliest`, because a member
-    /// that crashes before its first commit would skip the records produced in the meantime. To
-    /// skip a topic's history on purpose, set `latest` afterwards.
+    /// Except with `AtMostOnce`, `auto.offset.reset=latest` is changed to `earliest`. With
+    /// `latest`, a member that crashes before its first commit would restart at the end of the log,
+    /// and skip the records that it had not processed. To skip a topic's history on purpose, set
+    /// `latest` afterwards.
     #[must_use]
     pub fn consumer(self, mut config: ConsumerConfig) -> ConsumerConfig {
         config.own.enable_auto_commit = false;

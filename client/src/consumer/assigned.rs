@@ -68,8 +68,8 @@ impl Assigned {
         )
     }
 
-    /// Returns whether the topic was recreated, that is, whether `current`, its id in the metadata,
-    /// differs from the stored id. If no id is stored yet, stores `current`.
+    /// Returns whether the topic was recreated, which is the case if its id in the metadata
+    /// (`current`) differs from the stored id. If no id is stored yet, stores `current`.
     pub(super) fn is_replaced(&mut self, current: TopicId) -> bool {
         if self.topic_id.is_zero() {
             self.topic_id = current;

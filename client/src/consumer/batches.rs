@@ -73,8 +73,8 @@ pub(super) struct Fetched {
     is_shared: bool,
     /// The offset of the next record to return.
     pub(super) next: i64,
-    /// The leader epoch of the record just before offset `next`. `None` until reading this response
-    /// has advanced `next`.
+    /// The leader epoch of the record just before offset `next`. It is `None` as long as `next` is
+    /// still the offset at which this response was fetched.
     pub(super) epoch: Option<LeaderEpoch>,
 }
 

@@ -46,9 +46,10 @@ impl Consumer {
         let mut fetch: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
         let mut find: BTreeMap<i32, Vec<(TopicPartition, StartAt)>> = BTreeMap::new();
         let stall_timeout = self.config.own.fetch_max_wait + STALL_TIMEOUT;
-        // Do not fetch from a broker while records from its last response are still buffered. Such
-        // a fetch would include only the partitions that had no data, so it would wait at the
-        // broker and delay the next fetch for the partitions that do have data.
+        // Do not fetch from a broker while records from its last response are still buffered.
+        // Partitions with buffered records are left out of a fetch, so the fetch would cover only
+        // idle partitions. It would wait at the broker for new data, and meanwhile the busy
+        // partitions could not be fetched.
         let unread: BTreeSet<i32> = self
             .assigned
             .iter()
@@ -82,10 +83,10 @@ impl Consumer {
                 continue;
             }
             if assigned.is_replaced(view.topic_id(&partition.topic)) {
-                // The topic was deleted and recreated, or the metadata is out of date: its topic id
-                // differs from the one stored for this partition. Do not fetch yet. If a group
-                // coordinator assigned the stored id (`keeps_topic_ids`), trust that id and refresh
-                // the metadata, which may have come from a lagging broker.
+                // The topic id in the metadata differs from the one stored for this partition, so
+                // do not fetch yet. Either the topic was deleted and recreated, or the metadata
+                // came from a lagging broker. If the group coordinator assigned the stored id
+                // (`keeps_topic_ids`), trust that id and refresh the metadata.
                 wants_metadata |= self.keeps_topic_ids;
                 assigned.retry_at = now + self.config.client.retry_backoff;
                 wake_at = wake_at.min(assigned.retry_at);

@@ -27,9 +27,10 @@ impl Consumer {
         assigned.map_or(TopicId::ZERO, |assigned| assigned.topic_id)
     }
 
-    /// Returns the id of the topic that an offset supplied by the application belongs to. If the
-    /// topic was recreated and the consumer has not reached `offset` in the new topic, the offset
-    /// must come from the deleted topic, so that topic's id is returned.
+    /// Returns the id of the topic that an offset supplied by the application belongs to. This is
+    /// normally the current topic's id. But if the topic was recreated and the consumer has not
+    /// reached `offset` in the new topic, the application must have read that offset in the deleted
+    /// topic. The deleted topic's id is then returned.
     pub(crate) fn topic_id_of(&self, partition: &TopicPartition, offset: i64) -> TopicId {
         let assigned = self.assigned.get(partition);
         let behind = assigned.filter(|assigned| assigned.position() < Some(offset));

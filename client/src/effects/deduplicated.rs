@@ -9,8 +9,10 @@ use crate::semantics::DeliverySemantics;
 /// Delivery semantics combined with a store that applies each event's effect once. The consumer
 /// group tracks the offsets.
 ///
-/// With `ExactlyOnce`, the store commits before the producer's transaction, which may still abort.
-/// So produce the results for every record, even one that returned [`Done::Before`].
+/// With `ExactlyOnce`, the store commits before the producer's transaction does. If that
+/// transaction aborts, the record is delivered again and the store reports [`Done::Before`],
+/// although its output records were never committed. So produce the output for every record,
+/// whatever the store reports.
 ///
 /// ```no_run
 /// # use std::time::Duration;

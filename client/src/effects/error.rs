@@ -2,7 +2,7 @@
 //!
 //! Invariant: after any error, the application's writes for an event (its effect) and the event's
 //! id are either both stored or both absent. Repeating the call is therefore safe, and its result
-//! tells which was the case.
+//! shows whether the failed call had stored them.
 
 use thiserror::Error;
 

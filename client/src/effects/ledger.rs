@@ -25,7 +25,7 @@ pub(super) fn partitions(events: &[(EventId, Source)]) -> BTreeSet<&TopicPartiti
 
 /// Decides for each event whether it is new or a duplicate. `new` holds the event ids that the
 /// deduplication store had not seen before, and `positions` holds the stored next offset of each
-/// partition. Also returns the updated next offset of each partition that these events advance.
+/// partition. Also returns the new positions of the partitions whose position moves forward.
 pub(super) fn weigh(
     events: &[(EventId, Source)],
     mut new: HashSet<String>,
@@ -61,8 +61,8 @@ pub(super) fn weigh(
     Ok((outcomes, moved))
 }
 
-/// Returns how many expired ids to delete in a transaction that records `new` ids: more than are
-/// added, so that the store shrinks, but few enough to keep the transaction fast.
+/// Returns how many expired ids a transaction deletes when it adds `new` ids. The number is larger
+/// than `new`, so that expired ids cannot pile up, but small enough to keep the transaction fast.
 pub(super) fn forgotten_with(new: usize) -> usize {
     2 * new + 8
 }

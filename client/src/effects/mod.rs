@@ -122,8 +122,8 @@ pub trait DedupStore: Send + Sync {
         async { Ok(None) }
     }
 
-    /// Saves the topic id for a topic name, so that it can later be detected if the stored
-    /// positions belong to a deleted topic of that name.
+    /// Saves a topic's id under its name. Comparing that id with the current one later shows
+    /// whether the stored positions belong to a deleted topic of the same name.
     fn save_topic_id(
         &self,
         _topic: &str,

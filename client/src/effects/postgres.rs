@@ -52,8 +52,8 @@ sql_store! {
                     || ': there is no table kuorum_store in the search path;'
                     || ' open the store once with a role that may create tables';
             END $$",
-        // Create the tables only if they are missing. A database restored from a schema-only dump
-        // already has them, although `kuorum_store` has no row to say that the store was set up.
+        // Create the tables only if they are missing. They can exist even though `kuorum_store` is
+        // empty, which happens if the database was restored from a schema-only dump.
         tables: "
             DO $$ BEGIN IF to_regclass('kuorum_events') IS NULL THEN
             CREATE TABLE kuorum_events (

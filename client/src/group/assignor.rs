@@ -94,8 +94,8 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
             }
         }
     }
-    // Assign first the partitions whose topic has the fewest subscribers, because they leave the
-    // least choice.
+    // Start with the partitions whose topics have the fewest subscribers, because the fewest
+    // members can take them.
     free.sort_by_key(|(who, _)| who.len());
     for (who, at) in free {
         if let Some(least) = shares.least(who) {
@@ -116,7 +116,7 @@ fn cooperative_sticky(members: &[Member], counts: &Counts) -> Vec<BTreeSet<Topic
 }
 
 /// Which member claims to own a partition. If several do, the claim from the newest generation
-/// wins. Two claims from that same generation cancel out, leaving no owner.
+/// wins. If two members claim it in the newest generation, neither counts as the owner.
 #[derive(Clone, Copy, Debug)]
 enum Holder {
     One { member: usize, generation: i32 },

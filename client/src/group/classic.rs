@@ -31,8 +31,8 @@ use crate::consumer::TopicPartition;
 /// How often the group leader checks for a subscribed topic that does not exist yet.
 const MISSING_TOPIC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many times in a row a static member reacts to `FENCED_INSTANCE_ID` by requesting a new
-/// member id instead of failing.
+/// A static member that gets `FENCED_INSTANCE_ID` requests a new member id, up to this many times
+/// in a row, before it fails.
 ///
 /// The error can be spurious. The coordinator persists a new member id only with the next
 /// assignment, so a coordinator that takes over before then knows only the old id and fences the
@@ -97,11 +97,13 @@ struct Watched {
     counts: Counts,
     next_check: Monotonic,
     /// Whether the last cooperative assignment withheld partitions, which a second rebalance must
-    /// assign. Normally their old owner triggers that rebalance after revoking them. A static
-    /// member that restarts before then never triggers it, so the group leader has to.
+    /// assign. Normally their old owner triggers that rebalance after revoking them. But if the old
+    /// owner is a static member and restarts before it has done so, the group leader must trigger
+    /// the rebalance instead.
     is_partial: bool,
-    /// Whether this member rejoined as a static group leader and was told to skip the assignment.
-    /// It must then still check that the existing assignment covers all partitions.
+    /// Whether this member is a static member that rejoined as group leader, and the coordinator
+    /// told it not to compute a new assignment. It must then still check that the existing
+    /// assignment covers all partitions.
     is_inherited: bool,
 }
 

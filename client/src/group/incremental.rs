@@ -26,9 +26,10 @@ const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 const LEAVE_STATIC: i32 = -2;
 
-/// The session timeout that the member assumes, as a number of heartbeat intervals. In this
-/// protocol, the coordinator tells members only the interval. Three is the lowest ratio that the
-/// brokers' default limits allow: a 45 s session with a 15 s interval.
+/// The session timeout that the member assumes, as a number of heartbeat intervals. The member has
+/// to assume a value, because in this protocol the coordinator tells it only the heartbeat
+/// interval. Three is the lowest ratio that the brokers' default limits allow: a 45 s session with
+/// a 15 s interval.
 const BEATS_PER_SESSION: u32 = 3;
 
 /// Lower bound for the assumed session timeout, so that a slow network does not stop consumption.
@@ -107,9 +108,9 @@ pub(super) struct Incremental {
     last_poll: Monotonic,
     /// The latest assignment from the coordinator.
     assigned: ById,
-    /// The partitions that this member must still report as owned, with their topic ids: those
-    /// about to be handed to the application, those it is consuming, and those it has released but
-    /// whose commit is pending.
+    /// The partitions that this member must still report as owned, with their topic ids: those that
+    /// the application is about to receive, is consuming, or has released with a commit still
+    /// pending.
     taken: BTreeMap<TopicPartition, TopicId>,
     /// The partitions that the last heartbeat reported as owned.
     claimed: ById,
@@ -123,8 +124,8 @@ pub(super) struct Incremental {
     confirmed_at: Monotonic,
     /// The send time of the last successful heartbeat whose response left this member with no
     /// partitions to revoke. The coordinator removes a member that does not revoke partitions
-    /// within the rebalance timeout. That timeout cannot have started before this time, so this
-    /// gives the earliest moment at which it could expire.
+    /// within the rebalance timeout. That timeout cannot have started before this time, so the
+    /// member uses this time to compute the earliest moment at which it could be removed.
     reconciled: Monotonic,
     lookup: Option<Lookup>,
     /// A counter that increases with every request for topic names or committed offsets, so that

@@ -155,8 +155,9 @@ pub(super) trait Membership: Debug + Send {
 
     /// Returns the generation to send when committing offsets in a transaction. Returns `None` if
     /// the member has lost its partitions and the application has not been told yet. The member may
-    /// have rejoined in the meantime, and with its new generation the coordinator would accept the
-    /// application's offsets for partitions that now belong to other members.
+    /// already have rejoined and have a new generation. If that generation were sent, the
+    /// coordinator would accept the application's offsets for partitions that now belong to other
+    /// members.
     fn generation_for_offsets(&self) -> Option<i32> {
         self.generation()
             .filter(|_| !self.holdings().has_unreported_loss())

@@ -38,8 +38,8 @@ const REPLAY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// while the consumer kept polling.
 enum LookupResult {
     /// The state that earlier owners of a partition saved: its failed records, and the keys whose
-    /// records go to the dead-letter topic. The `u64` is the number of the partition assignment for
-    /// which the state was loaded, so that the result can be ignored if the partition has been
+    /// records go to the dead-letter topic. The `u64` identifies the assignment of the partition
+    /// for which the state was loaded. It allows the result to be ignored if the partition has been
     /// reassigned since.
     SavedState(TopicPartition, u64, SavedState, FailedRecords),
     /// For each source partition, how far its dead letters have been replayed: the offset that the

@@ -161,9 +161,8 @@ impl DeadLetters {
         Ok(committed.filter(|(_, offset)| *offset >= 0).collect())
     }
 
-    /// Returns the record keys of partition `source` that have records in the dead-letter topic
-    /// which have not been reprocessed yet. Each key comes with the offsets of its latest such
-    /// record.
+    /// Returns the keys of partition `source` whose dead letters have not all been replayed yet.
+    /// Each key comes with the offsets of its latest dead letter.
     pub(super) async fn outstanding(
         &self,
         source: &TopicPartition,

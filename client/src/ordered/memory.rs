@@ -21,9 +21,9 @@ use crate::consumer::{ConsumerRecord, TopicPartition};
 /// processor, as loaded from the retry store, by offset.
 pub(super) type FailedRecords = BTreeMap<i64, ConsumerRecord>;
 
-/// Queues for processing the stored copies of previously failed records whose offsets are below
-/// `offset`, the consumer's position. The consumer has passed those offsets without receiving the
-/// records, so the log has deleted them, and the copies in the retry store are all that is left.
+/// Queues the retry store's copies of failed records that the log has deleted. `offset` is the
+/// consumer's position. If a failed record's offset is below it, the consumer has passed that
+/// offset without receiving the record, so the stored copy is the only one left.
 pub(super) fn recall(
     kept: &mut BTreeMap<TopicPartition, FailedRecords>,
     plan: &mut Plan<ConsumerRecord>,

@@ -216,8 +216,8 @@ impl OrderedProcessorBuilder {
     }
 
     /// Sets how long in-progress records may take when their partition is revoked or the processor
-    /// stops. The default is 30 s, and half of `max.poll.interval.ms` is the cap. Records still
-    /// unfinished then are cancelled and not committed.
+    /// stops. The default is 30 s, and the timeout is capped at half of `max.poll.interval.ms`.
+    /// Records that have not finished by then are cancelled, and their offsets are not committed.
     #[must_use]
     pub fn drain_timeout(mut self, timeout: Duration) -> Self {
         self.times.drain = timeout;

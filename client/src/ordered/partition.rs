@@ -124,8 +124,8 @@ impl<T> Partition<T> {
         self.next = Some(offset + 1);
         let letter = self.aside.get(&key);
         if letter.is_some_and(|letter| (epoch, offset) <= (letter.epoch, letter.offset)) {
-            // Skip this record. It was already written to the dead-letter topic before it was
-            // fetched again, for example by the partition's previous owner.
+            // Skip this record, because it is already in the dead-letter topic. The partition's
+            // previous owner, for example, may have written it there without committing its offset.
             return true;
         }
         self.remembered = self.remembered.split_off(&offset);
@@ -217,8 +217,8 @@ impl<T> Partition<T> {
 
     /// Prepares to give up the partition. Queued records above the highest offset whose processing
     /// has started are dropped, and left to the next owner. Queued records below that offset are
-    /// still processed, because otherwise the committed offset could not advance past the records
-    /// that are already finished.
+    /// still processed. Leaving them unfinished would hold back the committed offset, and the next
+    /// owner would repeat later records that are already finished.
     pub(super) fn close(&mut self) {
         let end = self.begun.map_or(i64::MIN, |begun| begun + 1);
         let left = self.records.split_off(&end);

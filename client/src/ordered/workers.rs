@@ -128,9 +128,9 @@ impl Shared {
                     Ok(place) => Outcome::SetAside(place),
                     Err(error) => {
                         tracing::warn!(%at, offset, error, "cannot write the dead letter yet");
-                        // Writing the record to the dead-letter topic failed, and will be retried.
-                        // Keep the handler's original error rather than this write error, because
-                        // the dead letter must report why processing the record failed.
+                        // The write to the dead-letter topic failed and will be retried. Keep the
+                        // handler's original error rather than this write error, because the dead
+                        // letter must report why processing the record failed.
                         let first = job.failure.as_ref().map(|failure| failure.error.clone());
                         Outcome::Failed(first.unwrap_or(error))
                     }

@@ -301,8 +301,8 @@ struct Queue<T> {
     numbered: u64,
     /// When the broker last acknowledged a batch of the current producer epoch.
     acknowledged: Option<Monotonic>,
-    /// Whether the waiting batches need new sequence numbers. Renumbering is delayed while a batch
-    /// is in flight, or while an earlier send attempt may have written a waiting batch to the log.
+    /// Whether the waiting batches need new sequence numbers. They are renumbered only when no
+    /// batch is in flight and none of them may already be in the log from an earlier attempt.
     renumber: bool,
     /// Whether the partition has been added to the current transaction.
     added: bool,
@@ -390,9 +390,9 @@ impl<T> Queue<T> {
             return Some(0);
         }
         if self.renumber {
-            // The waiting batches need new sequence numbers. But if an earlier attempt may have
-            // written a batch to the log, a new number could duplicate it, so first resend that
-            // batch with its old sequence number.
+            // The waiting batches need new sequence numbers. A batch that an earlier attempt may
+            // have written to the log must not be renumbered, because the broker could then write
+            // it twice. So first resend any such batch with its old sequence number.
             let doubtful = |batch: &Batch<T>| batch.sequence.is_some() && batch.in_doubt;
             return self
                 .in_flight
@@ -406,9 +406,9 @@ impl<T> Queue<T> {
             return None;
         }
         // A broker recognises a retry as a duplicate only if it matches one of the producer's last
-        // five batches, and the oldest in-flight batch may yet be retried. So count every batch
-        // that got a sequence number after the oldest in-flight batch towards the in-flight limit,
-        // even if it has already completed.
+        // five batches, and the oldest in-flight batch may yet be retried. So every batch that was
+        // numbered after it counts towards the in-flight limit, even a batch that has already
+        // completed.
         let ordinal = front.sequence.map_or(self.numbered, |_| front.ordinal);
         (ordinal - oldest.batch.ordinal < settings.max_in_flight as u64).then_some(0)
     }
@@ -516,9 +516,10 @@ impl<T> Core<T> {
     /// Appends a record to its partition's batch.
     ///
     /// Returns `true` if a batch was created or filled, so that [`drain`](Self::drain) has new
-    /// work. The closure `token` creates the `T` that is stored with this record and later handed
-    /// back with its result. It receives the `T` of the batch's previous record, if any, and also
-    /// produces an `R`, which this method returns. `now` is called only for a new batch.
+    /// work. The closure `token` receives the `T` of the batch's previous record, if any, and
+    /// returns a pair. The pair's `T` is stored with this record, and is later handed back with the
+    /// record's result. The pair's `R` is returned to the caller. `now` is called only for a new
+    /// batch.
     pub(crate) fn append<R>(
         &mut self,
         key: &Key,

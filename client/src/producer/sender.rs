@@ -49,8 +49,7 @@ struct ProduceOptions {
     acks: Acks,
     timeout: Duration,
     transactional_id: Option<String>,
-    /// The highest Produce API version that may be used with the current transaction protocol
-    /// version (KIP-890).
+    /// The highest Produce version that the current transaction protocol (KIP-890) allows.
     newest: i16,
 }
 
@@ -346,7 +345,8 @@ impl Sender {
         if error.is_access_denied() {
             self.next_metadata = Instant::now() + self.shared.config.client.retry_backoff_max;
             // The metadata request was denied. Fail the records of only those partitions that have
-            // no known leader. The others may still be sent over a connection that is already open.
+            // no known leader. Records for the other partitions may still be sent over a connection
+            // that is already open.
             self.fail_denied(|key| {
                 let leader = view.leader(&key.topic, key.partition);
                 leader.is_none().then(|| error.clone())

@@ -113,9 +113,9 @@ impl Classic {
         is_settled && self.generation >= 0
     }
 
-    /// Returns whether the member should send heartbeats now. It does while it has a generation,
-    /// except that during a JoinGroup it does so only if it still holds partitions or has offset
-    /// commits pending.
+    /// Returns whether the member should send heartbeats now. It sends them whenever it has a
+    /// generation, with one exception: while it waits for a JoinGroup response, it sends them only
+    /// if it still holds partitions or has pending offset commits.
     fn is_session_alive(&self) -> bool {
         let needs = match self.phase {
             Phase::Out | Phase::Left | Phase::Refused(_) => false,

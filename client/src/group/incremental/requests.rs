@@ -117,10 +117,10 @@ impl Incremental {
         self.claimed = claimed;
         self.beat = Some(Beat::Stay);
         self.is_known = true;
-        // Set the time of the next heartbeat now, because this one may get no response. Use a third
-        // of the rebalance timeout, so that the member learns of any revocation before that timeout
-        // expires. The response moves the time earlier if the coordinator's heartbeat interval is
-        // shorter.
+        // Schedule the next heartbeat now, in case the current heartbeat gets no response. Send it
+        // after a third of the rebalance timeout, so that the member learns of any revocation
+        // before that timeout expires. The response moves the time earlier if the coordinator's
+        // heartbeat interval is shorter.
         self.next_beat = now + self.settings.max_poll_interval / BEATS_PER_SESSION;
         Some(GroupRequest::ConsumerHeartbeat(
             ConsumerGroupHeartbeatRequest {

@@ -106,9 +106,10 @@ impl Incremental {
                 })
                 .collect();
             if !self.assigned.is_subset(&assigned) {
-                // Abandon the in-flight request for committed offsets. A partition that was just
-                // removed from the assignment may be assigned again later, after another member has
-                // committed newer offsets than that request would return.
+                // Partitions were removed from the assignment, so abandon the in-flight request for
+                // committed offsets. Its result could become stale: another member may take over a
+                // removed partition and commit newer offsets, and the partition may then be
+                // assigned to this member again.
                 self.lookup = None;
             }
             self.assigned = assigned;

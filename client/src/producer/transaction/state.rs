@@ -234,9 +234,9 @@ impl Transactions {
         Ok(true)
     }
 
-    /// Checks that the transaction is open before a record is queued, and notes that the
-    /// coordinator may from now on know of the transaction. Otherwise returns the error for that
-    /// record.
+    /// Checks that the transaction is open before a record is queued. If it is, notes that the
+    /// coordinator may now have state for the transaction. If it is not, returns the error with
+    /// which the record fails.
     pub(crate) fn take_record(&mut self) -> Result<(), ProduceError> {
         match &self.phase {
             Phase::InTransaction => {
@@ -357,8 +357,7 @@ impl Transactions {
         &self.last_failure
     }
 
-    /// Returns the highest Produce API version that may be used with the current transaction
-    /// protocol version (KIP-890).
+    /// Returns the highest Produce version that the current transaction protocol (KIP-890) allows.
     pub(crate) fn newest_produce(&self) -> i16 {
         self.version().newest(ApiKey::Produce)
     }
@@ -690,10 +689,10 @@ fn reaction(kind: &RequestKind, code: ErrorCode, version: TransactionVersion) ->
         (RequestKind::End { is_commit: true }, ErrorCode::TransactionAbortable) => {
             Reaction::Abortable
         }
-        // In transaction version 2, these errors may only mean that the coordinator aborted the
-        // transaction after its timeout. So abort the transaction instead of failing the producer.
-        // The abort either returns the next producer epoch, or fails if a newer producer has fenced
-        // this one.
+        // In transaction version 2, these errors need not mean that the producer was fenced. The
+        // coordinator may just have aborted the transaction after its timeout. So abort the
+        // transaction instead of failing the producer. The abort either returns the next producer
+        // epoch, or fails if a newer producer has fenced this one.
         (RequestKind::End { is_commit: true }, ErrorCode::InvalidTxnState)
         | (RequestKind::Offsets, ErrorCode::InvalidProducerEpoch)
             if !is_first =>
