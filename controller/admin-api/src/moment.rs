@@ -6,9 +6,9 @@
 /// The smallest timestamp that is interpreted as seconds since 1970, which is a date in early 1973.
 /// Smaller values are interpreted as milliseconds.
 ///
-/// A timestamp's unit can be inferred from its size because, for dates from 1973 to 5138, the
-/// values in seconds, milliseconds, microseconds and nanoseconds fall into ranges that do not
-/// overlap.
+/// For dates from 1973 to 5138, the values in seconds, milliseconds, microseconds and nanoseconds
+/// fall into ranges that do not overlap. A timestamp's unit can therefore be inferred from its
+/// size.
 pub const SECONDS: i64 = 100_000_000;
 /// The start of the range of timestamps that are interpreted as milliseconds: the same instant in
 /// 1973 as `SECONDS`.

@@ -33,11 +33,11 @@ pub struct StopCheck {
 }
 
 impl StopCheck {
-    /// The code that reports a node as unsafe to stop because some partitions need all of their
-    /// replicas to meet `min.insync.replicas`.
+    /// An obstacle code. The node is unsafe to stop because some of its partitions need all of
+    /// their replicas to meet `min.insync.replicas`.
     pub const TOO_FEW_REPLICAS: &str = "TOO_FEW_REPLICAS";
-    /// The code that reports a node as unsafe to stop because the controller quorum needs all of
-    /// its voters for a majority.
+    /// An obstacle code. The node is unsafe to stop because the controller quorum needs all of its
+    /// voters for a majority.
     pub const TOO_FEW_VOTERS: &str = "TOO_FEW_VOTERS";
 
     /// Whether this reason not to stop a node still applies when every node is up and in sync, so
