@@ -383,8 +383,8 @@ pub enum ScramAction {
     Delete {
         mechanism: ScramMechanism,
     },
-    /// A credential change that the node which received the request found invalid. It is still
-    /// forwarded to the controller, which must then also reject the request's other changes to the
+    /// A credential change that failed validation on the node that received the request. The node
+    /// forwards it anyway, so that the controller also rejects the request's other changes to the
     /// same user.
     Invalid(Outcome),
 }

@@ -109,8 +109,8 @@ impl From<Lists> for LogStates {
         let all = |keys: Vec<Key>, state| keys.into_iter().map(move |key| (key, state));
         let new = all(lists.new_replicas, LogState::New);
         let behind = all(lists.not_intact, LogState::Behind);
-        // If a replica is in more than one of the three lists, the state from the list that is
-        // chained last below overwrites the others.
+        // The order of the chain matters. If a replica is in more than one of the three lists, the
+        // last of them decides its state.
         let emptied = all(lists.emptied, LogState::Empty);
         Self(new.chain(behind).chain(emptied).collect())
     }

@@ -33,8 +33,8 @@ pub enum Owner {
 
 impl Owner {
     /// Whether a broker with these log directories may use the metadata of the controller quorum
-    /// that wrote `image`. If `image` is outdated, this may return `false` for the quorum that the
-    /// logs belong to, but it never returns `true` for an unrelated quorum.
+    /// that wrote `image`. An outdated `image` may be rejected even though it comes from the right
+    /// quorum. An image from an unrelated quorum is never accepted, with one exception.
     ///
     /// The exception is a new quorum that is recovering a cluster whose old quorum was lost. Any
     /// broker may join it, because brokers do not act on its metadata until the operator has seen
@@ -79,9 +79,9 @@ pub fn foreign_quorum(of_logs: Option<QuorumId>, of_controllers: Option<QuorumId
 
 /// Whether a replica has been neither leader nor follower since the cluster was recovered from a
 /// lost controller quorum. That is the case if `seen`, the highest leader epoch that the replica
-/// knows, is below the epoch that the recovery gave its partition. If the recovery removed such a
-/// replica from the partition, that was only because its broker was absent, so its log may still be
-/// the most complete one.
+/// knows, is below the epoch that the recovery gave its partition. The recovery may have removed
+/// such a replica from the partition only because its broker was absent. Its log may therefore
+/// still be the most complete copy.
 pub fn missed_recovery(
     image: &MetadataImage,
     topic: TopicId,

@@ -77,11 +77,11 @@ impl Step {
 /// From the feature level [`OPERATIONS_LEVEL`] on, there is always one step, which may span several
 /// log entries.
 ///
-/// Older controllers cannot read a step that spans several entries, but fencing a broker must work
-/// however many partitions it has. So at lower feature levels, a large set of records that consists
-/// mostly of partition changes becomes several steps. Each partition change is valid on its own,
-/// and if the controller fails before writing them all, the next active controller makes the
-/// remaining changes.
+/// At lower feature levels a step must fit into one entry, because older controllers cannot read a
+/// step that spans several. Fencing a broker must still work however many partitions the broker
+/// has. A large set of records that consists mostly of partition changes is therefore split into
+/// several steps. Each partition change is valid on its own, and if the controller fails before
+/// writing them all, the next active controller makes the remaining changes.
 ///
 /// # Errors
 ///
@@ -216,8 +216,9 @@ impl Assembler {
         batch: &RecordBatch,
     ) -> Assembled {
         let [MetadataRecord::Part { index, count }, records @ ..] = &batch.records[..] else {
-            // The parts of a split batch are always consecutive in the log. This entry is not such
-            // a part, so any parts buffered so far will never be completed.
+            // The parts of a split batch are always consecutive in the log. This entry is not a
+            // part, so the rest of any buffered batch will never arrive. Drop the buffered parts,
+            // unless this entry comes from a deposed controller.
             if batch.controller_epoch >= current {
                 self.held = None;
             }

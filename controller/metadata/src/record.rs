@@ -25,8 +25,8 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 /// The config key under which the quorum's id is stored, as if it were a topic config of
 /// [`CLUSTER_METADATA`].
 pub const QUORUM_ID: &str = "quorum.id";
-/// The config key, stored like [`QUORUM_ID`], that lists the ids of the quorums from which this
-/// quorum was recovered.
+/// The config key that lists the ids of the lost quorums from which this quorum was recovered. It
+/// is stored in the same way as [`QUORUM_ID`].
 pub const QUORUM_PREDECESSORS: &str = "quorum.predecessors";
 /// The config key that holds the leader epoch given to every partition when the cluster was last
 /// recovered from a lost controller quorum. Like [`QUORUM_ID`], it is stored as a topic config of
@@ -310,8 +310,9 @@ impl MetadataRecord {
 ///
 /// Informational records (those that do not change the image) are moved to the end. Serialization
 /// puts them there anyway, and moving them now makes this controller apply the records in the same
-/// order as the controllers that deserialize them. The move separates each `RequestedBy` record
-/// from the records it describes, so the index of the first of those is stored in it beforehand.
+/// order as the controllers that deserialize them. A `RequestedBy` record is informational, so the
+/// move separates it from the records that it describes. Its `first` field is therefore set
+/// beforehand, to the index of the first of those records.
 pub fn finish_entry(records: &mut [MetadataRecord]) {
     let mut decided = 0_usize;
     for record in records.iter_mut() {
@@ -533,8 +534,8 @@ pub struct RegisterBroker {
     pub broker_id: BrokerId,
     pub incarnation_id: IncarnationId,
     /// The broker epoch, set only when this record is part of a snapshot. In the metadata log it is
-    /// `None`, because the epoch is the record's own offset, which is not known when the record is
-    /// built.
+    /// `None`. There the epoch is the record's own offset, which is not known yet when the record
+    /// is built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker_epoch: Option<BrokerEpoch>,
     pub listeners: Vec<Listener>,

@@ -45,8 +45,8 @@ pub const HEADER_TO: &str = "kuorum-to";
 /// The header with the id of the controller quorum that a broker's logs belong to. Controllers of
 /// any other quorum reject the request. The header is absent until the broker knows the id.
 ///
-/// The value is zero if the logs record no quorum id, and the broker has found that they do not
-/// belong to the quorum it is contacting. The cluster health check reports such brokers.
+/// The broker sends zero if its logs record no quorum id and do not match the metadata of the
+/// quorum that it is contacting. The cluster health check reports such brokers.
 pub const HEADER_QUORUM_ID: &str = "kuorum-quorum-id";
 /// The RPC version, currently `1`.
 pub const HEADER_VERSION: &str = "kuorum-rpc-version";
@@ -156,7 +156,8 @@ pub struct RegisterRequest {
     #[serde(flatten)]
     pub logs: LogStates,
     /// Whether one of the broker's log directories is offline. If so, a replica whose directory is
-    /// not listed in this request counts as unreadable for now, rather than as lost.
+    /// not listed in this request may be in the offline directory. It therefore counts as
+    /// temporarily unreadable rather than as lost.
     #[serde(default)]
     pub some_offline: bool,
     /// The maximum number of replicas that the broker can host. Older brokers omit it and have no

@@ -31,8 +31,9 @@ pub struct ReplicaUsage {
 
 impl Usage {
     /// Adds one broker's report of its replica sizes and disk space. `image` must be from before
-    /// the report was requested, so that a replica that caught up only after it was measured is not
-    /// counted as in sync at that smaller size.
+    /// the report was requested. A later image could show a replica as in sync although it was
+    /// still catching up when it was measured, and its partial size would be taken for the
+    /// partition's full size.
     pub fn add(&mut self, image: &MetadataImage, broker: BrokerId, report: UsageReport) {
         self.brokers.insert(broker, report.disk);
         self.degraded.extend(report.some_offline.then_some(broker));

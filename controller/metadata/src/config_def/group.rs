@@ -22,9 +22,9 @@ fn key(name: &'static str, kind: Kind, default: &'static str, doc: &'static str)
     ConfigKey::new(name, Scope::Group, kind, KeyDefault::Is(default), doc)
 }
 
-/// Defines a group config key that falls back to the broker config with the same name plus the
-/// prefix `group.`. The built-in default is taken from that broker config. If Kuorum has no such
-/// broker config, pass the default as an argument.
+/// Defines a group config key that falls back to a broker config key. The broker key has the same
+/// name, prefixed with `group.`, and also supplies the built-in default. If Kuorum has no such
+/// broker key, pass the default as an argument.
 macro_rules! inherited {
     ($name:literal, $kind:expr, $doc:expr) => {
         inherited!($name, $kind, broker_default(concat!("group.", $name)), $doc)

@@ -36,8 +36,8 @@ pub enum Kind {
     Int {
         min: i64,
     },
-    /// A compression level: a 32-bit integer from `min` to `max`. If the field `or` is set, its
-    /// value is accepted too, and selects the codec's default level.
+    /// A compression level: a 32-bit integer from `min` to `max`. `or` is an optional extra value
+    /// outside that range, which selects the codec's default level.
     Level {
         min: i64,
         max: i64,
@@ -116,8 +116,8 @@ pub enum KeyDefault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     pub name: &'static str,
-    /// Multiplying this key's value by this factor converts it to the topic key's unit. It is 1 for
-    /// the same unit, or the number of milliseconds in a minute or an hour.
+    /// The factor that converts this key's value to the topic key's unit. It is 1 if the units are
+    /// the same, and otherwise the number of milliseconds in a minute or an hour.
     pub factor: i64,
 }
 

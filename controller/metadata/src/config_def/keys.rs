@@ -165,8 +165,9 @@ pub fn unknown_key(name: &str, suggestion: Option<&str>) -> String {
 /// Returns the entry of `names` closest to `name` by edit distance, or `None` if none is close.
 pub fn nearest<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let length = name.chars().count();
-    // The edit distance allowed is a quarter of the name's length, clamped to 2 to 6. It is also
-    // kept below half the length, so that a short name does not match unrelated ones.
+    // Allow an edit distance of a quarter of the name's length, but at least 2 and at most 6. For a
+    // short name, lower that to less than half its length, so that it does not match unrelated
+    // names.
     let tolerated = (length / 4).clamp(2, 6).min(length.saturating_sub(1) / 2);
     names
         .filter(|known| known.chars().count().abs_diff(length) <= tolerated)

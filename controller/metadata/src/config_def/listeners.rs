@@ -133,8 +133,8 @@ pub(super) struct Endpoint {
     role: Role,
 }
 
-/// Reads the settings of one listener: `listener.name.<name>.<key>` if it is set, and otherwise the
-/// plain `<key>`.
+/// Reads the settings of one listener. For each key it uses `listener.name.<name>.<key>` if that is
+/// set, and the plain `<key>` otherwise.
 pub(super) struct Prefixed<'a> {
     values: &'a mut Values,
     prefix: String,

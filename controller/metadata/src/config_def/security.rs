@@ -128,9 +128,9 @@ impl FromValue for BTreeSet<Principal> {
 
 impl NodeTls {
     /// Reads the TLS options for connecting to controllers, to brokers and to brokers' HTTP
-    /// listeners. Each kind of connection uses the TLS settings of the listener it connects to. If
-    /// those have no key store, it uses the settings of `own_listener`, the listener on which this
-    /// node accepts other nodes.
+    /// listeners. For each kind of connection, it uses this node's TLS settings for the listener
+    /// name that it connects to. If those settings have no key store, it uses the settings of
+    /// `own_listener`, the listener on which this node accepts connections from other nodes.
     fn read(values: &mut Values, own_listener: &str) -> Self {
         let names = [
             listeners::controller_name(values),

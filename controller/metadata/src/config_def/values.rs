@@ -69,9 +69,9 @@ impl Values {
         !keys.any(|key| key == Some(name))
     }
 
-    /// Records `message` as an error for the first key in `names` if the condition `holds` is
-    /// false. Does nothing if one of those keys already has an error, because the condition was
-    /// then computed from a placeholder value.
+    /// Unless `holds` is true, records `message` as an error for the first key in `names`. Does
+    /// nothing if one of those keys already has an error, because the condition was then computed
+    /// from a placeholder value.
     pub fn require(&mut self, holds: bool, names: &[&str], message: impl Into<String>) {
         if !holds && names.iter().all(|name| self.is_valid(name)) {
             self.reject(names[0], message);

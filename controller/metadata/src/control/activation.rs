@@ -2,8 +2,8 @@
 //! controller epoch.
 //!
 //! Invariant: the new epoch is the metadata image's epoch plus one. If two controllers activate
-//! concurrently, the first batch in the log wins. The second is skipped when it is applied, and
-//! that is how its author learns that it is not the active controller.
+//! concurrently, the first batch in the log wins. The second batch is skipped when the log is
+//! applied, which tells the controller that wrote it that it is not active.
 
 use std::collections::BTreeMap;
 
@@ -54,8 +54,8 @@ pub fn activate(
     }
 }
 
-/// A cluster-wide setting whose value in a node's config file differs from the value that the
-/// active controller copied from its own config file into the metadata log.
+/// A cluster-wide setting that has one value in a node's config file and another in the metadata
+/// log. The value in the metadata log comes from the active controller's config file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The key.

@@ -2,10 +2,10 @@
 //! (KIP-631).
 //!
 //! Invariant: a restarted broker (a new incarnation) does not simply inherit its leaderships and
-//! ISR memberships. If its replica lost no records, it stays in the ISR only while the partition
-//! has no live leader. Otherwise it leaves the ISR, and joins the eligible leader replicas (ELR) if
-//! the partition has any. A replica that may have lost records leaves both the ISR and the ELR
-//! immediately, even if it is the last member.
+//! ISR memberships. A replica that lost no records stays in the ISR only if the partition has no
+//! live leader. If there is a live leader, the replica leaves the ISR, and joins the eligible
+//! leader replicas (ELR) if the ISR is then below `min.insync.replicas`. A replica that may have
+//! lost records leaves both the ISR and the ELR immediately, even if it is the last member.
 
 use std::collections::BTreeSet;
 
@@ -26,9 +26,10 @@ use crate::rpc::{AssignDirectoriesRequest, HeartbeatReply, HeartbeatRequest, Reg
 ///
 /// A retry by the same process (incarnation) keeps its epoch. A new process on the same log
 /// directory is accepted as soon as the old process's connection to the controller has closed: the
-/// new process holds the directory's lock, so the old one must be dead. If that connection is still
-/// open, one of the two may be running on a copy of the directory. A process on a different
-/// directory is accepted only after the old process's session has timed out.
+/// new process holds the directory's lock, so the old one must be dead. While that connection is
+/// open, the new process is refused, because one of the two processes may be running on a copy of
+/// the directory. A process on a different directory is accepted only after the old process's
+/// session has timed out.
 pub fn register(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -133,8 +134,8 @@ fn registration_record(
     })
 }
 
-/// Returns the partition changes that take away the leaderships and the ISR and ELR memberships
-/// that a restarted broker must not keep.
+/// Returns the partition changes for a restarted broker. They remove it from the leaderships, ISRs
+/// and ELRs that it must not keep.
 fn revoke_roles(
     image: &MetadataImage,
     soft: &Heartbeats,
@@ -320,9 +321,9 @@ fn is_in_other_leaders_isr(image: &MetadataImage, id: BrokerId) -> bool {
 /// Whether a broker in controlled shutdown may stop: it leads no partition, it is in no other
 /// leader's ISR, and every active broker has applied the metadata that says so.
 ///
-/// After a controller failover, the broker must also wait for partition leaders that have not
-/// contacted the new controller yet. Until they do, it is not removed from their ISRs, so writes to
-/// their partitions would block if it stopped.
+/// After a controller failover, some partition leaders may not have contacted the new controller
+/// yet. The broker stays in their ISRs until they do, and so has to wait for them. If it stopped
+/// earlier, writes to their partitions would block.
 fn may_shut_down(image: &MetadataImage, soft: &mut Heartbeats, id: BrokerId) -> bool {
     let leads = image
         .partitions()
@@ -354,8 +355,8 @@ pub fn fence(
     };
     let records = vec![state_change(broker, Some(true), None)];
     // When electing new leaders for this broker's partitions, skip other brokers that are also due
-    // to be fenced. An unclean election of such a broker would discard records for a leader that is
-    // about to be fenced too.
+    // to be fenced. Electing such a broker uncleanly would lose records and gain nothing, because
+    // it would be fenced right afterwards.
     let eligibility = |after: &MetadataImage, other| match soft.is_due(after, other, now) {
         true => Eligibility::Suspect,
         false => soft.eligibility(after, other),

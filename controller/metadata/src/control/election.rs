@@ -170,8 +170,8 @@ pub fn elect(
     unchanged(None)
 }
 
-/// Whether a leader that is not `Active` keeps its leadership anyway. It does only if it is
-/// `Suspect`, that is, out of contact with the controller but not fenced yet.
+/// Whether a leader that is not `Active` keeps its leadership anyway. Only a `Suspect` leader does,
+/// that is, one that is out of contact with the controller but not fenced yet.
 #[cfg_attr(feature = "mutations", without(
     LeavingKeepsLeading if leader == Eligibility::Leaving => true
 ))]
@@ -198,8 +198,8 @@ fn isr_of_leaving_leader(
 /// replica.
 ///
 /// Electing a replica that restarted with an empty log would make the others truncate all their
-/// records. An automatic election therefore picks one only if all replicas are empty, and a manual
-/// election only if every non-empty replica is unavailable.
+/// records. An automatic election therefore picks an empty replica only if all replicas are empty.
+/// A manual election picks an empty replica only if every non-empty replica is unavailable.
 pub fn unclean_candidate(
     partition: &PartitionImage,
     eligibility: impl Fn(BrokerId) -> Eligibility,
@@ -326,8 +326,9 @@ pub fn change(
             index,
             partition.partition_epoch.next(),
             match elected.unclean {
-                // An election that an operator requested already has this cause. Any other unclean
-                // election happened because the topic's config allows it, so add that to the cause.
+                // If an operator requested the unclean election, `cause` is already
+                // `UNCLEAN_ELECTION`. Any other unclean election happened because the topic's
+                // config allows it, so say that in the cause.
                 true if cause != UNCLEAN_ELECTION => {
                     format!("{UNCLEAN_ELECTION}, which the topic allows: {cause}")
                 }

@@ -57,9 +57,9 @@ struct Contact {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stream {
-    /// The broker has no long-lived connection to this controller. Either it never opened one, or
-    /// the connection broke and the controller forgot the break when it later unfenced the broker.
-    /// In this state, only a session timeout fences the broker.
+    /// The broker has no long-lived connection to this controller. Either the broker never opened
+    /// one, or the connection broke and the broker has been unfenced since, which resets the state
+    /// to `None`. In this state, only a session timeout fences the broker.
     None,
     Open {
         session: u64,
@@ -370,8 +370,8 @@ impl Heartbeats {
 
     /// Whether the broker appears to have just died: its connection to the controller broke and its
     /// address refuses connections. A heartbeat that arrives now must then have been sent before it
-    /// died. This stays true for at most `broker.disconnect.grace.ms`, in case the broker is alive
-    /// after all and has not noticed the broken connection.
+    /// died. The result is true for at most `broker.disconnect.grace.ms` after the break, in case
+    /// the broker is alive after all and has not noticed the broken connection.
     pub(crate) fn is_gone(&self, broker: BrokerId, now: Now) -> bool {
         let grace = self.timings.disconnect_grace;
         self.brokers.get(&broker).is_some_and(|contact| {

@@ -150,8 +150,8 @@ fn check(
 /// (unless it is the leader), its directory is online, and its broker epoch matches `epoch`, the
 /// one the leader saw.
 ///
-/// The leader may omit the epoch only for a current ISR member. That is safe: had the member
-/// restarted, the partition epoch would have changed and the request would be rejected.
+/// The leader may omit the epoch only for a current ISR member. That is safe, because a restart of
+/// that member changes the partition epoch, and a request with the old partition epoch is rejected.
 fn is_eligible(
     image: &MetadataImage,
     partition: &PartitionImage,

@@ -159,9 +159,10 @@ pub fn decide(
     }
 }
 
-/// Adds to `decision`, which holds the records of a config change, the partition changes that the
-/// new config causes. Leaderless partitions get a leader if unclean election is now allowed. The
-/// list of eligible leader replicas (ELR) is cleared where the ISR now meets `min.insync.replicas`.
+/// Extends `decision`, which holds the records of a config change, with the partition changes that
+/// the new config causes. Leaderless partitions get a leader if unclean election is now allowed.
+/// The list of eligible leader replicas (ELR) is cleared where the ISR now meets
+/// `min.insync.replicas`.
 fn with_partition_changes<R>(
     image: &MetadataImage,
     soft: &Heartbeats,

@@ -137,9 +137,10 @@ fn only(command: &Command, admitted: &[bool]) -> Command {
     command
 }
 
-/// Builds the reply to a command that partly exceeded the quota. `all` is the reply computed
-/// without the quota, and `decided` is the reply for only the topics that fit it. Those topics take
-/// their result from `decided`. The others get `refusal`, unless they had already failed.
+/// Builds the reply to a command that partly exceeded the quota. `all` is the reply for all topics,
+/// computed as if there were no quota. `decided` is the reply for only the topics that the quota
+/// admitted. In `all`, each admitted topic gets its result from `decided`. Every other topic gets
+/// `refusal`, unless it had already failed for another reason.
 fn merge(all: &mut CommandReply, decided: CommandReply, admitted: &[bool], refusal: &Outcome) {
     fn each<T>(all: &mut [T], decided: Vec<T>, admitted: &[bool], refuse: impl Fn(&mut T)) {
         let mut decided = decided.into_iter();

@@ -10,8 +10,8 @@ use super::{Decision, Heartbeats, leaders};
 use crate::image::MetadataImage;
 use crate::log_state::LogState;
 
-/// The interval between scans of all partitions while a broker that is back in service waits to
-/// become leader again of the partitions for which it is the preferred leader.
+/// How often all partitions are scanned while a broker that has returned to service is waiting to
+/// get its preferred leaderships back.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A summary of a set of partitions: how many there are, and the names of the first few.
@@ -24,8 +24,9 @@ pub struct Partitions {
 /// The partitions that would be below `min.insync.replicas` without one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AtRisk {
-    /// The partitions that would fall below `min.insync.replicas` if the broker stopped now, but
-    /// not once their other replicas are back in sync.
+    /// The partitions that would fall below `min.insync.replicas` if the broker stopped now,
+    /// because some of their other replicas are out of sync. Waiting for those replicas removes the
+    /// risk.
     pub too_few_in_sync: Partitions,
     /// The partitions that need all of their replicas to meet `min.insync.replicas`.
     pub too_few_replicas: Partitions,
@@ -35,8 +36,9 @@ pub struct AtRisk {
 /// `min.insync.replicas`, naming at most `sample` of them. Brokers for which `is_silent` returns
 /// true do not count as in sync.
 ///
-/// A broker that is still catching up also counts as unsafe to stop, because stopping it would
-/// prolong the outage. A fenced broker is safe to stop, because it is already out of service.
+/// This includes a broker that is still catching up on such a partition, because stopping it would
+/// keep the partition below the minimum for longer. A fenced broker is safe to stop, because it is
+/// already out of service.
 pub fn at_risk(
     image: &MetadataImage,
     is_silent: impl Fn(BrokerId) -> bool,

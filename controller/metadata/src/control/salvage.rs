@@ -57,9 +57,9 @@ pub fn reserve(
     }
     let name = match into_target().next() {
         None => item.to_owned(),
-        // Another broker saved different records under the same id, and their replay into this
-        // topic already uses the id as its name. Make the name of this replay unique by appending
-        // the leader epoch of its last record.
+        // The item's id is already the name of another replay into this topic. That replay is for
+        // different records, which another broker saved under the same id. Make the name of this
+        // replay unique by appending the leader epoch of its last record.
         Some(_) => format!("{item}.{}", history.last_epoch()),
     };
     let topic = image.topic_by_id(target).ok_or_else(|| {

@@ -28,8 +28,9 @@ pub fn derive(
 }
 
 /// Like [`derive()`], for a batch of records that was split across the metadata log entries from
-/// `first_offset` to `offset`. Each entry's offset provides a fixed range of event ids. If the
-/// events do not fit into the last entry's range, the ranges of the earlier entries are used too.
+/// `first_offset` to `offset`. Event ids are built from entry offsets, so each entry has a fixed
+/// range of ids. If the events do not fit into the last entry's range, the ranges of the earlier
+/// entries are used too.
 pub fn derive_spanning(
     before: &MetadataImage,
     first_offset: i64,

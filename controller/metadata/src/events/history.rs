@@ -62,9 +62,9 @@ impl History {
                 continue;
             }
             self.end = event.id;
-            // Computing an event's size requires serializing it, which is slow. Skip that if so
-            // many more events follow in `events` that this one will be evicted from the buffer
-            // before this call returns.
+            // Computing an event's size requires serializing it, which is slow. Skip that if at
+            // least `max_events` more events follow, because they will evict this event before this
+            // call returns.
             let bytes = match events.size_hint().0 >= self.max_events {
                 true => 0,
                 false => line(&event).len(),

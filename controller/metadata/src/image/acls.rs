@@ -29,8 +29,9 @@ pub struct Acls {
 struct Index {
     literal: HashMap<Arc<str>, Rules>,
     prefixed: HashMap<Arc<str>, Rules>,
-    /// For each prefix length, the number of prefixed ACLs of that length. A lookup for a resource
-    /// name needs to try only its prefixes of these lengths.
+    /// For each prefix length, the number of prefixed ACLs of that length. To find the prefixed
+    /// ACLs that match a resource name, only the name's prefixes of these lengths need to be looked
+    /// up.
     prefix_lengths: Arc<BTreeMap<usize, usize>>,
 }
 
@@ -351,9 +352,9 @@ impl<'a> Authorizer<'a> {
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        // First authorize the empty resource name, which only wildcard ACLs match. If one does, its
-        // result holds for every resource of this type. This call also handles super users and
-        // `allow.everyone.if.no.acl.found`.
+        // First authorize the empty resource name. Only a wildcard ACL can match that name, so if
+        // an ACL matches, the result holds for every resource of this type. This call also handles
+        // super users and `allow.everyone.if.no.acl.found`.
         let unnamed = self.authorize(
             principal,
             address,

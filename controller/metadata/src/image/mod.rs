@@ -391,8 +391,9 @@ impl MetadataImage {
 
     /// Returns all replays of the salvaged records with the id `item`, each with the name it is
     /// stored under and its target topic. The name is normally the id. But brokers can hold
-    /// different records under the same id, and the replay of a further set of records is then
-    /// named `{id}.{epoch}`, after the leader epoch of that set's last record.
+    /// different sets of records under the same id. The first set that is replayed into a topic
+    /// then gets the plain id, and any other set is named `{id}.{epoch}`, where `epoch` is the
+    /// leader epoch of its last record.
     pub fn salvage_replays(
         &self,
         item: &str,

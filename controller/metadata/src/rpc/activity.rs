@@ -32,8 +32,8 @@ pub struct ActivityCursor {
 pub struct ActivityReport {
     pub entries: Vec<ActivityEntry>,
     pub cursor: ActivityCursor,
-    /// The start of the period that the broker still has complete traffic counts and leadership
-    /// changes for. Anything earlier may be missing.
+    /// The time from which the broker's traffic counts and leadership changes are complete. Earlier
+    /// ones may be missing.
     pub since: Timestamp,
     /// The time up to which the traffic counts are complete: every interval that ends at or before
     /// this time is covered by this report or an earlier one.

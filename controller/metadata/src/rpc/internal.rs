@@ -259,8 +259,8 @@ pub struct CoordinatorPage<T> {
     pub items: Vec<T>,
     /// The partitions of `__consumer_offsets` or `__transaction_state` that this response covers.
     pub partitions: Vec<PartitionIndex>,
-    /// The brokers that did not respond when the coordinator asked them, as partition leaders, for
-    /// data needed in this response.
+    /// The partition leaders that did not respond when the coordinator asked them for data that
+    /// this response needs.
     #[serde(default)]
     pub unreachable_brokers: Vec<BrokerId>,
 }

@@ -164,9 +164,9 @@ impl SecurityReport {
 }
 
 fn is_exposed(listener: &ListenerConfig) -> bool {
-    // The `http.listener` does not count as exposed if it accepts only TLS. Even if anyone can
-    // connect to it, its internal endpoints then require the client certificate of a broker or
-    // controller.
+    // `http.listener` does not count as exposed if it accepts only TLS. Anyone may be able to
+    // connect to it, but with TLS its internal endpoints require the client certificate of a broker
+    // or controller.
     let is_closed_http = listener.name == HTTP
         && listener.security.protocol.uses_tls()
         && !listener.plaintext_allowed;

@@ -25,8 +25,8 @@ pub enum Obstacle {
         out: usize,
         total: usize,
     },
-    /// The broker or one of its log directories is offline. The balancer waits this much longer for
-    /// it to come back, and then replaces its replicas with new ones on other brokers.
+    /// The broker or one of its log directories is offline. The duration is how much longer the
+    /// balancer waits for it to return before it recreates the affected replicas on other brokers.
     Waiting(Duration),
     Draining,
     NoLeader,

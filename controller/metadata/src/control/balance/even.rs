@@ -113,11 +113,12 @@ pub(super) fn even_out_leaders(model: &mut Model<'_>) {
     }
 }
 
-/// Plans moves of replicas of the partitions `parts`, from the brokers for which the callback
-/// `count` is highest to those for which it is lowest.
+/// Plans replica moves that even out a per-broker count, which the callback `count` computes.
+/// Replicas of the partitions `parts` move from the brokers with the highest count to those with
+/// the lowest.
 ///
-/// Planning stops at the first move that cannot start yet. Moving replicas between other brokers
-/// instead could choose moves that a later plan would have to correct.
+/// Planning stops at the first move that cannot start yet. It does not go on to other brokers,
+/// because a later plan might have to undo those moves.
 fn even_out(
     model: &mut Model<'_>,
     parts: Range<usize>,

@@ -128,9 +128,9 @@ fn has_leader(part: &Part<'_>) -> bool {
 }
 
 /// Chooses the broker for one new replica of a partition whose other replicas are on the brokers
-/// `kept`. The first choice is a broker whose replica of this partition is being moved away but
-/// still exists, because nothing must be copied to it. Otherwise, the brokers with enough room are
-/// compared by disk usage, rack, running moves and replica counts, in that order.
+/// `kept`. It prefers a broker that still has a replica which a running move would remove, because
+/// no data needs to be copied there. If there is none, the brokers with enough room are compared by
+/// disk usage, rack, running moves and replica counts, in that order.
 fn choose(model: &Model<'_>, part: &Part<'_>, kept: &[usize]) -> Result<usize, Obstacle> {
     let nodes = model.nodes.iter().enumerate();
     let candidates = nodes.filter(|(position, node)| {

@@ -193,9 +193,9 @@ impl<'a> Model<'a> {
             let node = &mut self.nodes[*node];
             node.replicas += 1;
             node.preferred += usize::from(rank == 0);
-            // Reserve disk space for the bytes that this replica still had to copy when its broker
-            // last reported its log sizes. This also accounts for replica moves that started or
-            // finished after that report.
+            // The broker's disk usage dates from its last report. Add the bytes that this replica
+            // still had to copy at that time. Those bytes are missing from the reported usage even
+            // if the move has started or finished since.
             let missing = sizes.missing(&[node.broker.id]).unwrap_or(0);
             node.arriving_bytes = node.arriving_bytes.saturating_add(missing);
         }

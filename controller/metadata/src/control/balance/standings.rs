@@ -54,15 +54,16 @@ struct BrokerHistory {
     /// How long the broker has been offline, or `None` while it is active.
     out_for: Option<Duration>,
     directories: Vec<DirectoryId>,
-    /// How long the broker's list of online log directories (`directories`) has been unchanged. A
-    /// directory that is missing from the list has been offline for at least this long.
+    /// How long the broker's list of online log directories (`directories`) has been unchanged. Any
+    /// of its directories that is not in the list has therefore been offline for at least this
+    /// long.
     directories_for: Duration,
     pressure: Pressure,
 }
 
-/// Whether a broker's disk is overfull now, or was earlier. The current disk usage alone cannot
-/// tell, because the balancer starts moving replicas off a disk above one usage threshold, and
-/// continues until usage falls to a second, lower threshold.
+/// Whether a broker's disk is overfull now, or was earlier. A disk becomes overfull above one usage
+/// threshold, and stays so until its usage falls to a second, lower threshold. Between the two, the
+/// state depends on the disk's history, which is why it is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Pressure {
     #[default]
@@ -112,9 +113,9 @@ impl Standings {
         }
     }
 
-    /// Keeps the time since the last observation from counting towards the brokers' offline timers.
-    /// Call this while the controller cannot commit changes, because it cannot unfence a returning
-    /// broker during that time.
+    /// Advances to `now` without adding the elapsed time to the brokers' offline timers. Call this
+    /// while the controller cannot commit changes, because it cannot unfence a returning broker
+    /// during that time.
     pub fn skip_to(&mut self, now: Monotonic) {
         self.observed_at = now;
     }

@@ -32,13 +32,13 @@ use crate::record::{
 };
 use crate::rpc::inventory::{Inventory, StrayReport};
 
-/// The margin that a recovery adds to the highest known epoch. Higher epochs may have been used
-/// after the backup was taken without appearing in any log.
+/// The margin that a recovery adds to the highest known epoch. It is needed because the cluster may
+/// have used higher epochs after the backup was taken, and those need not appear in any log.
 const EPOCH_JUMP: i32 = 1_000;
 const PRODUCER_ID_JUMP: i64 = 1 << 32;
 const OFFSET_JUMP: i64 = 1 << 30;
-/// A leader epoch above this value in a log is treated as corruption, which can go undetected
-/// because the batch checksum does not cover that field.
+/// If a log has a leader epoch above this value, the epoch is treated as corrupt. A batch's
+/// checksum does not cover the leader epoch, so it cannot detect such corruption.
 const MAX_EPOCH: i64 = 1 << 30;
 
 /// Builds the first metadata image of the new quorum `quorum_id` from the old metadata in `source`,
@@ -53,9 +53,10 @@ pub fn begin(
 ) -> MetadataImage {
     let mut records = source.to_records();
     if recovery.source == RecoverySource::Controller {
-        // The last entries of a surviving controller's log may never have been committed. So ignore
-        // the topic deletions in the restored metadata, which would otherwise make brokers delete
-        // those topics' logs. If brokers still have such a topic, the recovery adds it back.
+        // Drop the topic deletions from the restored metadata, so that brokers do not delete those
+        // topics' logs. The last entries of a surviving controller's log may never have been
+        // committed, so a deletion may never have taken effect. If brokers still have such a topic,
+        // the recovery adds it back.
         records.retain(|record| !matches!(record, MetadataRecord::RemoveTopic { .. }));
     }
     records.iter_mut().for_each(revoke_roles);
@@ -80,8 +81,8 @@ pub fn begin(
     MetadataImage::from_records(source.offset().saturating_add(OFFSET_JUMP), &records)
 }
 
-/// Strips from a record of the restored metadata any state, such as partition leadership, that
-/// would let brokers serve before the recovery has finished.
+/// Edits a record of the restored metadata so that brokers cannot serve before the recovery has
+/// finished. For example, it removes a partition's leader and ISR.
 fn revoke_roles(record: &mut MetadataRecord) {
     match record {
         MetadataRecord::RegisterBroker(broker) => {

@@ -102,8 +102,9 @@ pub(super) fn plan(
 }
 
 /// Returns the partition's replicas after the recovery: the brokers that have its log, plus enough
-/// of the replicas `recorded` in the old metadata to keep the replication factor. Of the latter,
-/// brokers that did not report all their logs are added first, because they may have the log too.
+/// of the replicas `recorded` in the old metadata to keep the replication factor. Among the
+/// recorded replicas, it prefers brokers that did not report all their logs (`missing`), because
+/// they may have the log too.
 fn replicas(recorded: &[BrokerId], holders: &[BrokerId], missing: &[BrokerId]) -> Vec<BrokerId> {
     let mut others = recorded.to_vec();
     others.retain(|id| !holders.contains(id));
@@ -119,9 +120,9 @@ fn replicas(recorded: &[BrokerId], holders: &[BrokerId], missing: &[BrokerId]) -
 /// has the highest leader epoch and, among those, the highest end offset. Ties go to the first in
 /// `logs`.
 ///
-/// A log whose records were all deleted by retention has no leader epoch to compare. It still wins
-/// if its end offset is higher, because retention deletes only committed records, so the other log
-/// must be missing some.
+/// A log whose records were all deleted by retention has no leader epoch to compare. Such a log is
+/// picked if it has the higher end offset. Retention deletes only committed records, so a log that
+/// ends earlier must lack some committed records.
 #[cfg_attr(feature = "mutations", without(RecoveryElectsFirstReplica => logs.first().copied()))]
 fn most_complete<'a>(logs: &[(BrokerId, &'a LogReport)]) -> Option<(BrokerId, &'a LogReport)> {
     let logs = || logs.iter().copied();

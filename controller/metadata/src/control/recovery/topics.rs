@@ -80,9 +80,9 @@ pub(super) fn plan(
     let mut planned = Planned::default();
     let mut names: BTreeMap<TopicId, &str> = BTreeMap::new();
     for (name, topics) in by_name(image, inventories) {
-        // If the backup has a topic of which no broker reported a log, the topic must have been
-        // deleted after the backup was taken, unless its logs are on a broker that did not report
-        // all its logs.
+        // A topic that is in the backup but has no log on any broker must have been deleted after
+        // the backup was taken. That conclusion holds only if every broker has reported all its
+        // logs.
         let may_exist = |id: &TopicId| {
             (!topics[id].is_empty() || !missing.is_empty()) && !image.was_deleted(*id)
         };
@@ -310,8 +310,8 @@ impl TopicPlan {
             }
         }
         // For a topic that is rebuilt from the brokers' logs, look up settings under the empty
-        // topic name, which yields the cluster defaults. Its real name could match an older topic
-        // that the recovery drops, and it would then inherit that topic's settings.
+        // topic name, which yields the cluster defaults. A lookup under the real name could find
+        // the settings of an older topic of that name, which the recovery drops.
         let name = match self.action {
             Action::Adopt => "",
             _ => &self.name,
@@ -323,9 +323,9 @@ impl TopicPlan {
         }
     }
 
-    /// Returns the name and value of each retention setting in the restored metadata under which a
-    /// log segment of this topic would be deleted right away. The age of a stray log (an unused log
-    /// kept on disk) is unknown until the log is opened, so such a log is assumed to exceed the
+    /// Returns the retention settings in the restored metadata that would make a broker delete a
+    /// log segment of this topic right away, as names and values. The age of a stray log (an unused
+    /// log kept on disk) is unknown until the log is opened, so such a log is assumed to exceed the
     /// limits.
     fn limits_exceeded(
         &self,
