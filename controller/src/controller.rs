@@ -219,8 +219,8 @@ impl Controller {
                 http::serve_with(listener, options, router, clock.clone(), going_down.clone());
             supervisor.spawn(what, serving);
         }
-        // Spawn this as a task that is allowed to exit. It exits when this controller's Raft node
-        // stops, and that failure is already reported separately.
+        // This task is allowed to exit. It does so when this controller's Raft node stops, and that
+        // failure is already reported separately.
         supervisor.spawn_finite("active controller's loop", active.clone().run());
         let member = quorum.clone();
         let founding = founding(&config, &directory, rpc_address);

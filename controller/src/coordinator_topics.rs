@@ -14,8 +14,8 @@ use kuorum_metadata::image::configs::{
 use kuorum_protocol::Monotonic;
 use parking_lot::Mutex;
 
-/// How long after the last attempt to create a missing `__consumer_offsets` or
-/// `__transaction_state` topic clients are assumed to be still waiting for it.
+/// After an attempt to create a missing `__consumer_offsets` or `__transaction_state`, clients are
+/// assumed to be waiting for that topic for this long.
 const WAITING: Duration = Duration::from_secs(5 * 60);
 
 /// For `__consumer_offsets` and `__transaction_state`: the topic's name, the health problem code

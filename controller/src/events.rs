@@ -138,9 +138,9 @@ pub fn frames(
                 if at.offset() < end || end == 0 {
                     last_contact = now;
                 } else if now.since(last_contact) >= CONTACT_TIMEOUT {
-                    // The client's position has stayed beyond the end of this controller's log for
-                    // too long to be mere lag. Assume that the cluster was recreated, and tell the
-                    // client to reset.
+                    // The client's position is beyond the end of this controller's log, and a
+                    // controller that was only lagging would have caught up by now. Assume that the
+                    // cluster was recreated, and tell the client to reset.
                     let end = published.with_history(|history| history.end());
                     yield Ok(reset(at, end));
                     (at, said, last_contact) = (end, now, now);

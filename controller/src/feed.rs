@@ -21,8 +21,8 @@ use crate::quorum::{Next, Quorum};
 const IDLE: Duration = Duration::from_secs(1);
 /// Bytes to send before yielding to other tasks.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// How long a controller may be without a leader, or a leader without a majority, before it closes
-/// its metadata streams to brokers.
+/// How long a follower may know no leader, or a leader may lack a majority, before the controller
+/// closes its metadata streams to brokers.
 pub(crate) const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Streams the metadata log from the given offset on, as newline-terminated `FeedLine`s.

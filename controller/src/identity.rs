@@ -215,9 +215,9 @@ fn read(dir: &RealDir) -> Result<Option<Identity>, IdentityError> {
         reason: reason.to_owned(),
     };
     let Some(bytes) = bytes else {
-        // `meta.properties` is missing. That means "unformatted" only if there is no Raft state
-        // either. Otherwise formatting would give the existing vote and log a new directory id,
-        // which the other voters would reject.
+        // `meta.properties` is missing. The directory counts as unformatted only if it has no Raft
+        // state either. Formatting a directory that has a vote and a log would give it a new
+        // directory id, which the other voters would reject.
         return match quorum::has_state(dir) {
             Ok(false) => Ok(None),
             Ok(true) => Err(damaged(

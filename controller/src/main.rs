@@ -139,7 +139,8 @@ async fn serve(config: ControllerConfig) -> Result<()> {
         () = signals.recv() => {}
         ended = controller.failed() => {
             // An essential task has failed, so the state in memory may no longer match the disk.
-            // Restart or exit without a graceful shutdown, which would write more.
+            // Restart or exit at once. A graceful shutdown is skipped, because it would write more
+            // data to disk.
             match ended.can_restart {
                 true => return Err(restart(&ended.what)),
                 false => bail!("{}; repair the cause and start this controller again", ended.what),

@@ -17,7 +17,7 @@ use crate::active::Active;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Delays between the first few test connections to a broker after its connection to the controller
 /// breaks. Several are needed because an exiting process closes its sockets one by one, so its
-/// listener may still accept the first.
+/// listener may still accept the first test connection.
 const QUICK_PROBES: [Duration; 4] = [
     Duration::ZERO,
     Duration::from_millis(10),

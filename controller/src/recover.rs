@@ -158,9 +158,10 @@ fn address(config: &ControllerConfig) -> Result<String, RecoverError> {
         .ok_or(RecoverError::NoAddress)
 }
 
-/// Reformats a directory that has no Raft state, to give it a new directory id. If an operator only
-/// removed the Raft files, the directory still has the id of an old voter. Surviving controllers of
-/// the lost quorum would then recognize it as that voter, and could overwrite the new quorum's log.
+/// Reformats a directory that has no Raft state, to give it a new directory id. If an operator
+/// removed only the Raft files, the directory still has the id of an old voter. With that id,
+/// surviving controllers of the lost quorum would take this controller for the old voter, and could
+/// overwrite the new quorum's log.
 fn renew(config: &ControllerConfig, directory: MetadataDir) -> Result<MetadataDir, IdentityError> {
     let (path, cluster_id) = (
         &config.metadata_log_dir,

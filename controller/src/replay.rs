@@ -2,11 +2,11 @@
 //! unclean election. The active controller reads them from a broker that holds them, and produces
 //! them to the target partition's leader.
 //!
-//! Invariant: each record's index among the salvaged records is used as its producer sequence
-//! number. The leader's last sequence number therefore shows how far the replay has got, and the
-//! leader discards duplicates from concurrent replays. The active controller resumes every replay
-//! that is neither finished nor stopped. A replay holds one page of records in memory, and every
-//! step has a timeout.
+//! Invariant: each record's producer sequence number is its index among the salvaged records. The
+//! leader's last sequence number therefore shows how far the replay has got, and the leader
+//! discards duplicates from concurrent replays. The active controller resumes every replay that is
+//! neither finished nor stopped. A replay holds one page of records in memory, and every step has a
+//! timeout.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ const PAGE_BYTES: usize = 512 * 1024;
 /// A replay of salvaged records saves its progress in the metadata log each time it has written
 /// this many records.
 const CHECKPOINT_RECORDS: u64 = 10_000;
-/// A replay stops if for this long the target acknowledges no record, or no broker with the
-/// salvaged records is reachable. It resumes when requested again.
+/// A replay stops if it makes no progress for this long, because the target acknowledges no record
+/// or no broker with the salvaged records is reachable. It resumes when it is requested again.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a produce request.
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -227,9 +227,8 @@ impl Replays {
         }
     }
 
-    /// Marks a replay of salvaged records (copying them to a target topic) as stopped in the
-    /// metadata, so that it resumes only if it is requested again. `replayed` is the number of
-    /// records written so far.
+    /// Marks a replay of salvaged records as stopped in the metadata, so that it resumes only if it
+    /// is requested again. `replayed` is the number of records written so far.
     pub async fn give_up(&self, name: &str, target: TopicId, replayed: u64, why: &str) {
         tracing::warn!(item = name, %target, replayed, why, "replay stopped");
         if let Err(error) = self.active.stop_replay(name, target, replayed).await {
@@ -342,9 +341,9 @@ impl ReplayTask {
             return;
         };
         let is_too_short = self.held.item.records < self.requested_records();
-        // Brokers' copies of the salvaged records can differ in length. Switch to the newly found
-        // copy if it is as long as the one in use, or if the one in use has fewer records than must
-        // be replayed.
+        // Brokers' copies of the salvaged records can differ in length. Use the copy that was just
+        // found (`held`) if it has the same length as the current copy, or if the current copy is
+        // too short to finish the replay.
         if held.item.records == self.held.item.records || is_too_short {
             self.held = held;
         }

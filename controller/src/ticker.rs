@@ -11,8 +11,8 @@ use crate::broker_client::BrokerClient;
 use crate::quorum::Quorum;
 
 /// The bounds of the interval between periodic ticks, which is the longest delay in noticing an
-/// expired broker session. The controller takes a long gap between ticks to mean that its process
-/// was paused, so the maximum must stay below that threshold.
+/// expired broker session. The maximum must stay below `STALL_THRESHOLD`, because after a longer
+/// gap between ticks the controller assumes that its process was paused.
 const MIN_INTERVAL: Duration = Duration::from_millis(25);
 const MAX_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay before the next batch of preferred leader elections, if more partitions need one than

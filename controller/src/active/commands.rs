@@ -124,9 +124,9 @@ impl Active {
             return Err(self.not_controller());
         };
         let end = status.log.1 as i64;
-        // For a member of the quorum that has the whole metadata log, report the current time as
-        // the time at which it was last caught up. For one that lags, report no time, because the
-        // controller does not track that.
+        // If a member of the quorum has the whole metadata log, it is caught up now, so report the
+        // current time. If it lags, report no time, because the controller does not track when it
+        // was last caught up.
         let caught_up_at = |end_there: i64| match end_there >= end {
             true => now.wall,
             false => Timestamp::NONE,

@@ -2,8 +2,8 @@
 //! metadata change.
 //!
 //! The metrics are updated only when a metadata log entry is applied, at the cost of a few atomic
-//! additions. Standby controllers count nothing, so summing over all controllers counts each event
-//! once.
+//! additions. Standby controllers count nothing, so a sum over all controllers includes each event
+//! exactly once.
 
 use std::time::Duration;
 

@@ -46,8 +46,9 @@ const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff after a failed activation. Without it, peers that refuse connections would cause a busy
 /// loop.
 const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
-/// Delay between attempts to activate the first controller of a new cluster. Activation waits if
-/// there are initial SCRAM users to write, until every voter has reported that it supports them.
+/// Delay between attempts to activate the first controller of a new cluster. If there are initial
+/// SCRAM users to write, activation is retried until every voter has reported that it supports
+/// SCRAM credentials.
 const FOUNDING_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Handle to the active controller role. Every controller has one, but only the active controller's
@@ -196,9 +197,8 @@ impl Active {
     /// backoff, once the quorum's state has changed.
     async fn activate(&self, term: Term) -> bool {
         let quorum = &self.inner.quorum;
-        // Wait until all metadata log entries written by earlier Raft leaders are applied. The new
-        // controller epoch is the latest one plus one, and those entries may contain the latest
-        // one.
+        // Wait until all metadata log entries written by earlier Raft leaders are applied. Those
+        // entries may have raised the controller epoch, and the new epoch must be higher still.
         let barrier = self.while_leading(term, quorum.read_barrier());
         if !matches!(barrier.await, Some(Ok(()))) || quorum.leading() != Some(term) {
             return false;

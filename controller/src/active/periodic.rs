@@ -103,8 +103,8 @@ impl Active {
         given >= REBALANCE_PARTITIONS
     }
 
-    /// Makes brokers that were restarted, unfenced or undrained the leaders again of the partitions
-    /// for which they are the preferred leader, once they have been in sync for long enough.
+    /// Moves preferred leaderships back to brokers that were restarted, unfenced or undrained, once
+    /// those brokers have been in sync for long enough.
     pub(crate) fn return_leaders(&self, returns: &mut LeaderReturn) {
         self.with_state(|state, now| {
             if state.waiting >= MAX_WAITING {

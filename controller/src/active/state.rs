@@ -41,8 +41,8 @@ pub(super) struct ActiveState {
     pub last_scan: Monotonic,
     /// Each broker's eligibility to become a leader, as of the last scan of all partitions. It is
     /// set only if that scan found nothing to change and no metadata records have been queued
-    /// since. While it is set and the brokers' eligibility is the same, scans are skipped, because
-    /// they would find nothing either.
+    /// since. Further scans are skipped until it is cleared or a broker's eligibility changes,
+    /// because they would find nothing to change.
     pub settled: Option<Vec<Eligibility>>,
     pub last_tick: Monotonic,
     pub wake: Arc<Notify>,

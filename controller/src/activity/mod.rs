@@ -24,9 +24,9 @@ use crate::quorum::Quorum;
 
 /// How often to look for new brokers, and to retry one that did not respond.
 const RETRY: Duration = Duration::from_secs(1);
-/// The pause between two polls of one broker is this value times the number of brokers. This keeps
-/// the total request rate constant as the cluster grows. The cost is that more of a broker's latest
-/// traffic counts are lost if it crashes between polls.
+/// This value, multiplied by the number of brokers, gives the pause between two polls of one
+/// broker. This keeps the total request rate constant as the cluster grows. The cost is that more
+/// of a broker's latest traffic counts are lost if it crashes between polls.
 const PAUSE_PER_BROKER: Duration = Duration::from_millis(25);
 /// The upper limit of the pause between two polls of a broker.
 const MAX_PAUSE: Duration = Duration::from_millis(400);

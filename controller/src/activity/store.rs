@@ -28,8 +28,8 @@ const MAX_PERIODS: usize = 1_000;
 /// The maximum number of takeovers (reports that a broker became a partition's leader) to keep. It
 /// equals the default size of the event history.
 const MAX_TAKEOVERS: usize = 20_000;
-/// A broker counts as live, and its next traffic report is waited for, if its last report is at
-/// most this old.
+/// Cluster-wide totals wait for a broker's next traffic report only if its last report is at most
+/// this old.
 const EXPECTED_WITHIN_MS: i64 = 1_500;
 
 /// The traffic in one time interval: records in, bytes in, bytes out and failed writes. `f32` takes

@@ -134,8 +134,9 @@ impl Access {
     }
 
     /// Whether the ACLs may hide some resources of this type from the caller's lists. The result
-    /// depends only on the ACLs, not on whether anything was actually hidden. Otherwise a caller
-    /// could search for a name and learn from this flag that the resource exists.
+    /// depends only on the ACLs, not on whether anything was actually hidden. If it depended on
+    /// that, a caller could search for a hidden name and learn from the result that the resource
+    /// exists.
     pub(super) fn filters(&self, operation: Operation, resource_type: ResourceType) -> bool {
         self.is_enforced() && self.is_restricted(operation, resource_type)
     }

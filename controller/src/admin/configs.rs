@@ -166,8 +166,8 @@ async fn alter(
     let is_unset = unset_keys.iter().any(|key| message.contains(key.as_str()));
     let set_at_fault = set_keys.iter().any(|key| message.contains(key.as_str()));
     Err(refused.in_field(match is_unset && !set_at_fault {
-        // Point the error at the offending element of the request's `unset` array. The array's
-        // order has been lost by now, so that is possible only if it has one element.
+        // Point the error at the offending element of the request's `unset` array. The keys were
+        // parsed into a set, so an element's index is known only if there is just one.
         true if unset_keys.len() == 1 => "/unset/0".to_owned(),
         true => "/unset".to_owned(),
         false => config_pointer("/set", &set_keys, &message),
@@ -208,8 +208,8 @@ fn of_topic(image: &MetadataImage, name: &str) -> Vec<WithFallback> {
     let with_fallback = values.map(|value| {
         let fallback = match value.read_only {
             true => value.value.clone(),
-            // Look up the key for a topic named "", which cannot exist. That gives the value that a
-            // topic without an override would get.
+            // Look up the key under the empty topic name. No topic has that name, so the result is
+            // the value that a topic without an override would get.
             false => image.effective_topic_value("", value.key.name),
         };
         (value, fallback)

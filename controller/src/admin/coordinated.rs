@@ -11,8 +11,8 @@ use super::page::{after, page};
 use super::problem::{ApiError, ProblemCode};
 use crate::broker_client::Coordinated;
 
-/// A page of groups or transactions, with the brokers and coordinator partitions that could not be
-/// queried, and whose groups or transactions may therefore be missing.
+/// A page of groups or transactions. It also lists the brokers and coordinator partitions that
+/// could not be queried, because their items may be missing from the page.
 pub(super) struct Listed<T> {
     pub page: Page<T>,
     pub unreachable_brokers: Vec<i32>,

@@ -51,8 +51,8 @@ pub(super) async fn check(State(admin): State<Admin>, request: Request, next: Ne
     );
     let policy = Policy {
         // If the listener requires authentication, accept only the explicitly configured origins.
-        // Browsers send saved passwords and certificates automatically, so a web page from another
-        // service on this machine could otherwise act as the user.
+        // Browsers send saved passwords and certificates automatically, so a web page that another
+        // service on this machine serves could act as the user if its origin were accepted.
         origins: if is_open { names.clone() } else { allowed },
         names,
         any_host: is_exposed && config.admin_allowed_hosts.is_empty(),

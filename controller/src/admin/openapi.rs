@@ -80,8 +80,8 @@ fn describe() -> openapi::OpenApi {
         components.add_security_scheme(name, SecurityScheme::Http(Http::new(scheme)));
     }
     // Basic and bearer authentication are alternatives. The third, empty requirement is OpenAPI's
-    // way to say that neither may be needed: the listener may be open, or the caller may use a
-    // client certificate or a session cookie.
+    // way to say that both are optional: the listener may be open, or the caller may use a client
+    // certificate or a session cookie.
     let requirement = |name: &str| SecurityRequirement::new(name, Vec::<String>::new());
     document.security = Some(vec![
         requirement("basic"),

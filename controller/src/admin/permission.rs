@@ -117,8 +117,8 @@ pub(super) async fn check(
             let id = parameter(&mut head, "id").await?;
             let topic = salvage::topic_of(&admin, &access.image, &id).await;
             // If no salvaged records have this id, or their topic is unknown, require the
-            // permission on all topics. Callers without it then get the same denial whether or not
-            // the id exists.
+            // permission on all topics. A caller who lacks that permission is then denied, just as
+            // for an existing item on a forbidden topic, and so cannot tell whether the id exists.
             let topic = Resource::topic(topic.as_deref().unwrap_or(WILDCARD));
             access.require_as(operation, topic, "the topic of this item")?;
         }

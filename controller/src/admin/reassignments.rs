@@ -209,8 +209,9 @@ fn wanted(
                     None => refused,
                 }
             })?;
-            // Keep the partitions whose replicas would change. Also keep those already being
-            // reassigned to the planned replicas, because the request may change their throttle.
+            // Keep the partitions whose replicas would change. Also keep the partitions that are
+            // already being reassigned to the planned replicas, because the request may change
+            // their throttle.
             let moves = |one: &reassignment::Planned| {
                 one.now != one.replicas || is_moving(image, &one.topic, one.partition)
             };

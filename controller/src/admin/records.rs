@@ -22,8 +22,8 @@ const DEFAULT_PAGE_SIZE: usize = 50;
 const MAX_PAGE_SIZE: usize = 500;
 /// The maximum number of partitions that one request reads. This limits the size of the page token.
 const MAX_PARTITIONS: usize = 256;
-/// The maximum number of records to fetch from the brokers in order to build one page. It is
-/// divided evenly among the partitions that are read.
+/// The maximum number of records to fetch from the brokers in order to build one page. This budget
+/// is divided evenly among the partitions that are read.
 const MAX_CANDIDATES: usize = 4_096;
 
 /// For each partition with records left to read, the offset at which to continue. `None` means the
@@ -88,8 +88,8 @@ pub(super) async fn list(
     Ok(Json(page))
 }
 
-/// Validates a query for records. Returns the page size, and a read request for the brokers that
-/// has only the fields set which are the same for every page.
+/// Validates a query for records. Returns the page size, and a template of the read request for the
+/// brokers. The template has only those fields filled in that are the same for every page.
 fn check(query: &RecordQuery, partitions: usize) -> Result<(usize, RecordScan), ApiError> {
     let invalid = |detail: &str| ApiError::new(ProblemCode::InvalidQuery, detail);
     let page_size = query.page_size.unwrap_or(DEFAULT_PAGE_SIZE);

@@ -30,7 +30,8 @@ use crate::rpc::RELAY;
 /// Timeout for the active controller's response, and for each chunk of its body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(28);
 /// After a new controller is elected, how much longer to wait for the old one to answer a forwarded
-/// request. Unless it is frozen, this is enough for it to report its loss of leadership.
+/// request. This gives the old controller enough time to report that it has lost leadership, unless
+/// its process is frozen.
 const DEPOSED_GRACE: Duration = Duration::from_secs(1);
 /// Timeout for a majority to confirm this controller's leadership before a read.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);

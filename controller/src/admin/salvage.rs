@@ -428,8 +428,8 @@ async fn replay_into(
         (None, Some(topic)) => topic,
         (None, None) => {
             // The records' original topic has been deleted, and the request names no other target
-            // topic. If the salvaged records were not found on any broker either, report that error
-            // instead.
+            // topic. The request fails in any case, but if no broker has the salvaged records,
+            // report that first.
             found?;
             return Err(ApiError::kafka(
                 ErrorCode::UnknownTopicId,
@@ -484,9 +484,8 @@ async fn replay_into(
         Ok(progress) => progress,
         Err(error) => {
             let why = error.to_string();
-            // The task that writes the salvaged records to the target topic (the replay) could not
-            // start. If this request created the replay, mark it as stopped. If an earlier request
-            // created it, leave it to be resumed later.
+            // The replay's task could not be started. If this request created the replay, mark it
+            // as stopped. If an earlier request created it, leave it to be resumed later.
             if begins {
                 let reached = reserved.acknowledged;
                 admin.replays.give_up(&name, target.id, reached, &why).await;

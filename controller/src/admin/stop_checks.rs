@@ -111,9 +111,9 @@ fn node(id: i32, host: &str) -> StopCheck {
 }
 
 fn brokers(admin: &Admin, sample: usize) -> BTreeMap<i32, StopCheck> {
-    // Use the metadata image that includes uncommitted changes. A broker leaves the `silent` list
-    // of overdue brokers as soon as the controller queues the record that fences it. Until that
-    // record is committed, the committed image would make the broker look healthy.
+    // Use the metadata image that includes uncommitted changes. As soon as the controller queues
+    // the record that fences a broker, the broker is no longer listed in `silent`. The committed
+    // image does not show it as fenced yet, so with that image the broker would look healthy.
     let image = admin.active.projected();
     let image = image.unwrap_or_else(|| (*admin.quorum.image()).clone());
     let silent = admin.active.silent();

@@ -254,8 +254,8 @@ pub(super) async fn add_partitions(
 /// Returns the fraction of record keys that hash to a different partition when the partition count
 /// grows from `before` to `after`.
 ///
-/// Of each run of lcm(before, after) consecutive hash values, exactly `before` keep their
-/// partition.
+/// The mapping repeats every `lcm(before, after)` hash values, and within each such period exactly
+/// `before` values keep their partition.
 fn keys_moved(before: i32, after: i32) -> f64 {
     if before < 1 || after <= before {
         return 0.0;

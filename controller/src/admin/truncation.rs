@@ -33,8 +33,8 @@ pub(super) async fn truncate(
         .truncate(&image, cluster_id, &request)
         .await;
     if results.iter().all(|result| result.starts.is_err()) {
-        // If any partition timed out, report the timeout. Its outcome is unknown, whereas any other
-        // error would tell the caller that nothing was deleted.
+        // If any partition timed out, report the timeout. That partition may have been truncated,
+        // and any other error would wrongly tell the caller that nothing was deleted.
         let errors = results
             .iter()
             .filter_map(|result| result.starts.as_ref().err());

@@ -42,8 +42,8 @@ pub trait Coordinated: DeserializeOwned {
     fn name(&self) -> &str;
 
     /// Returns a number that tells which of two reports of this group or transaction is newer.
-    /// While it moves to another coordinator, two brokers may report it, and the report with the
-    /// higher number is used.
+    /// While a group or transaction moves to another coordinator, two brokers may report it, and
+    /// the report with the higher number is used.
     fn version(&self) -> i64;
 
     /// Notes which broker reported this group or transaction, and so is its coordinator.

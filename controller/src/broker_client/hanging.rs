@@ -21,8 +21,8 @@ use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId, TopicId};
 use super::BrokerClient;
 use super::coordinated::partitions_of;
 
-/// How long after a transaction's timeout its coordinator still has to abort it, before the
-/// transaction is reported as hanging.
+/// How long a transaction may stay open beyond its timeout before it is reported as hanging. This
+/// gives its coordinator time to abort it.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// The result of a search for hanging transactions.
@@ -35,9 +35,9 @@ pub struct Hanging {
     pub missing: BTreeSet<PartitionIndex>,
 }
 
-/// What the transaction coordinators know about the producers that they were asked about. `of`
-/// holds each producer's transaction, in the order in which the producers were listed, or `None` if
-/// no coordinator reported the producer.
+/// What the transaction coordinators know about the producers that they were asked about. The field
+/// `of` has one element per producer, in the order of the lookups. The element is the producer's
+/// transaction, or `None` if no coordinator reported the producer.
 struct Holders {
     of: Vec<Option<ProducerTransaction>>,
     unreachable: BTreeSet<BrokerId>,
@@ -81,8 +81,9 @@ fn quoted(name: &str) -> String {
 }
 
 impl BrokerClient {
-    /// Returns the hanging transactions. It takes the open transactions without recent writes from
-    /// the partition leaders' cached reports, and checks them against the transaction coordinators.
+    /// Returns the hanging transactions. The candidates are the open transactions without recent
+    /// writes, which the partition leaders' cached reports list. Each candidate is then checked
+    /// with the transaction coordinators.
     pub async fn hanging(&self, image: &MetadataImage) -> Hanging {
         let silent = self.filter_reports(image, |report| {
             let silent = &report.silent_transactions;

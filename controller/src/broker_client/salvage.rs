@@ -79,8 +79,8 @@ impl SalvageSurvey {
     fn of(copies: Vec<(BrokerId, SalvageItem)>, unreachable: BTreeSet<BrokerId>) -> Self {
         let length = |item: &SalvageItem| (item.end_offset, item.records);
         let mut copies = copies;
-        // Sort the longest copies of the salvaged records first. A shorter copy that is a prefix of
-        // a longer one can then be merged into the longer one's entry, which already exists.
+        // Process the longest copies first, so that each entry is created from the longest copy. A
+        // shorter copy that is a prefix of it is then merged into that entry.
         copies.sort_by_key(|(broker, item)| (Reverse(length(item)), *broker));
         let mut items: BTreeMap<String, Vec<LocatedItem>> = BTreeMap::new();
         for (broker, item) in copies {

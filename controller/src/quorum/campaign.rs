@@ -41,9 +41,9 @@ struct MemberState {
     /// id. It differs from this controller's own directory id if this controller is replacing an
     /// earlier one with the same node id.
     recorded: Option<DirectoryId>,
-    /// If this controller is being removed from the quorum, the log id of the joint configuration
-    /// (old and new voters together) that precedes its removal. Set only while the removal is in
-    /// this controller's log but not known to be committed.
+    /// Set while this controller's log contains its own removal from the quorum, and the removal is
+    /// not known to be committed. The value is the log id of the joint configuration (old and new
+    /// voters together) that precedes the removal.
     leaves_after: Option<LogId>,
     view: View,
 }
@@ -136,14 +136,15 @@ impl Campaign {
         member.is_some_and(|mine| mine.view.would_vote(last_log_id, &self.config))
     }
 
-    /// Returns the log id to compare with this member's last entry when deciding on a pre-vote.
-    /// Normally that is the candidate's last entry, `theirs`.
+    /// Returns the log id that counts as the candidate's last entry when this member decides on a
+    /// pre-vote. Normally that is `theirs`, the id that the candidate sent.
     ///
-    /// The exception is a leader that restarts after appending its own removal from the quorum. As
-    /// a removed member it cannot start an election itself, and its longer log would make it reject
-    /// a candidate that still needs its vote. It therefore treats any candidate whose log contains
-    /// the joint configuration of old and new voters as up to date. That is safe, because the
-    /// candidate also needs a majority of the new voters, and any such majority has every entry
+    /// The exception is a leader that restarts after appending its own removal from the quorum.
+    /// Having been removed, it cannot start an election itself. But the other voters may not have
+    /// the removal yet, so a candidate may still need its vote, and it would reject that candidate
+    /// for having a shorter log. The removed member therefore treats any candidate whose log
+    /// contains the joint configuration of old and new voters as up to date. That is safe, because
+    /// the candidate also needs a majority of the new voters, and any such majority has every entry
     /// committed since.
     pub(super) async fn log_to_compare(&self, theirs: Option<LogId>) -> Option<LogId> {
         match self.read_state().await {

@@ -65,9 +65,9 @@ impl Quorum {
     }
 
     /// Waits until the quorum is initialized. The voter with the lowest id bootstraps it, once all
-    /// voters have reported their ids and none has ever voted.
+    /// voters have reported their ids, and provided that none of them has ever voted.
     ///
-    /// `voters` are the configured addresses, this member's among them.
+    /// `voters` holds the configured address of each voter, including this member.
     pub async fn bootstrap(&self, voters: BTreeMap<ControllerId, String>) {
         let lowest = voters.keys().next() == Some(&self.inner.identity.controller_id);
         let mut complained = false;

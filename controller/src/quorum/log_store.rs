@@ -40,8 +40,8 @@ const TAIL_BYTES: usize = 4 * 1024 * 1024;
 /// The log's subdirectory. It has Kafka's name so that Kafka's tools recognize it.
 const LOG_DIRECTORY: &str = "__cluster_metadata-0";
 /// How often to update the `durable-end` file, which holds the index below which the log is known
-/// to be fsynced. Beyond the index in that file, log recovery cannot tell corruption from a write
-/// torn by a crash.
+/// to be fsynced. Log recovery treats an invalid entry below that index as corruption. Above it, an
+/// invalid entry may just be a write that a crash interrupted.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 /// The sentence that is appended to error messages if this controller has lost Raft data that it
 /// had acknowledged to other controllers.
@@ -147,8 +147,8 @@ enum Job {
 }
 
 impl<D: Dir> LogStore<D> {
-    /// Opens the log in `dir` and starts its writer. `covered` tracks the last entry of the
-    /// snapshot on disk, and later entries are never purged.
+    /// Opens the log in `dir` and starts its writer. `covered` tracks the last entry that the
+    /// snapshot on disk includes. Entries after it are never purged.
     ///
     /// # Errors
     /// If a file is unreadable, corrupt or of a newer format. Corruption in entries that are known
@@ -185,10 +185,10 @@ impl<D: Dir> LogStore<D> {
         if log_dir.create()? {
             log_dir.sync_parent()?;
         }
-        // Choose the offset from which to recover the log: the stored log start, or the index up to
-        // which the log is known to be fsynced if that is lower. It can be lower after a power
-        // failure while a snapshot was being installed, because the new log start is written to
-        // disk first, and the old, shorter log is reset only afterwards.
+        // Recover the log from the lower of two offsets: the stored log start (`start`), and the
+        // index up to which the log is known to be fsynced (`marked`). `marked` is lower if the
+        // power failed while a snapshot was being installed. The installation first writes the new
+        // log start, and only then resets the old, shorter log.
         let sure = start.min(Offset(marked as i64));
         let known = CheckpointedState {
             log_start: sure,
@@ -239,9 +239,8 @@ impl<D: Dir> LogStore<D> {
             );
         }
         if log.end_offset() < start {
-            // The log ends before the index up to which it is recorded as purged. This happens if
-            // the process stopped after installing a snapshot but before resetting the log, so
-            // reset it now.
+            // The log ends before its stored start offset. This happens if the process stopped
+            // after installing a snapshot but before resetting the log, so reset it now.
             log.reset_to(start).map_err(io::Error::other)?;
         } else if log.start_offset() < start {
             log.advance_start(start).map_err(io::Error::other)?;
@@ -254,9 +253,9 @@ impl<D: Dir> LogStore<D> {
                 ),
             ));
         }
-        // A Raft member writes only its initial membership entry before it first votes. A longer
-        // log without a vote file therefore means that the vote was lost, and this member could
-        // vote twice in one term.
+        // Until a Raft member has voted, its log holds at most one entry, the initial membership. A
+        // longer log without a vote file therefore means that the vote was lost, and this member
+        // could vote twice in one term.
         if vote.is_none() && log.end_offset() > Offset(1) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
@@ -849,8 +848,9 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        // openraft requests the purge while the covering snapshot is still being written. Wait for
-        // it, or a crash in between would leave these entries in neither the log nor a snapshot.
+        // openraft requests the purge while the covering snapshot is still being written. Wait
+        // until the snapshot is on disk. If the entries were purged first, a crash could leave
+        // these entries in neither the log nor a snapshot.
         let covers = |last: &Option<LogId>| last.is_some_and(|last| last.index >= log_id.index);
         let covered = self.covered.wait_for(covers).await.map(drop);
         covered.map_err(|_| StorageIOError::write_logs(&io::Error::other(NO_SNAPSHOT)))?;

@@ -98,9 +98,8 @@ impl Quorum {
     /// up, and removes it if that takes too long. Runs until dropped.
     pub(super) async fn finish_changes(self) {
         let clock = &self.inner.clock;
-        // The current term and the log offset of the latest membership entry, with the time at
-        // which this pair was first seen. That time is used to tell how long a learner has been
-        // catching up.
+        // Tracks how long a learner has been catching up. It holds the current term and the offset
+        // of the latest membership entry, and the time at which either of them last changed.
         let mut seen: Option<((Term, i64), Monotonic)> = None;
         loop {
             // In a busy quorum, a learner never quite reaches the leader's log end. It counts as

@@ -71,8 +71,8 @@ const MACHINE: &str = "state machine of the quorum";
 /// Name of the task that starts elections.
 const CAMPAIGN: &str = "quorum election timer";
 
-/// For how many election timeouts after last hearing from the leader a follower still names it as
-/// the current leader. After that, the follower says that it knows no leader.
+/// A follower keeps reporting the leader that it last heard from for this many election timeouts.
+/// After that, it reports that it knows no leader.
 const LEADER_MEMORY: u32 = 4;
 
 /// Threads for Raft itself.
@@ -88,7 +88,8 @@ pub enum Threads {
     Borrowed { slowest_write: Duration },
 }
 
-/// The quorum's timers, how much log it keeps, and where else to look for members.
+/// The quorum's settings: its timeouts, how much of the log it retains, and fallback addresses for
+/// its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
     /// The leader's heartbeat interval, which is also the timeout of an AppendEntries request.
@@ -105,7 +106,7 @@ pub struct QuorumConfig {
     /// How many entries to keep in the log even though a snapshot covers them, for controllers and
     /// brokers that lag slightly.
     pub kept_entries: u64,
-    /// How many events are kept, the newest ones.
+    /// How many of the newest events are kept.
     pub kept_events: usize,
     /// How long a learner may take to catch up.
     pub learner_timeout: Duration,
@@ -240,8 +241,9 @@ struct Inner {
     campaign: Campaign,
     clock: Clock,
     supervisor: Supervisor,
-    /// When a majority last acknowledged this leader. It is kept as a time on the local clock
-    /// rather than as an age, so that time during which the process is paused counts too.
+    /// When a majority last acknowledged this leader. This is a point in time on the local clock. A
+    /// stored age would not grow while the process is paused, and would make an old acknowledgement
+    /// look recent.
     quorum_acked: Mutex<Option<Monotonic>>,
     /// When a leader last sent this member entries, a heartbeat or part of a snapshot.
     leader_heard: Mutex<Option<Monotonic>>,

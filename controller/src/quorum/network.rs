@@ -197,7 +197,8 @@ impl Network {
             return false;
         };
         // A 404 means that the peer is an older controller without pre-vote support. Count it as
-        // granting the pre-vote, since such controllers also start their own elections without one.
+        // granting the pre-vote, since such controllers do not ask for pre-votes before their own
+        // elections either.
         status == StatusCode::NOT_FOUND
             || serde_json::from_slice(&body).is_ok_and(|response: PreVoteResponse| response.granted)
     }
@@ -317,9 +318,9 @@ impl RaftNetwork<TypeConfig> for Peer {
             return sent.await;
         }
         // A busy follower may never be able to append this many entries within the request timeout
-        // of one heartbeat interval. So on a timeout, ask openraft to retry with half as many. Time
-        // out at openraft's soft deadline, because at its hard deadline openraft cancels this call
-        // before it could return that hint.
+        // of one heartbeat interval. So on a timeout, ask openraft to retry with half as many. Use
+        // openraft's soft deadline as the timeout. At the hard deadline, openraft cancels this
+        // call, and the request for fewer entries would never reach it.
         let fewer = || PayloadTooLarge::new_entries_hint(entries / 2).into();
         match tokio::time::timeout(option.soft_ttl(), sent).await {
             Ok(Err(RPCError::Timeout(_))) | Err(_) => Err(fewer()),

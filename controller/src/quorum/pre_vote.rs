@@ -22,10 +22,11 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Whether to grant a pre-vote to a member whose log ends at `last_log_id`. As in openraft's
-    /// real vote, that log must be up to date, and this member must not have heard from a leader
-    /// recently. In addition, this member refuses for a while after voting for a candidate.
-    /// Otherwise two members that time out together would depose each other.
+    /// Whether to grant a pre-vote to a member whose log ends at `last_log_id`. The conditions are
+    /// those of openraft's real vote: the candidate's log must be at least as up to date as this
+    /// member's, and this member must not have heard from a leader recently. In addition, this
+    /// member refuses pre-votes for a while after it has voted for a candidate. Without that rule,
+    /// two members that time out together would depose each other.
     pub(super) fn would_vote(&self, last_log_id: Option<LogId>, config: &QuorumConfig) -> bool {
         let trusted = if self.elected {
             config.election_timeout_max
@@ -38,8 +39,9 @@ impl View {
     /// Returns the time left until this member starts a pre-vote. `timeout` is its randomized
     /// election timeout.
     ///
-    /// Members refuse pre-votes for `election_timeout_max` after hearing from a leader. So a member
-    /// that had a leader waits that long, plus the random part of `timeout`.
+    /// Members refuse pre-votes for `election_timeout_max` after hearing from a leader. An earlier
+    /// pre-vote would therefore fail, so a member that was following a leader waits that long, plus
+    /// the random part of `timeout`.
     pub(super) fn time_until_pre_vote(&self, timeout: Duration, config: &QuorumConfig) -> Duration {
         let wait = if self.elected {
             config.election_timeout_max + timeout.saturating_sub(config.election_timeout_min)

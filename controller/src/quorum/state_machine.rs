@@ -79,8 +79,8 @@ pub type AppliedEntry = (i64, Arc<[MetadataRecord]>);
 /// The next data to send to a broker that is following the metadata log.
 #[derive(Clone, Debug)]
 pub enum Next {
-    /// Entries from the requested offset, and the offset up to which they cover the log
-    /// (exclusive).
+    /// The entries from the requested offset on, and the end (exclusive) of the range that they
+    /// cover.
     Entries(Vec<AppliedEntry>, i64),
     /// The requested entries are no longer retained, so this is the full image and its end offset.
     Image(Arc<MetadataImage>, i64),
@@ -240,10 +240,10 @@ pub struct StateMachine<D: Dir> {
     last_applied: Option<LogId>,
     membership: StoredMembership,
     parts: Assembler,
-    /// While only some entries of a batch that is split across several log entries have been
-    /// applied, the values of `last_applied` and `membership` from before the first of them. A
-    /// snapshot taken meanwhile ends at that point, so that a node which loads the snapshot reads
-    /// all of the batch's entries from the log.
+    /// Set while a batch that is split across several log entries is only partly applied. It holds
+    /// the values that `last_applied` and `membership` had before the batch's first entry. A
+    /// snapshot taken in the meantime ends at that point, so that a node which loads the snapshot
+    /// reads the whole batch from the log.
     before_parts: Option<(Option<LogId>, StoredMembership)>,
     published: Arc<Published>,
     /// Holds the latest snapshot. It is shared with openraft's snapshot builder, which writes the
@@ -251,8 +251,8 @@ pub struct StateMachine<D: Dir> {
     snapshots: Arc<SnapshotStore>,
     supervisor: Supervisor,
     max_events: usize,
-    /// A guard that reports a failure if the state machine's task panics and drops it. openraft
-    /// itself may not notice such a panic for a long time.
+    /// A guard that reports a failure when it is dropped by a panic of the state machine's task.
+    /// openraft itself may not notice such a panic for a long time.
     _alive: Essential,
 }
 

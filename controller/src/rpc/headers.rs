@@ -87,8 +87,8 @@ fn check_quorum_id(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
     })?;
     let Some(ours) = rpc.quorum.image().quorum_id() else {
         // This controller does not know its own quorum id yet, because it is still catching up or
-        // the cluster is new. It cannot check a quorum id that a broker sent, so it refers such a
-        // broker to the active controller.
+        // the cluster is new. It therefore cannot check the broker's quorum id. If the broker sent
+        // a nonzero id, refer it to the active controller.
         return match theirs.is_zero() {
             true => Ok(()),
             false => Err(rpc.active.not_controller()),

@@ -281,8 +281,8 @@ fn unavailable_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
 }
 
 /// Reports partitions that have a leader but fewer in-sync replicas than `min.insync.replicas`.
-/// Topics that allow unclean election are reported separately, because that setting suggests that
-/// they must stay available, yet `acks=all` writes to them now fail.
+/// Topics that allow unclean election are reported separately, because their operator evidently
+/// wants them to stay available, and may not expect `acks=all` writes to them to fail.
 fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
     let under = |unclean: bool| {
         image.partitions().filter(move |(topic, _, partition)| {

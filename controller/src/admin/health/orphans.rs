@@ -64,8 +64,8 @@ fn report(
     ];
     reasons.retain(|reason| reason.count > 0);
     // A stray (unused) log without a topic id gets only a note, and does not make the cluster
-    // unhealthy. A power cut can leave a new log without its id, and the broker then fetches the
-    // replica again from the leader.
+    // unhealthy. Such a log is usually harmless: a power cut can leave a new log without its topic
+    // id, and the broker then replicates the partition again from the leader.
     let unidentified = reason("UNIDENTIFIED_LOGS", paths(false), "", "");
     let note = (unidentified.count > 0).then(|| HealthNote {
         code: unidentified.code,

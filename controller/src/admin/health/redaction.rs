@@ -34,8 +34,8 @@ fn is_hidden(access: &Access, name: &str) -> bool {
     access.image.topic(name).is_some() && !access.may_describe_topic(name)
 }
 
-/// Removes the examples from a health problem about hanging transactions. They contain
-/// transactional ids, which a caller may otherwise see only with READ permission on the
+/// Removes the examples from a health problem about hanging transactions. The examples contain
+/// transactional ids, which the rest of the API shows only to callers with READ permission on the
 /// transactions' topics.
 fn redact_hanging(reason: &mut HealthReason) {
     if reason.code == "HANGING_TRANSACTIONS" {

@@ -116,8 +116,9 @@ async fn check_one(
 pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
     let image = admin.quorum.image();
     let own = admin.quorum.info();
-    // Whether, according to another controller, this controller is not a member of the quorum. The
-    // other controller is believed only if it has applied more of the metadata log than this one.
+    // Whether another controller's report shows that this controller is not a member of the quorum.
+    // The report counts only if that controller has applied more of the metadata log than this
+    // controller has.
     let excludes_this = |found: &ControllerInfo| match own.members.is_empty() {
         true => found.applied_end > Some(0),
         false => {
@@ -194,8 +195,8 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
     reasons
 }
 
-/// Returns a health note if a controller is being added, or if the number of voters is even, which
-/// tolerates no more failures than one voter fewer.
+/// Returns a health note if a controller is being added, or if the number of voters is even. An
+/// even number gains nothing: four voters, for example, tolerate only as many failures as three.
 pub(super) fn notes(status: &Status) -> Option<HealthNote> {
     let (code, members, meaning) = match status.voters.len() {
         _ if !status.learners.is_empty() => (

@@ -13,9 +13,9 @@ use crate::activity::Store;
 
 /// How many partitions a failover lists.
 const MAX_PARTITIONS: usize = 100;
-/// A partition's last write before a failover indicates roughly when its leader failed. If that
-/// write was more than this long before the failover, the partition was idle, and the write's time
-/// is not reported.
+/// The time of a partition's last write before a failover shows roughly when its leader failed,
+/// unless the partition was idle. It counts as idle if that write came more than this long before
+/// the failover. The time is then not reported.
 const IDLE_MS: i64 = 10_000;
 
 /// A partition that lost its leader.
@@ -48,8 +48,8 @@ pub(super) fn find(events: &[Arc<Event>], activity: &Store) -> Vec<Failover> {
 
 fn lost_partitions(events: &[Arc<Event>]) -> Vec<Lost<'_>> {
     // The event that ends a broker's leaderships, such as its fencing, has the same metadata offset
-    // as the leader changes that it causes, but they can be in any order. So first index the
-    // possible causes by metadata offset and broker.
+    // as the leader changes that it causes, but it may come before or after them in the event
+    // history. So first index the possible causes by metadata offset and broker.
     let mut causes: HashMap<(i64, BrokerId), &Event> = HashMap::new();
     for event in events.iter().filter(|event| ends_leaderships(&event.what)) {
         causes.extend(
