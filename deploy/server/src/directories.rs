@@ -155,8 +155,9 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(cause) => return Ok(State::Unreadable(cause)),
     };
-    // When checking for data left by Apache Kafka, look in the parent of the default metadata
-    // directory. The parent is the mounted volume, which is where Kafka would have stored its data.
+    // Check for data left by Apache Kafka. If `path` is the default metadata directory, look in its
+    // parent instead. The parent is the mounted volume, which is where Kafka would have stored its
+    // data.
     let volume = path
         .parent()
         .filter(|_| path.ends_with(METADATA_DIRECTORY))

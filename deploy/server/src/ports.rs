@@ -77,9 +77,9 @@ fn probe(address: &ListenAddress) -> io::Result<SocketAddr> {
     let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
         result = Reservation::new(candidate).map(|reservation| reservation.address);
-        // The host may resolve to several addresses. Stop at the first that can be bound, but also
-        // at one that is in use. Binding the next address instead would hide the conflict, and
-        // clients could reach the other server.
+        // The host may resolve to several addresses. Stop at the first address that either can be
+        // bound or is already in use. Skipping an address that is in use would hide the conflict,
+        // and clients could reach the server that is listening there.
         if !result
             .as_ref()
             .is_err_and(|error| error.kind() != io::ErrorKind::AddrInUse)

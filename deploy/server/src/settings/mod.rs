@@ -127,8 +127,8 @@ impl Settings {
         }
         draft.default_directories(options.is_bitnami);
         let quorum = addresses::complete(&mut draft, roles, is_unconfigured, host)?;
-        // Default the internal topics to one replica on a single node. Examples for Bitnami's image
-        // rely on this, because the config file inside that image sets these values.
+        // Default the internal topics to one replica on a single node. Bitnami's image sets these
+        // values in its own config file, so examples written for that image do not set them.
         if quorum.is_alone && roles.broker && (is_unconfigured || options.is_bitnami) {
             draft.default_to_one_replica();
         }

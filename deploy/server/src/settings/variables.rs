@@ -101,8 +101,9 @@ pub(super) fn apply(
 }
 
 fn is_setting(name: &str, value: &str) -> bool {
-    // Kubernetes sets variables of this form for every service in the namespace. Those for a
-    // service named `kafka-ssl`, for example, would look like Kafka settings.
+    // Skip the variables that Kubernetes sets for every service in the namespace. They can look
+    // like Kafka settings: a service named `kafka-ssl`, for example, yields
+    // `KAFKA_SSL_SERVICE_HOST`.
     let is_service_link = name.contains("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")
         || name.contains("_PORT_") && name.contains("_TCP")
@@ -124,9 +125,9 @@ fn to_key(name: &str) -> Option<(usize, String)> {
     Some((rank, key.replace("...", "-").replace("..", "_")))
 }
 
-/// Translates an environment variable that is not a Kafka setting, but that the start scripts of
-/// Apache's and Confluent's container images handle, into a config key and value. Returns `None`
-/// for any other variable.
+/// The start scripts of Apache's and Confluent's container images handle some environment variables
+/// that are not Kafka settings, such as `KAFKA_OPTS`. Translates such a variable into a config key
+/// and value. Returns `None` for any other variable.
 fn image_setting(key: &str, value: &str) -> Option<(String, String)> {
     if key == "opts" {
         let mut options = value
