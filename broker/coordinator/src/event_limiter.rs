@@ -13,8 +13,8 @@ use kuorum_protocol::Timestamp;
 const EVENTS: usize = 10;
 const HOUR_MS: i64 = 60 * 60 * 1_000;
 
-/// Limits how many cluster events one group or transactional id reports. Holds the timestamps of
-/// the last [`EVENTS`] events that it let through.
+/// Limits how many cluster events one group or transactional id reports. The queue holds the
+/// timestamps of the last [`EVENTS`] events that it let through.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EventLimiter(VecDeque<Timestamp>);
 
@@ -47,7 +47,8 @@ impl EventLimiter {
 }
 
 impl EventDecision {
-    /// Returns the event message, or `None` if it is suppressed.
+    /// Returns the message of the cluster event, built by calling `why`, or `None` if the event is
+    /// suppressed.
     #[must_use]
     pub fn event(self, why: impl FnOnce() -> String) -> Option<String> {
         match self {

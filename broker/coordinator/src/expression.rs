@@ -23,7 +23,8 @@ const MEMORY_LIMIT: usize = 2 * 1024 * 1024;
 /// The highest count in `{n,m}`.
 const MAX_REPEAT: u32 = 1000;
 
-/// The characters that names can contain. An expression for ASCII names compiles much smaller.
+/// The characters that can occur in the names that an expression is matched against. If the names
+/// are ASCII, the compiled expression is much smaller.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Alphabet {
     Ascii,

@@ -10,7 +10,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::wire::WireError;
 use kuorum_protocol::{Now, ProducerEpoch, ProducerId};
 
-/// [`Machine::tick`] is called at least this often.
+/// The maximum time between two calls of [`Machine::tick`].
 pub const MAX_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One record batch to append to the coordinator's partition. It is committed as a whole or not at
@@ -37,7 +37,7 @@ pub struct TransactionalProducer {
 #[must_use]
 #[derive(Debug)]
 pub struct Effects<T, A, E> {
-    /// Responses to completed requests.
+    /// The responses to completed requests, each with the token that identifies its request.
     pub responses: Vec<(T, Result<A, ErrorCode>)>,
     /// The batches to append, in order.
     pub writes: Vec<Write>,

@@ -16,10 +16,10 @@ const OFFSET_KEY: i16 = 1;
 const GROUP_KEY: i16 = 2;
 /// The schema versions in which this release writes record values.
 const OFFSET_VALUE: i16 = 4;
-/// The only version of an offset's value that has an expiry time.
+/// The only schema version of an offset commit record that stores an expiry time.
 const EXPIRING_OFFSET_VALUE: i16 = 1;
 const GROUP_VALUE: i16 = 3;
-/// From this version on values have compact lengths and tagged fields.
+/// The first schema version in which record values use compact lengths and tagged fields.
 const FLEXIBLE_VALUE: i16 = 4;
 /// The number of the tagged field that holds the topic id in an offset commit record.
 const TOPIC_ID: u32 = 0;
@@ -204,9 +204,10 @@ fn encode_offset(offset: &CommittedOffset) -> Result<Bytes, WireError> {
     Ok(out.finish())
 }
 
-/// Encodes an offset in the only record version that has an expiry time. That version has no leader
-/// epoch, but neither do the requests that set a retention. The topic id is appended after Kafka's
-/// fields, where other readers ignore it, so that a recreated topic does not inherit the offset.
+/// Encodes an offset in the only record version that has an expiry time. That version cannot store
+/// a leader epoch. No epoch is lost, because the OffsetCommit versions that can set a retention
+/// time do not carry one. The topic id is appended after Kafka's fields, where other readers ignore
+/// it, so that a recreated topic does not inherit the offset.
 fn encode_expiring_offset(
     offset: &CommittedOffset,
     expires_at: Timestamp,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::assignor::Assignor;
 
-/// The settings of a coordinator, by Kafka's names.
+/// The group coordinator's settings. Each corresponds to a Kafka broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members.
@@ -105,9 +105,9 @@ impl GroupConfigs for GroupOverrides {
 }
 
 impl Settings {
-    /// Returns these settings with a group's overrides applied. The broker's minimum and maximum
-    /// may have changed since the overrides were validated, so they are clamped to the current
-    /// range, as in Kafka.
+    /// Returns these settings with a group's overrides applied. As in Kafka, each override is
+    /// clamped to the broker's current minimum and maximum, because those limits may have changed
+    /// since the override was validated.
     pub fn with(&self, overrides: GroupOverrides) -> Cow<'_, Self> {
         let clamp = |value: Duration, limits: &RangeInclusive<Duration>| {
             value.max(*limits.start()).min(*limits.end())

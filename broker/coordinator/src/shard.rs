@@ -32,7 +32,7 @@ use crate::transaction::Producer;
 /// been paused. Such a pause does not count towards the members' session timeouts.
 const PAUSE_THRESHOLD: Duration = Duration::from_secs(3);
 
-/// A group in a list.
+/// One group's entry in a ListGroups response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedGroup {
     pub group: String,
@@ -166,7 +166,7 @@ impl<T> Shard<T> {
         self.groups.get_mut(id).expect("it was just added")
     }
 
-    /// Drops an idle group that has no records.
+    /// Removes the group `id` from memory if it has no offsets and has never had members.
     fn forget_if_idle(&mut self, id: &str) {
         let unknown = |group: &Group<T>| {
             !group.is_kept && group.is_idle() && group.members.protocol_type().is_none()

@@ -53,8 +53,9 @@ pub type FoundPartitions = Vec<(i32, Option<CommittedOffset>)>;
 pub struct FoundOffsets {
     /// The offsets, grouped by topic.
     pub topics: Vec<(String, FoundPartitions)>,
-    /// Partitions whose offset an open transaction may change, if stable offsets were requested
-    /// (KIP-447). They are in `topics` too, without an offset.
+    /// The partitions whose committed offset may still be changed by an open transaction. Filled
+    /// only if the client set `require_stable` (KIP-447). These partitions also appear in `topics`,
+    /// without an offset.
     pub unstable: Partitions,
 }
 
@@ -96,8 +97,9 @@ pub(crate) enum Then<T> {
     Applied {
         responses: Vec<(T, Response)>,
         undo: Vec<ConsumerRecord>,
-        /// If this write converts the group between classic and KIP-848, the membership from before
-        /// the conversion. On failure it is restored first, and `undo` is then applied to it.
+        /// The group's membership before this change, if the change converts the group between
+        /// classic and KIP-848. If the write fails, this membership is restored, and then `undo` is
+        /// applied to it.
         previous: Option<Box<Members<T>>>,
     },
     /// Do nothing, because no request is waiting for the write.

@@ -425,8 +425,8 @@ impl<T> Classic<T> {
         let is_leader = self.leader.as_ref() == Some(&join.member_id);
         let unchanged = member.protocols == join.protocols;
         // Decide whether to resend this generation's JoinGroup response instead of rebalancing.
-        // That is enough if the member's protocols are unchanged, unless the leader of a stable
-        // group rejoins, which is how it asks for a rebalance.
+        // Resending is enough if the member's protocols are unchanged. The exception is the leader
+        // of a stable group, because rejoining is how the leader asks for a rebalance.
         let again = match self.phase {
             Phase::Completing { .. } => unchanged,
             Phase::Stable => unchanged && !is_leader,
@@ -827,9 +827,9 @@ impl<T> Classic<T> {
         Some(&mut member.commit_connection)
     }
 
-    /// Checks whether `who` may commit offsets. It must be a member of the current generation,
-    /// unless the group is empty and the request has no generation. The member id of such a request
-    /// is ignored, because librdkafka generates one even if it never joins the group.
+    /// Checks whether `who` may commit offsets. Normally only a member of the current generation
+    /// may. If the group is empty, a request without a generation is accepted too. Its member id is
+    /// ignored, because librdkafka generates a member id even if it never joins the group.
     pub(crate) fn may_commit(&mut self, who: &Committer, now: Now) -> Result<(), ErrorCode> {
         if who.generation < 0 && matches!(self.phase, Phase::Empty) {
             return Ok(());
@@ -846,7 +846,8 @@ impl<T> Classic<T> {
         self.is_member(who)
     }
 
-    /// Decides from a member's heartbeat result whether it may commit offsets.
+    /// Decides whether a member may commit offsets. `heartbeat` is the result that a Heartbeat
+    /// request from the member would get.
     #[cfg_attr(feature = "mutations", without(
         OldGenerationsCommit
             if matches!(heartbeat, Err(ErrorCode::IllegalGeneration | ErrorCode::UnknownMemberId))
@@ -877,8 +878,8 @@ impl<T> Classic<T> {
             .iter()
             .map(|who| self.leave_one(who, step))
             .collect();
-        // Advance the rebalance if a member was removed. Also do so during the join phase if none
-        // was, because the request may have removed a pending member id that the phase was waiting
+        // Advance the rebalance if a member was removed. During the join phase, advance it in any
+        // case, because the request may have removed a pending member id that the group was waiting
         // for.
         if self.members.len() < before || matches!(self.phase, Phase::Preparing { .. }) {
             self.members_left(now, settings, step);

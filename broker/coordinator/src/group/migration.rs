@@ -51,8 +51,9 @@ fn obstacle_to_classic_members(settings: &ConsumerSettings) -> Option<MigrationE
 }
 
 impl<T> Group<T> {
-    /// Returns the reason, if any, why the group cannot admit a member of the protocol that it does
-    /// not currently use (classic or KIP-848).
+    /// Returns the reason why the group cannot admit a member that uses the other group protocol:
+    /// KIP-848 if the group is classic, or classic if the group is KIP-848. Returns `None` if it
+    /// can.
     pub(crate) fn migration_obstacle(
         &self,
         topics: &dyn Topics,

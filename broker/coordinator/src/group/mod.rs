@@ -65,8 +65,9 @@ pub struct Group<T> {
     pub offsets: Offsets,
     /// The group's next timer deadline.
     pub(crate) due: Option<Monotonic>,
-    /// Whether to keep the group until the next expiry check although it has no members or offsets.
-    /// As in Kafka, a tool can then delete a group's offsets first and the group itself afterwards.
+    /// Whether to keep the group until the next expiry check, even if it has no members or offsets.
+    /// As in Kafka, this lets a tool delete a group's offsets and still find the group when it goes
+    /// on to delete the group itself.
     pub(crate) is_kept: bool,
 }
 

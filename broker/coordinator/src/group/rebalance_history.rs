@@ -73,8 +73,7 @@ pub struct Rebalance {
     pub members: usize,
     /// The causes, in chronological order.
     pub causes: Vec<(String, Change)>,
-    /// The number of causes of this rebalance that were left out because the list of causes was
-    /// full.
+    /// How many more causes this rebalance had than fit in `causes`.
     pub more: usize,
     /// Whether to record the rebalance as a cluster event.
     pub decision: EventDecision,
@@ -170,9 +169,10 @@ impl Rebalances {
         }
     }
 
-    /// Whether a rebalance with these causes is routine, and so does not count towards a group that
-    /// rebalances too often. A clean leave is routine, and so is a new member's immediate rejoin. A
-    /// first join is not, so that restart loops are still detected.
+    /// Whether a rebalance with these causes is routine. Routine rebalances are ignored when
+    /// deciding whether a group rebalances too often. A rebalance is routine if it was caused only
+    /// by members that left cleanly or that rejoined right after their first join. A first join
+    /// itself is not routine, so that a consumer that keeps restarting is still detected.
     fn is_routine(&self, causes: &[(String, Change)]) -> bool {
         let is_routine = |(id, change): &(String, Change)| match change {
             Change::Left => true,

@@ -414,7 +414,8 @@ fn put_partitions(
     Ok(())
 }
 
-/// Reads partitions, and calls `note` with each and its assignment epoch, if one is stored.
+/// Decodes a set of partitions. For each partition, calls `note` with the partition and the epoch
+/// in which it was assigned, or `None` if the record does not store that epoch.
 fn get_partitions(
     input: &mut Decoder,
     mut note: impl FnMut((TopicId, PartitionIndex), Option<i32>),

@@ -1,7 +1,7 @@
 //! The group coordinator's operations on KIP-848 groups.
 //!
-//! Invariant: changes apply in memory immediately, so that the next request sees them, but
-//! responses wait until they are committed.
+//! Invariant: a change is applied in memory immediately, so that the next request sees it. The
+//! response is sent only after the change's records are committed.
 
 use std::sync::Arc;
 
@@ -107,15 +107,17 @@ impl<T> Shard<T> {
         });
     }
 
-    /// Returns the reason, if any, why the group cannot admit a member of the protocol that it does
-    /// not currently use (classic or KIP-848).
+    /// Returns the reason why the group cannot admit a member that uses the other group protocol:
+    /// KIP-848 if the group is classic, or classic if the group is KIP-848. Returns `None` if it
+    /// can.
     pub fn migration_obstacle(&self, group: &str, now: Now) -> Option<MigrationError> {
         let group = self.groups.get(group)?;
         group.migration_obstacle(&*self.topics, now, &self.settings.consumer)
     }
 
-    /// Sends `responses`, but only after the changes to the group that are applied in memory and
-    /// still being written have been committed, because the responses may reflect those changes.
+    /// Sends `responses` once the group's pending writes are committed, or immediately if there are
+    /// none. The changes in those writes are already applied in memory, so the responses may depend
+    /// on them.
     pub(super) fn respond_in_order(
         &mut self,
         group: &str,
@@ -169,7 +171,8 @@ impl<T> Shard<T> {
         self.forget_if_idle(id);
     }
 
-    /// Checks that a member may fetch the group's offsets. Requests without a member always may.
+    /// Checks that a member may fetch the group's offsets. A request that names no member is always
+    /// allowed.
     ///
     /// # Errors
     /// UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH.

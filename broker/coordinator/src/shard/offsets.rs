@@ -56,8 +56,9 @@ impl<T> Shard<T> {
 
     /// Whether an offset commit may be a delayed request, because its member has already committed
     /// on a newer connection. Also updates the member's newest known connection. After a
-    /// coordinator failover no connection is known, so the member's first commit counts as possibly
-    /// delayed, and its retry does not.
+    /// coordinator failover, the member's newest connection is unknown, so its first commit is
+    /// treated as possibly delayed. That commit records the connection, so a retry on the same
+    /// connection is treated normally.
     fn is_superseded(&mut self, group: &str, who: &Committer) -> bool {
         let group = self.groups.get_mut(group);
         let Some(newest) = group.and_then(|group| group.members.commit_connection(&who.member_id))

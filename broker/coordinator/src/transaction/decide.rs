@@ -11,8 +11,8 @@ use super::{
 };
 
 /// A request to the transaction coordinator. `Init` and `End` may need a new producer id, which the
-/// caller supplies in their `fresh` field. If it is needed but absent, the result is
-/// [`Response::NeedsId`].
+/// caller supplies in their `fresh` field. If a new id is needed and `fresh` is `None`, the result
+/// is [`Response::NeedsId`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Init(Init),
@@ -177,9 +177,10 @@ impl Transaction {
         }
     }
 
-    /// Whether `producer` has the producer id that is about to replace the current id, which has
-    /// run out of epochs. The producer learns the new id as soon as its transaction's outcome is
-    /// decided, but can use it only once the transaction's markers are written.
+    /// Whether `producer` already uses the next producer id, which will replace the current id
+    /// because that one has run out of epochs. The producer learns the next id as soon as its
+    /// transaction's outcome is decided, but may use it only after the transaction's markers are
+    /// written.
     fn is_next(&self, producer: Producer) -> bool {
         self.next_id != ProducerId::NONE && producer.id == self.next_id
     }
@@ -397,8 +398,8 @@ impl Transaction {
     }
 
     /// Aborts the open transaction and bumps the epoch. If `goes_on` is true, the same producer may
-    /// continue: it obtains the new epoch by sending its old one in InitProducerId, or in an EndTxn
-    /// abort under transaction version 2.
+    /// continue: it obtains the new epoch by sending InitProducerId with its old epoch. Under
+    /// transaction version 2, it can instead send an aborting EndTxn with its old epoch.
     pub(super) fn fence(&self, goes_on: bool, now: Timestamp) -> Self {
         let mut next = self.clone();
         next.state = State::PrepareAbort;

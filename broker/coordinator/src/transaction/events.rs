@@ -34,7 +34,7 @@ pub enum FenceReason {
     TakenOver,
     /// An operator aborted the transaction.
     Aborted,
-    /// The producer sent a request after it had already been fenced, so that it no longer owns its
+    /// A request arrived from a producer that had already been fenced and no longer owns its
     /// transactional id.
     StaleRequest,
 }

@@ -8,11 +8,11 @@ use kuorum_protocol::{PartitionIndex, ProducerEpoch, ProducerId, Timestamp};
 
 use super::{NO_EPOCH, Partitions, Producer, State, Transaction};
 
-/// The only version of keys.
+/// The schema version of record keys. Kafka defines no other.
 const KEY: i16 = 0;
 /// The schema version in which this release writes record values.
 const VALUE: i16 = 1;
-/// From this version on values have compact lengths and tagged fields.
+/// The first schema version in which record values use compact lengths and tagged fields.
 const FLEXIBLE_VALUE: i16 = 1;
 
 const PREVIOUS_ID: u32 = 0;

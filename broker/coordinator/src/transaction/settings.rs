@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The settings of a coordinator, by Kafka's names.
+/// The transaction coordinator's settings. Each corresponds to a Kafka broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `transaction.max.timeout.ms`

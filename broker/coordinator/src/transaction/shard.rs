@@ -49,8 +49,8 @@ enum Then<T> {
     /// Process the request again. It was blocked by an open transaction, which this write has
     /// started to abort.
     Retry(Waiting<T>),
-    /// Report that the producer was fenced for the given reason. If the transaction was aborted on
-    /// request, also respond to the requests that the tokens identify.
+    /// Report that the producer was fenced for the given reason. If a request caused the abort, the
+    /// vector holds the token with which to respond to it.
     Fence(FenceReason, Vec<T>),
     Nothing,
 }
@@ -435,8 +435,8 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Returns the transactions for which `is_wanted` is true, except those with a state change
-    /// that is still being written to the log.
+    /// Returns the transactional ids whose transaction satisfies `is_wanted`, each with that
+    /// transaction. Skips an id if a change to its state is still being written to the log.
     fn settled(&self, is_wanted: impl Fn(&Transaction) -> bool) -> Vec<(String, Transaction)> {
         let ids = self.ids.iter();
         let settled = ids.filter(|(_, entry)| !entry.is_being_written);
@@ -498,7 +498,8 @@ impl<T> Machine for Shard<T> {
         Ok(())
     }
 
-    /// Resends the markers of prepared transactions, since some may not have been written.
+    /// Resends the markers of transactions in `PrepareCommit` or `PrepareAbort`, because the
+    /// previous coordinator may not have written all of those markers.
     #[cfg_attr(feature = "mutations", without(OutcomesAreToldOnce => {}))]
     fn loaded(&mut self, now: Now, fx: &mut Effects<T>) {
         for (id, _) in self.settled(|known| known.state.is_prepared()) {

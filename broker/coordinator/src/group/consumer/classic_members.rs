@@ -170,9 +170,9 @@ impl Consumer {
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        // A member behind the target epoch must rejoin, unless it has partitions to revoke. Such a
-        // member keeps its old epoch until it has revoked them, and needs this response to learn
-        // which they are.
+        // A member whose epoch is older than the target assignment's must rejoin. The exception is
+        // a member that has partitions to revoke: it keeps its old epoch until it has revoked them,
+        // and it needs this response to learn which partitions those are.
         let is_outdated = member.current.epoch < self.target_epoch()
             && member.current.pending_revocation.is_empty();
         let assignment = member.classic_assignment(topics);

@@ -224,8 +224,9 @@ fn updated(
     })
 }
 
-/// Finds the topics that match each regex subscription. Only new regexes are matched, unless `all`
-/// is set. Also deletes the results of regexes that no member uses any more.
+/// Finds the topics that match each regex subscription. Unless `all` is set, only regexes without a
+/// stored result are evaluated. Also deletes the stored results of regexes that no member uses any
+/// more.
 fn look_up_expressions(
     draft: &mut Draft<'_>,
     topics: &dyn Topics,
@@ -243,8 +244,9 @@ fn look_up_expressions(
         if all || !known.contains(&expression) {
             match topics::matching(&expression, topics) {
                 Ok(found) => draft.put(ConsumerRecord::Expression(expression, Some(found))),
-                // A stored regex may no longer compile, because an earlier release accepted more
-                // than RE2 syntax. Keep the topics that it matched last.
+                // A stored regex may no longer compile, because an earlier release also accepted
+                // syntax that RE2 does not have. Keep the topics that the regex matched when it was
+                // last evaluated.
                 Err(_) if known.contains(&expression) => {}
                 Err(error) => return Err(error),
             }

@@ -243,7 +243,8 @@ impl Consumer {
     }
 
     /// If `changes` bumps the group epoch, adds that rebalance and its causes to the group's
-    /// history. `left` maps the id of a removed member to the reason for its removal.
+    /// history. The callback `left` takes the id of a removed member and returns the reason for its
+    /// removal.
     fn record_rebalance(
         &mut self,
         changes: &mut Changes,
