@@ -3,8 +3,9 @@
 //! The code is synchronous and runs under a single lock. Callers pass in the time and carry out the
 //! resulting effects.
 //!
-//! Invariant: epochs are checked under the same `&mut` borrow as the append. A waiting (parked)
-//! produce belongs to the leader epoch that appended it, and fails when that epoch ends.
+//! Invariant: epochs are checked under the same `&mut` borrow as the append. A produce request that
+//! is waiting for replication ("parked") fails when the leader epoch in which its batch was
+//! appended ends.
 
 mod effects;
 mod error;
@@ -66,13 +67,13 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// metadata since the broker started.
     assigned: bool,
     high_watermark: Offset,
-    /// Produces that wait for the high watermark.
+    /// The produce requests that are waiting for the high watermark to advance.
     waiters: Waiters<Offset, T>,
     /// Produce requests that were rejected for a gap in their sequence numbers, and whose error
     /// response is delayed. A deposed leader may see a gap only because it lacks the earlier
     /// batches, so the controllers must first confirm that this replica still leads. The replica
-    /// asks for that by sending an ISR proposal, and each request here waits under that proposal's
-    /// number.
+    /// asks for confirmation by sending an ISR proposal. Each request is keyed by the number of the
+    /// proposal that it waits for.
     held_errors: Waiters<u64, T>,
     /// Pending transaction verifications in the current leader epoch.
     verifications: Verifications,
@@ -86,7 +87,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     leaders_high_watermark: Option<Offset>,
     /// The time since which the log has had unflushed records, for `flush.ms`.
     dirty_since: Option<Monotonic>,
-    /// The recovery point in the on-disk checkpoint, if this process wrote it.
+    /// The recovery point that this process last wrote to the checkpoint file. `None` if it has not
+    /// written one yet.
     checkpointed: Option<Offset>,
     /// Copies records aside ("salvages" them) before an unclean election truncates them, so that an
     /// operator can recover them. `None` disables this.
@@ -96,8 +98,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// it either was the leader or completed the divergence check as a follower. Only epochs since
     /// the broker started count.
     reconciled_epoch: Option<LeaderEpoch>,
-    /// The log's offsets from before it failed. A log that failed during a truncation cannot report
-    /// them reliably.
+    /// The log's offsets as they were just before a disk failure. They are saved here because a log
+    /// that failed during a truncation can no longer report its offsets reliably.
     offsets_before_failure: Option<LogView>,
 }
 
@@ -170,8 +172,8 @@ impl<D: Dir, T> Partition<D, T> {
         &self.log
     }
 
-    /// Returns the log, for closing or deletion. Call [`Self::go_offline`] first to fail waiting
-    /// produces.
+    /// Returns the log, for closing or deletion. Call [`Self::go_offline`] first to fail the
+    /// waiting produce requests.
     #[must_use]
     pub fn into_log(self) -> Log<D> {
         self.log
@@ -350,7 +352,8 @@ impl<D: Dir, T> Partition<D, T> {
         fx.log_dirty |= self.log.flushed_end() < self.log.end_offset();
     }
 
-    /// Handles the controllers' reply to ISR proposal `number`, or the lack of one.
+    /// Handles the controllers' reply to the ISR proposal with this `number`. Also called if no
+    /// reply arrived.
     pub fn isr_decided(&mut self, number: u64, reply: IsrReply, now: Now, fx: &mut Effects<T>) {
         if let Role::Leader(leader) = &mut self.role {
             let step = leader.isr_decided(number, reply, now.monotonic);
@@ -376,12 +379,13 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.set_config(config);
     }
 
-    /// Prepares for the log's deletion after a reassignment removed this replica.
+    /// Prepares to delete the log after a reassignment has removed this replica. Returns whether
+    /// the log may be deleted.
     ///
-    /// If the log has not been compared with a leader's since the last unclean election, it may
-    /// hold records that no other replica has, so all of it is first salvaged (copied aside for
-    /// recovery). Returns whether the log may be deleted, which is `false` if the replica has
-    /// failed or a required salvage did not complete.
+    /// If the log has not been compared with a leader's log since the last unclean election, it may
+    /// hold records that no other replica has. The whole log is then first copied aside for
+    /// recovery ("salvaged"). Returns `false` if that copy did not complete, or if the replica has
+    /// failed.
     #[must_use]
     #[cfg_attr(feature = "mutations", without(
         DeletedWithoutSalvage => !matches!(self.role, Role::Failed(_))
@@ -424,7 +428,8 @@ impl<D: Dir, T> Partition<D, T> {
         self.salvage_policy = policy;
     }
 
-    /// Leaves the current role and fails the produces still waiting in the old epoch.
+    /// Leaves the current role, and fails the produce requests from the old leader epoch that are
+    /// still waiting for replication.
     fn leave_role(&mut self, assignment: &Assignment, fx: &mut Effects<T>) {
         if let Role::Leader(leader) = &self.role {
             self.next_proposal = leader.next_proposal();

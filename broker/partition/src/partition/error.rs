@@ -18,7 +18,7 @@ pub struct LeaderHint {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// How a produce failed.
+/// Why a produce request failed.
 #[derive(Clone, Debug, Error)]
 pub enum ProduceError {
     /// This replica is not the leader, or lost leadership before the produce completed. If the
@@ -28,10 +28,12 @@ pub enum ProduceError {
     /// Fewer than min.insync.replicas are in sync; nothing was appended.
     #[error("not enough replicas are in sync")]
     NotEnoughReplicas,
-    /// Appended and replicated, but by now fewer than min.insync.replicas are in sync.
+    /// The batch was appended and replicated, but the ISR has since shrunk below
+    /// `min.insync.replicas`.
     #[error("not enough in-sync replicas after the append")]
     NotEnoughReplicasAfterAppend,
-    /// Appended, but not replicated within the request's timeout. It may still be replicated later.
+    /// The batch was appended, but was not replicated within the request's timeout. It may still be
+    /// replicated later.
     #[error("not replicated in time")]
     TimedOut,
     /// The log refused the batch.

@@ -129,9 +129,9 @@ impl<D: Dir, T> Partition<D, T> {
         self.reconciled_epoch = Some(follower.leader_epoch());
         self.learn_high_watermark(fetched.high_watermark, fx);
         let log_start = fetched.log_start.min(self.high_watermark);
-        // Raise the log start in memory only, because an fsync here would stall the fetches of
-        // other partitions. That is safe: the leader sends the value again after a restart, and
-        // retention persists it before deleting any segment.
+        // Raise the log start offset in memory only, because an fsync here would stall the fetches
+        // of other partitions. Losing the new offset in a restart is harmless, because the leader
+        // sends it again. Retention writes the offset to disk before it deletes any segment.
         if log_start > self.log.start_offset()
             && let Err(error) = self.log.raise_start(log_start)
         {
@@ -159,7 +159,8 @@ impl<D: Dir, T> Partition<D, T> {
     /// records back.
     ///
     /// Used when this log lies entirely below `start` and has not been compared with the leader's
-    /// since an unclean election, so it is unknown which records the two shared.
+    /// log since an unclean election. It is then unknown which of these records the leader ever
+    /// had.
     fn salvage_and_restart(
         &mut self,
         view: &LogView,
@@ -183,8 +184,8 @@ impl<D: Dir, T> Partition<D, T> {
     ///
     /// After DeleteRecords, the leader's log may start in the middle of a batch. A fetch from there
     /// returns the whole batch, which begins before this log's end. If this log has no records
-    /// beyond the leader's start, it is emptied and begins again with that batch. Nothing is lost,
-    /// because the leader has deleted those records too.
+    /// beyond the leader's log start offset, the log is emptied and that batch becomes its first.
+    /// The leader has already deleted the records that this discards, so nothing is lost.
     fn append_fetched(
         &mut self,
         fetched: &Fetched,

@@ -208,8 +208,8 @@ impl<D: Dir, T> Partition<D, T> {
             && self.leader().is_none_or(Leader::is_idle)
     }
 
-    /// Runs the timers: expires waiting produces, checks for lagging followers, retries ISR
-    /// proposals and flushes by `flush.ms`.
+    /// Runs the timers: times out waiting produce requests, checks for lagging followers, retries
+    /// ISR proposals, and requests a flush if `flush.ms` has passed.
     pub fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
         let mut late = self.waiters.expire(now.monotonic);
         late.extend(self.held_errors.expire(now.monotonic));
@@ -266,10 +266,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Requests a flush if the log has unflushed records that must go to disk. That is always so if
-    /// the topic acknowledges only flushed records. Otherwise a flush is requested now if
-    /// `flush.messages` is reached or a background flush is due, and later when `flush.ms` has
-    /// passed.
+    /// Requests a flush if the log has unflushed records that must go to disk. If the topic
+    /// acknowledges only flushed records, or `flush.messages` is reached, the flush is requested
+    /// immediately. In all other cases, this starts the `flush.ms` timer and requests a background
+    /// flush if one is due.
     pub(super) fn request_flush(&mut self, now: Now, fx: &mut Effects<T>) {
         let LogEnds {
             log_end,

@@ -100,8 +100,8 @@ impl<D: Dir, T> Partition<D, T> {
     }
 
     /// Whether flushing this replica's own log is enough to advance the high watermark to `until`.
-    /// That is the case only for a leader that has no in-sync follower and does not need one to
-    /// commit records.
+    /// That is the case only if this replica is the leader and the only ISR member, and the minimum
+    /// ISR is 1.
     pub fn awaits_only_flush(&self, until: Offset) -> bool {
         self.leader().is_some_and(|it| it.awaits_only_flush(until))
     }

@@ -57,9 +57,10 @@ pub struct ReadSpec {
 
 impl ReadSpec {
     /// Whether records may be sent to this reader straight from the file (zero-copy). The risk is
-    /// that a truncation overwrites them during the send. Consumers are safe, because they read
-    /// only committed records. So is a follower whose log has reached the current leader epoch: it
-    /// checks each batch's epoch and CRC, and rejects overwritten bytes.
+    /// that the log is truncated and rewritten during the send. That cannot affect a consumer,
+    /// which reads only committed records. A follower whose log has reached the current leader
+    /// epoch is safe too, because it checks each batch's epoch and CRC, and rejects overwritten
+    /// bytes.
     fn allows_zero_copy(&self) -> bool {
         let is_in_epoch = self.last_fetched_epoch.is_some()
             && self.last_fetched_epoch == self.current_leader_epoch;
@@ -318,8 +319,8 @@ impl<D: Dir, T> Partition<D, T> {
     /// Handles ListOffsets. A replica sees offsets up to the log end.
     ///
     /// # Errors
-    /// As [`Self::read`]. Consumers also get `OffsetNotAvailable`, for all queries but `Earliest`,
-    /// until a new leader knows the true high watermark.
+    /// As [`Self::read`]. In addition, while a new leader does not yet know the true high
+    /// watermark, a consumer gets `OffsetNotAvailable` for every query except `Earliest`.
     pub fn list_offset(
         &mut self,
         query: OffsetQuery,
@@ -405,8 +406,8 @@ impl<D: Dir, T> Partition<D, T> {
                 log_end: self.high_watermark,
             });
         }
-        // A follower raises its log start offset in memory only. If this replica did so before it
-        // became the leader, this call persists that offset too.
+        // Call `advance_start` even if the log start offset does not move. While this replica was a
+        // follower, it may have raised the offset in memory only, and this call writes it to disk.
         match self.log.advance_start(start) {
             Ok(start) => {
                 fx.role_changed = true; // Parked fetches below the new start must learn that they are out of range.

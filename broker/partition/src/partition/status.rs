@@ -16,7 +16,7 @@ pub struct Status {
     pub high_watermark: Offset,
     pub log_end: Offset,
     pub flushed_end: Offset,
-    /// Produces that wait for the high watermark.
+    /// The number of produce requests that are waiting for the high watermark to advance.
     pub parked: usize,
     /// The state of each follower, if this replica leads.
     pub followers: Vec<FollowerStatus>,
@@ -29,12 +29,12 @@ pub struct ReplicaStats {
     pub size_bytes: u64,
     pub log_start: Offset,
     pub high_watermark: Offset,
-    /// Produces that wait for the high watermark.
+    /// The number of produce requests that are waiting for the high watermark to advance.
     pub parked: usize,
     /// The number of idempotent producers that the log tracks.
     pub producers: usize,
-    /// On the leader: the last append time of the producer whose open transaction holds back
-    /// `read_committed` consumers.
+    /// When the producer whose open transaction holds back `read_committed` consumers last appended
+    /// a batch. Set only on the leader.
     pub silent_since: Option<Timestamp>,
     /// On a follower: the number of offsets from the log end to the leader's last reported high
     /// watermark.

@@ -109,9 +109,9 @@ impl Verifications {
 impl<D: Dir, T> Partition<D, T> {
     /// Called before asking the transaction coordinator to verify a batch that begins a transaction
     /// in this partition. Returns the guard to pass to [`Self::append_verified`] afterwards, or
-    /// `None` if the batch needs no verification or will be rejected anyway. `has_own_epoch` means
-    /// that the producer gets a new epoch for each transaction, so that the first batch must have
-    /// sequence 0.
+    /// `None` if the batch needs no verification or will be rejected anyway. `has_own_epoch` is
+    /// true if the producer gets a new epoch for each transaction. The transaction's first batch
+    /// must then have sequence number 0.
     pub fn to_verify(
         &mut self,
         batch: &BatchView<'_>,
@@ -128,10 +128,10 @@ impl<D: Dir, T> Partition<D, T> {
         Some(self.verifications.begin(batch, first, now))
     }
 
-    /// Handles a transactional batch that the log will reject and whose producer has no open
-    /// transaction here. Returns a guard that makes the caller verify the transaction with its
-    /// coordinator first, as Kafka does, so that a fenced producer gets a fencing error instead of
-    /// a sequence error. The guard does not allow an append.
+    /// Returns a guard if the log would reject this transactional batch and its producer has no
+    /// open transaction here. The guard makes the caller verify the transaction with its
+    /// coordinator before rejecting the batch, as Kafka does. A fenced producer then gets a fencing
+    /// error instead of a sequence error. The guard does not allow an append.
     pub fn to_verify_before_refusal(&self, batch: &BatchView<'_>) -> Option<VerificationGuard> {
         let is_refused = self.log.producers().check(batch).is_err();
         (self.is_leader() && self.is_outside_transaction(batch) && is_refused)

@@ -14,8 +14,8 @@ use tracing::warn;
 use super::{ReplicaSet, Shell};
 use crate::LOGGER;
 
-/// How long a checkpoint waits for the previous checkpoint to finish. If the previous one is stuck
-/// on a hung disk for longer, the new one is skipped.
+/// How long a checkpoint waits for the previous checkpoint to finish. If the wait times out, for
+/// example because a disk is hung, the new checkpoint is skipped.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One line of a checkpoint file: the topic name, the partition and the offset.

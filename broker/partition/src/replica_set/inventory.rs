@@ -58,9 +58,9 @@ impl<S: Shell> ReplicaSet<S> {
         });
         // A log that was found at startup but could not be opened is in neither `logs` nor
         // `strays`, although it may have records. Report that such a log exists by setting
-        // `some_offline`. Skip this check once a stray log has been put back into use, because
-        // doing so may have closed a healthy log of the same name, which would then look like one
-        // that failed to open.
+        // `some_offline`. Skip this check if any stray log has been put back into use. Restoring a
+        // stray may close a healthy log of the same name, and that log would then look as if it had
+        // failed to open.
         let is_unlisted = |found: &FoundLog<S::Dir>| {
             let is_closed = |id| self.get((id, found.partition)).is_none();
             restored.is_empty() && found.topic_id.is_some_and(is_closed)

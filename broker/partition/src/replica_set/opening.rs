@@ -227,8 +227,9 @@ impl<S: Shell> ReplicaSet<S> {
         states
     }
 
-    /// Closes every log and marks the directories as cleanly shut down. Returns `false` if the next
-    /// start has to check them. No replica may still be in use.
+    /// Closes every log and marks the log directories as cleanly shut down. Returns `false` if that
+    /// fails, in which case the logs are checked at the next start. The caller must have stopped
+    /// using all replicas.
     pub fn close(self, shell: &S) -> bool {
         self.checkpoint(shell);
         let Self {

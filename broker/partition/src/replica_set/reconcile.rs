@@ -56,9 +56,10 @@ impl<S: Shell> ReplicaSet<S> {
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
     ) -> RemainingWork<S::Hosted> {
-        // `image` contains this process's registration, so the controllers have been told which
-        // logs were found damaged at startup. Checkpoints may now be written again. Until now they
-        // were not, because the old checkpoint files are what shows that a log has lost records.
+        // Allow checkpoints to be written. They were blocked since startup, because the old
+        // checkpoint files are the evidence that a log has lost records. That evidence is no longer
+        // needed: `image` contains this process's registration, so the controllers have been told
+        // which logs are damaged.
         self.log_dirs.settle();
         let unassigned = self.unassigned(shell, image, delta);
         RemainingWork {
@@ -191,8 +192,8 @@ impl<S: Shell> ReplicaSet<S> {
         })
     }
 
-    /// Returns the changed partitions (all, without a delta) that are assigned to this broker but
-    /// have no local replica.
+    /// Returns the partitions that are assigned to this broker but have no local replica. If
+    /// `delta` is given, only the partitions that it lists as changed are considered.
     fn missing(&self, image: &MetadataImage, delta: Option<&MetadataDelta>) -> Vec<Assigned> {
         let held = self.held.read();
         let is_missing = |key: &Key, partition: &PartitionImage| {
