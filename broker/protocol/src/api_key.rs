@@ -32,8 +32,8 @@ macro_rules! api_keys {
             }
 
             /// Returns the versions to list in an ApiVersions response. The range may start below
-            /// the decodable versions, because old clients enable features only if it contains
-            /// certain low versions.
+            /// the lowest version that can be decoded, because old clients enable some features
+            /// only if the broker advertises certain low versions.
             pub fn advertised(self) -> RangeInclusive<i16> {
                 match self {
                     $(Self::$name => $advertised,)+
@@ -172,9 +172,9 @@ impl ApiKey {
             | Self::DeleteTopics
             | Self::OffsetForLeaderEpoch
             | Self::DescribeConfigs => 2,
-            // Every other API with a key up to that of DeleteGroups had only version 0 before
-            // KIP-219, so its clients pause for the throttle time from version 1 on. For APIs with
-            // higher keys, which were added later, clients do so in every version.
+            // The remaining APIs up to DeleteGroups had only version 0 before KIP-219, so their
+            // clients pause from version 1 on. The APIs with higher keys were added after KIP-219,
+            // so their clients pause in every version.
             api if api <= Self::DeleteGroups => 1,
             _ => 0,
         };

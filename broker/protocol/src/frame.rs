@@ -72,7 +72,8 @@ pub fn encode_request<M: RequestMessage>(
     Ok(request(header, message)?.finish())
 }
 
-/// Encodes a complete request frame in parts, so that records are not copied.
+/// Encodes a complete request frame. The frame is returned as several buffers, so that records are
+/// not copied.
 pub fn encode_request_parts<M: RequestMessage>(
     header: &RequestHeader,
     message: &M,
@@ -93,8 +94,8 @@ fn request<M: RequestMessage>(header: &RequestHeader, message: &M) -> Result<Enc
     Ok(out)
 }
 
-/// Encodes a complete response frame, including the size prefix, in parts, so that records are not
-/// copied.
+/// Encodes a complete response frame, including the size prefix. The frame is returned as several
+/// buffers, so that records are not copied.
 pub fn encode_response<M: Message>(
     api: ApiKey,
     version: i16,

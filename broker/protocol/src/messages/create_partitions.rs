@@ -25,7 +25,7 @@ message! {
 
     /// The replica assignment of one new partition.
     CreatePartitionsAssignment {
-        /// The brokers, the preferred leader first.
+        /// The ids of the brokers that will hold the replicas. The first is the preferred leader.
         broker_ids: Vec<i32> [0..],
     }
 
@@ -33,7 +33,7 @@ message! {
     CreatePartitionsResponse (CreatePartitions) {
         /// How long the client is throttled, in milliseconds.
         throttle_time_ms: i32 [0..],
-        /// The results for each topic. Clients expect one for every requested topic.
+        /// The results for each topic. Clients expect a result for every topic in the request.
         results: Vec<CreatePartitionsTopicResult> [0..],
     }
 

@@ -33,7 +33,7 @@ message! {
     CreatableReplicaAssignment {
         /// The partition index.
         partition_index: i32 [2..],
-        /// The brokers, the preferred leader first.
+        /// The ids of the brokers that will hold the replicas. The first is the preferred leader.
         broker_ids: Vec<i32> [2..],
     }
 

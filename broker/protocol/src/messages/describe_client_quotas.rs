@@ -7,9 +7,9 @@ message! {
     DescribeClientQuotasRequest (DescribeClientQuotas) {
         /// The filters, which must all match.
         components: Vec<ComponentData> [0..],
-        /// Whether to return only quota entities whose every part (`user`, `client-id` or `ip`) has
-        /// a filter in `components`. If so, a filter on only a user does not match a quota for that
-        /// user combined with a client id.
+        /// Whether to leave out quota entities that have a part (`user`, `client-id` or `ip`) for
+        /// which `components` has no filter. For example, if this is set, a filter for a user does
+        /// not match the quota for that user combined with a client id.
         strict: bool [0..],
     }
 

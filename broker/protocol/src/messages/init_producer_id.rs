@@ -9,7 +9,7 @@ message! {
         transactional_id: Option<String> [0..],
         /// The transaction timeout, in milliseconds.
         transaction_timeout_ms: i32 [0..],
-        /// The existing producer id whose epoch to bump; −1 for none.
+        /// The producer's current id, if it asks for its epoch to be bumped; otherwise −1.
         producer_id: i64 [3..] = -1,
         /// The current producer epoch; −1 for none.
         producer_epoch: i16 [3..] = -1,

@@ -26,7 +26,8 @@ pub fn decode_request(version: i16, body: Bytes) -> Result<MetadataRequest, Wire
     }
 }
 
-/// The value of an authorized operations field that was not requested.
+/// The value of an `authorized_operations` field when the client did not ask for its authorized
+/// operations.
 pub const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// An older name for [`AUTHORIZED_OPERATIONS_OMITTED`], kept because released client code uses it.

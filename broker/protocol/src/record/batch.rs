@@ -352,7 +352,8 @@ impl<'a> BatchMut<'a> {
     }
 
     /// Switches the batch to LogAppendTime, so that `timestamp` applies to every record, and
-    /// recomputes the CRC. The records are not modified, compressed or not.
+    /// recomputes the CRC. The records themselves are not modified, so a compressed batch need not
+    /// be decompressed.
     pub fn set_log_append_time(&mut self, timestamp: Timestamp) {
         let attributes = self.view().attributes() | attributes::LOG_APPEND_TIME;
         self.bytes[ATTRIBUTES].copy_from_slice(&attributes.to_be_bytes());

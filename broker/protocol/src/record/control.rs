@@ -102,8 +102,8 @@ impl TransactionEnd {
     ///
     /// A producer may start its next transaction before the marker has reached every partition.
     /// From transaction version 2, the marker carries the bumped epoch that the next transaction
-    /// uses. A transaction with that epoch or a higher one is therefore a later one, and this
-    /// method returns false for it.
+    /// uses. So if `epoch` is at least the marker's epoch, the open transaction is a later
+    /// transaction, and this method returns false.
     #[must_use]
     pub fn ends(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         let is_next = self.transaction_version >= 2 && epoch >= self.producer_epoch;

@@ -322,9 +322,10 @@ pub fn find_record(
     Ok(None)
 }
 
-/// Limits the number of record headers in a compressed batch: it may have at most one header for
-/// this many bytes of its decompression limit. A header can be as small as two bytes, so the byte
-/// limit alone would admit millions of headers, which take far too much time and memory to decode.
+/// The number of bytes that each record header counts as, when the headers of a compressed batch
+/// are checked against its decompression limit. A header can be as small as two bytes, so counting
+/// its real size would admit millions of headers, which take far too much time and memory to
+/// decode.
 const HEADER_COST: usize = 256;
 
 /// Streams the records of a compressed batch without ever holding a whole record in memory.

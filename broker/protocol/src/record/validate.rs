@@ -69,7 +69,8 @@ impl Default for ProduceLimits {
 
 impl ProduceLimits {
     /// Returns the compression to convert `batch` to, or `None` if it can be stored as it is. A
-    /// batch that has the right codec is kept, whatever its level.
+    /// batch that already uses the topic's codec is not recompressed, even if its compression level
+    /// differs.
     pub fn recompresses(&self, batch: &BatchView<'_>) -> Option<Compression> {
         self.compression
             .filter(|to| to.codec != batch.compression())

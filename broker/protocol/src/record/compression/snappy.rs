@@ -47,9 +47,9 @@ struct Blocks<'a> {
 
 impl<'a> Blocks<'a> {
     fn new(input: &'a [u8]) -> Result<Self, CompressionError> {
-        // Input that starts with the Xerial magic bytes must use Xerial framing. It cannot be a
-        // Snappy block without framing, because in such a block those bytes would encode a
-        // reference to data before the start of the output, which is invalid.
+        // Input that starts with the Xerial magic bytes always uses Xerial framing. A valid
+        // unframed Snappy block cannot start with those bytes, because they would decode as a
+        // reference to data before the start of the output.
         let framed = input.starts_with(&MAGIC);
         let begin = if framed { HEADER } else { 0 };
         let rest = input

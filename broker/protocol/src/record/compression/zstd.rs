@@ -15,9 +15,9 @@ use ::zstd::stream::write::Encoder;
 
 use super::{Codec, CompressionError};
 
-/// The limit on a zstd frame's window size (how far back its data may refer), as a power of two:
-/// 128 MiB. The zstd library rejects larger windows by default when it decompresses a stream, and
-/// so the Java client does too.
+/// The base-2 logarithm of the largest zstd window that is accepted (128 MiB). The window is how
+/// far back a frame's data may refer. By default, the zstd library rejects a larger window when it
+/// decompresses a stream, so the Java client cannot read such a frame.
 const MAX_WINDOW_LOG: u32 = 27;
 
 pub(super) fn reader<'a, R: BufRead + 'a>(input: R) -> Result<Decoder<'a, R>, CompressionError> {
