@@ -20,7 +20,8 @@ pub struct Assignment {
     /// The replicas in assignment order.
     pub replicas: Vec<BrokerId>,
     /// The replicas that an ongoing reassignment will remove once the new replicas have caught up.
-    /// They are not counted in the replication factor, at which `min.insync.replicas` is capped.
+    /// They do not count towards the replication factor, which is the upper bound for the effective
+    /// `min.insync.replicas`.
     pub removing: BTreeSet<BrokerId>,
     pub isr: BTreeSet<BrokerId>,
     /// The eligible leader replicas (ELR, KIP-966). They have left the ISR but still have all

@@ -109,7 +109,7 @@ enum Phase {
     Fetching,
 }
 
-/// One follower, under one leader epoch.
+/// The state of one follower replica during one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Follower {
     leader: BrokerId,
@@ -126,9 +126,9 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const METADATA_BACKOFF: Duration = Duration::from_millis(500);
 
 impl Follower {
-    /// Starts following `leader` in `leader_epoch`. `generation` is the previous `Follower`'s
-    /// truncation counter. The new one counts on from there, so that responses to the previous
-    /// one's requests are recognized as stale.
+    /// Starts following `leader` in `leader_epoch`. `generation` is the truncation counter of the
+    /// previous `Follower`. The new `Follower` continues with the next value, so that responses to
+    /// its predecessor's requests are recognized as stale.
     #[must_use]
     pub fn new(leader: BrokerId, leader_epoch: LeaderEpoch, generation: u64) -> Self {
         Self {
@@ -146,8 +146,8 @@ impl Follower {
     #[cfg_attr(feature = "mutations", without(
         // Mutation tests inject the bugs named here on purpose. With each of them, the follower
         // starts fetching without first checking for divergence. `DivergenceIsProgress` is a bug in
-        // how the leader handles a fetch from a diverged log, and is listed because the follower
-        // would otherwise repair its log first and never send such a fetch.
+        // how the leader handles a fetch from a diverged log. It is listed here because a correct
+        // follower repairs its log first, and would never send the fetch that triggers the bug.
         NoTruncation | NoTruncatingPhase | DivergenceIsProgress => Phase::Fetching
     ))]
     fn first_phase() -> Phase {
@@ -169,7 +169,7 @@ impl Follower {
     /// offset, and there are no epochs to detect this with. Such a log therefore restarts at zero
     /// and learns its start offset from the current leader.
     ///
-    /// `counted_on` says that the replica is in the ISR or among the eligible leader replicas
+    /// `counted_on` is true if the replica is in the ISR or among the eligible leader replicas
     /// (ELR). Its log is then known to match the current leader's history, and is left alone.
     pub fn initial_truncation(&mut self, log: &LogView, counted_on: bool) -> TruncationAction {
         let holds_nothing = log.latest_epoch.is_none() && log.log_start == log.log_end;

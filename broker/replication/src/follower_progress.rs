@@ -100,10 +100,10 @@ impl FollowerProgress {
         });
     }
 
-    /// Returns when a follower that fetches at offset `from` was last caught up. If `from` has
-    /// reached the leader's current log end, that is now. If it has reached the log end that the
-    /// leader had at the follower's previous fetch, it is the time of that fetch. Otherwise returns
-    /// `None`.
+    /// Returns when a follower that fetches at offset `from` was last caught up. Returns `now` if
+    /// `from` has reached the leader's current log end. Returns the time of the follower's previous
+    /// fetch if `from` has reached the log end that the leader had at that time. Returns `None` in
+    /// all other cases.
     #[cfg_attr(feature = "mutations", without(
         IdleFollowersLeave if self.log_end == Some(from) => None
     ))]

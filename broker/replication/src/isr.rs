@@ -343,10 +343,10 @@ impl IsrState {
                     request.awaiting = Awaiting::Metadata;
                     return false;
                 }
-                // The controller accepted the proposal. That holds even if the partition epoch is
-                // unchanged, which means that it already had the proposed ISR (KAFKA-12751). Every
-                // proposal also reports that the leader has recovered from any unclean election, so
-                // that report is no longer due.
+                // The controller accepted the proposal. The partition epoch may be unchanged, if
+                // the controller already had the proposed ISR (KAFKA-12751). Every proposal also
+                // tells the controller that the leader has recovered from any unclean election, so
+                // `recovering` can be cleared.
                 self.recovering = false;
                 self.accepted = Some(number);
                 self.settle(isr, elr, partition_epoch);

@@ -343,8 +343,8 @@ impl Leader {
         );
         self.isr.on_metadata(assignment);
         // Apply the replica list from the metadata even if the leader already knows this partition
-        // epoch. It may have learned the epoch from an `AlterPartition` response, which carries no
-        // replica list.
+        // epoch. The leader may have learned the epoch from an `AlterPartition` response, which
+        // carries no replica list.
         if assignment.partition_epoch >= self.isr.partition_epoch {
             self.replicas.clone_from(&assignment.replicas);
             self.replication_factor = assignment.replication_factor();
