@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Principal;
 
-/// The length limit of a text field in an audit record. Peers choose these texts, so longer ones
-/// are cut and end in `…`.
+/// The length limit of a text field in an audit record. Peers control the contents of these fields,
+/// so a longer value is truncated and ends in `…`.
 const MAX_TEXT_LEN: usize = 512;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,8 +122,8 @@ impl Folder {
     }
 
     /// Counts an audit event, and returns the record to write for it now. Returns `None` if the
-    /// event is only counted, because it is a repeat or too many different events have occurred
-    /// since the last flush.
+    /// event is only counted. That happens if it is a repeat, or if too many different events have
+    /// occurred since the last flush.
     pub fn record(&mut self, mut entry: Entry, now: i64) -> Option<AuditRecord> {
         entry.reason.iter_mut().for_each(shorten);
         match &mut entry.event {
@@ -154,8 +154,8 @@ impl Folder {
         None
     }
 
-    /// Returns records with the counts of the occurrences that were not written since the last
-    /// flush, and resets all counts.
+    /// Returns records for the events that were only counted since the last flush, each with its
+    /// count. Resets all counts.
     pub fn flush(&mut self) -> Vec<AuditRecord> {
         let mut records = Vec::new();
         for ((_, outcome), group) in mem::take(&mut self.groups) {

@@ -1,4 +1,5 @@
-//! Reads JAAS configuration. Errors give a position and never the text, which holds passwords.
+//! Parses JAAS configuration. An error gives the position of the problem but never quotes the text,
+//! because the text contains passwords.
 
 use std::collections::BTreeMap;
 

@@ -149,9 +149,9 @@ impl KeySet {
         let subject = claims[&options.subject_claim]
             .as_str()
             .filter(|s| !s.trim().is_empty());
-        // The session ends when the token expires. But a token that has just expired is still
-        // accepted, to allow for clock skew. Extend its expiry by that allowance, or the session
-        // would end immediately.
+        // The session ends when the token expires. A token that has only just expired is still
+        // accepted, to allow for clock skew. For such a token, add the allowed skew to the expiry
+        // time, or the session would end immediately.
         let expires_ms = if expiry > now {
             expiry
         } else {

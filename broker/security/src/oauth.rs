@@ -31,7 +31,7 @@ pub struct TokenRequest {
 pub struct Token {
     pub value: Secret,
     pub expires_ms: i64,
-    /// The time to get the next token: after 80 % of this one's lifetime, as in Kafka.
+    /// When to fetch the next token. As in Kafka, that is after 80 % of this token's lifetime.
     pub refresh_ms: i64,
 }
 

@@ -167,7 +167,7 @@ pub struct OAuthOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientSecurity {
     pub protocol: SecurityProtocol,
-    /// Has no effect unless the protocol uses TLS.
+    /// The TLS options. They have no effect unless the protocol uses TLS.
     pub tls: TlsOptions,
     /// Present if the protocol uses SASL.
     pub sasl: Option<ClientSasl>,

@@ -71,7 +71,8 @@ impl TryFrom<String> for Principal {
     }
 }
 
-/// `ssl.principal.mapping.rules`. The default uses the whole subject as the name.
+/// The parsed rules of `ssl.principal.mapping.rules`. By default, the whole certificate subject
+/// becomes the user name.
 #[derive(Debug, Clone)]
 pub struct MappingRules {
     text: String,
@@ -203,9 +204,9 @@ impl Rule {
         if !whole.is_match(subject.as_bytes()) {
             return None;
         }
-        // Like Kafka, first require the pattern to match the whole certificate subject, but then do
-        // the replacement without that requirement. The replacement may therefore cover only part
-        // of the subject, if the pattern ends in a non-greedy group.
+        // As in Kafka, the pattern had to match the whole certificate subject above, but is not
+        // anchored for the replacement. If the pattern ends in a non-greedy group, the replacement
+        // may therefore cover only part of the subject.
         let name = pattern.replace_all(subject.as_bytes(), |groups: &Captures<'_>| {
             let mut name = Vec::new();
             for part in replacement {
@@ -254,9 +255,9 @@ fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Part>, String> {
                 ));
             }
             '$' => {
-                // Parse a reference to a capture group, such as `$12`. Take digits for as long as
-                // the number that they form is that of an existing group. If even the first digit
-                // names no group, keep the text literally, as Kafka does.
+                // Parse a reference to a capture group, such as `$12`. Consume digits as long as
+                // the resulting number refers to an existing group. If even the first digit names
+                // no group, keep the text literally, as Kafka does.
                 let mut group = None;
                 while let Some(digit) = chars.peek().and_then(|c| c.to_digit(10)) {
                     let longer = group.unwrap_or(0) * 10 + digit as usize;

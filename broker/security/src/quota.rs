@@ -13,7 +13,7 @@ const WINDOWS: i64 = 11;
 /// Usage over the last eleven seconds: bytes, request time or connections.
 #[derive(Debug, Clone, Default)]
 pub struct Rate {
-    /// Oldest first.
+    /// The usage samples, oldest first.
     samples: VecDeque<Sample>,
 }
 
@@ -84,8 +84,8 @@ impl Rate {
     }
 
     /// Counts a new connection against the connection rate quota, and returns the throttle time, at
-    /// most `WINDOW_MS`. If that is positive, the connection is not counted, and the caller must
-    /// hold it for that long and then close it.
+    /// most `WINDOW_MS`. If the throttle time is positive, the connection is not counted. The
+    /// caller must then keep the connection waiting for that long, and close it.
     pub fn record_connection(&mut self, quota: f64, now: i64) -> i32 {
         let throttle_ms = self.record(1.0, quota, now);
         if let Some(sample) = self.samples.back_mut().filter(|_| throttle_ms > 0) {

@@ -50,7 +50,7 @@ pub struct TlsOptions {
     pub trust_store: Option<Store>,
     pub client_auth: ClientAuth,
     pub crl_file: Option<PathBuf>,
-    /// Empty means every supported version.
+    /// The allowed TLS versions. An empty list allows every supported version.
     pub protocols: Vec<TlsVersion>,
     /// The allowed cipher suites, by their IANA or OpenSSL names as written in the config. An empty
     /// list allows every supported suite.

@@ -25,7 +25,8 @@ pub trait Credentials {
     fn keys(&self, source: &JwksSource) -> Option<Arc<KeySet>>;
 
     /// Returns the cluster-wide key from which fake SCRAM salts are derived, so that unknown users
-    /// look like real ones. If there is one, it is used instead of the [`Verifier`]'s own key.
+    /// look like real ones. If the cluster has such a key, it is used instead of the [`Verifier`]'s
+    /// own key.
     fn false_salt_key(&self) -> Option<&Secret> {
         None
     }

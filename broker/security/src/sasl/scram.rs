@@ -85,8 +85,8 @@ impl Server {
         let header = field(&mut fields, "c=").ok_or_else(malformed)?;
         let nonce = field(&mut fields, "r=").ok_or_else(malformed)?;
         // In SCRAM, the `c=` field of the client's final message repeats the header of its first
-        // message. Also accept that header without its authorization id. Kafka does not check the
-        // field, so some clients may leave the id out.
+        // message. Also accept the header with the authorization id left out. Some clients may send
+        // it that way, because Kafka does not check the field.
         if header != self.header && header != PLAIN_HEADER {
             return Err(AuthError::Malformed("c= does not repeat the header"));
         }

@@ -11,7 +11,8 @@ use crate::{
 
 const ENDPOINT_KEY: &str = "sasl.oauthbearer.token.endpoint.url";
 
-/// Reads the security keys among `pairs` and skips the others. A later pair overrides an earlier.
+/// Reads the security settings in `pairs` and skips all other keys. If a key occurs more than once,
+/// its last value wins.
 pub fn client_security<'a>(
     pairs: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Result<ClientSecurity, ConfigError> {

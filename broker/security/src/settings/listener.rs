@@ -141,8 +141,9 @@ pub(super) fn check_modules(modules: Vec<LoginModule>) -> Result<Vec<LoginModule
 }
 
 fn plain_users(modules: &[LoginModule]) -> BTreeMap<String, Secret> {
-    // Reverse the JAAS login modules, because later entries overwrite earlier ones in the map. If
-    // several modules define the same user, the first one then wins, as in Kafka.
+    // Iterate over the JAAS login modules in reverse, because a later entry overwrites an earlier
+    // entry in the map. If several modules define the same user, the first module then wins, as in
+    // Kafka.
     modules
         .iter()
         .rev()

@@ -22,7 +22,7 @@ use crate::ConfigError;
 /// Returns a setting's value as it was given.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The trimmed value. An empty one counts as absent.
+/// Returns the trimmed value of the setting `key`, or `None` if it is unset or empty.
 fn text(get: Lookup<'_>, key: &str) -> Option<String> {
     get(key)
         .map(|value| value.trim().to_owned())
