@@ -12,8 +12,8 @@ use std::time::UNIX_EPOCH;
 pub(crate) struct Blobs {
     path: PathBuf,
     directory: File,
-    /// The log position up to which the blob files have been synced. Each file is named after its
-    /// position.
+    /// The position in sled's log up to which all blob files have been synced. A blob file's name
+    /// is its position in that log.
     synced: Option<u64>,
 }
 

@@ -25,8 +25,8 @@ use self::files::Blobs;
 /// The keys of one write, each with its new value or `None` to remove it.
 pub type Changes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// An open database. Every method may wait for the disk. After a failed write or sync all of them
-/// fail, because what is in memory may never reach the disk.
+/// An open database. Every method may block on the disk. After a write or sync has failed, every
+/// method returns an error, because the data in memory may never reach the disk.
 #[derive(Debug)]
 pub struct Database {
     /// Reads take this lock too, because sled may split and merge pages during a read.
@@ -108,7 +108,7 @@ impl Database {
     /// Applies the changes and makes them durable.
     ///
     /// # Errors
-    /// If the disk fails. Then all of the changes are kept, or none.
+    /// If the disk fails. In that case, either all of the changes are kept or none of them.
     pub fn write(&self, changes: Changes) -> sled::Result<()> {
         self.apply(changes)?;
         self.sync()
@@ -165,8 +165,9 @@ impl State {
 
         // Keep sled from writing its log during this write, by reserving space in the log and
         // leaving the reservation open. sled does not write a log buffer that has an open
-        // reservation, and its crash recovery stops at the gap that this leaves. So until the
-        // reservation is released, a power cut loses this whole write, and no earlier write.
+        // reservation, and its crash recovery stops at the gap that this leaves. So a power cut
+        // before the reservation is released loses this write completely, and does not affect
+        // earlier writes.
         let log = &self.db.context.pagecache.log;
         let barrier = log.reserve(sled::LogKind::Free, 0, &(), &sled::pin())?;
         let barrier = ManuallyDrop::new(barrier);
@@ -201,9 +202,10 @@ impl State {
 
 impl Drop for State {
     fn drop(&mut self) {
-        // Dropping the database makes sled flush its log, unless sled itself has failed. Leak the
-        // database instead if that flush is unsafe: it would block for ever on the log reservation
-        // of an unfinished write, or the log would refer to blob files that are not synced.
+        // Dropping the database makes sled flush its log, unless sled itself has failed. If that
+        // flush is unsafe, leak the database instead. The flush is unsafe if an unfinished write
+        // still holds a log reservation, which would block the flush for ever, or if the log refers
+        // to blob files that are not synced.
         let flushes = self.db.context.global_error().is_ok();
         let is_unsynced = |error: io::Error| error.kind() != io::ErrorKind::NotFound;
         if flushes && (self.holds_log || self.blobs.sync_new().is_err_and(is_unsynced)) {
