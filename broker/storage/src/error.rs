@@ -178,9 +178,9 @@ pub enum LogError {
     OutOfRange {
         /// The requested offset.
         offset: Offset,
-        /// The smallest allowed.
+        /// The lowest offset that the operation allows.
         start: Offset,
-        /// The largest allowed.
+        /// The highest offset that the operation allows.
         end: Offset,
     },
     /// A newer version of Kuorum wrote one of the log's files.

@@ -90,13 +90,13 @@ pub struct Log<D: Dir> {
     cleaned: Offset,
     aborted: AbortedIndex<D>,
     /// A counter that is incremented whenever the log is truncated or compaction replaces a
-    /// segment. Flushes and reads that run without the lock compare it to detect that their result
-    /// is out of date.
+    /// segment. A flush or read that runs without the lock remembers the counter's value. If the
+    /// value has changed by the time it finishes, its result is out of date.
     history: u64,
     /// The most recently seen wall-clock time.
     wall: Timestamp,
-    /// The maximum timestamp of the last batch that had one. Transaction markers carry the broker's
-    /// time, so appending one does not update this.
+    /// The maximum timestamp of the most recent batch that had a timestamp. Transaction markers are
+    /// ignored, because their timestamp is the broker's time and not a producer's.
     latest: Option<Timestamp>,
     /// The offsets at which reads found corruption.
     damaged: Mutex<BTreeSet<Offset>>,

@@ -175,9 +175,9 @@ type Listed = BTreeSet<(String, PartitionIndex)>;
 type ListedByFile = BTreeMap<&'static str, Listed>;
 
 fn listed_partitions(name: &str, lines: &[OffsetLine]) -> Listed {
-    // Do not track the partitions in `cleaner-offset-checkpoint`. Its offsets may belong to an
-    // earlier topic of the same name, but a log caps its offset from that file at its own flushed
-    // end when it is opened.
+    // Do not track the partitions in `cleaner-offset-checkpoint`. An offset in that file may belong
+    // to an earlier topic of the same name. That is harmless, because the offset is capped at the
+    // log's flushed end when the log is opened.
     let says_something = lines
         .iter()
         .filter(|(_, _, offset)| offset.0 > 0 && name != CLEANED);
@@ -379,9 +379,9 @@ impl<D: Dir> LogDirs<D> {
             .map(|directory| (directory.id, &directory.dir))
     }
 
-    /// Returns whether a partition's log that is assigned to the log directory `directory` could be
-    /// merely offline rather than lost. That is so if the directory has failed, or if its id is
-    /// unknown and could belong to a directory that was unreadable at startup.
+    /// Returns whether a log that the metadata assigns to `directory` may be merely offline, rather
+    /// than lost. That is the case if the directory has failed. It is also the case if the
+    /// directory's id is unknown, and could belong to a directory that was unreadable at startup.
     pub fn may_be_offline(&self, directory: DirectoryId) -> bool {
         let mut known = self.directories().into_iter();
         match known.find(|(known, _)| *known == directory) {
@@ -763,8 +763,8 @@ impl<D: Dir> LogDirs<D> {
     /// been closed and every checkpoint written.
     ///
     /// A failed directory gets no marker. A directory that was clean at startup gets its marker
-    /// again. Any other directory gets one only if all its logs were opened (KAFKA-15375) and the
-    /// controller has been told which logs were found damaged.
+    /// again. Any other directory gets a marker only if all its logs were opened (KAFKA-15375) and
+    /// the controller has been told which logs were found damaged.
     ///
     /// # Errors
     ///
@@ -876,8 +876,8 @@ fn boot_id<D: Dir>(dir: &D) -> io::Result<Vec<u8>> {
 
 /// Reads the id of the controller quorum that this directory belongs to, and the ids of the earlier
 /// quorums that it replaced. A damaged file is treated as missing. Without a stored id, the broker
-/// recognizes its quorum by checking that the quorum's metadata knows the directory or topic ids
-/// found on disk, which are unique to one cluster.
+/// recognizes its quorum by the directory ids or topic ids found on disk. These ids are unique to
+/// one cluster, so only that cluster's metadata contains them.
 fn read_quorum_ids<D: Dir>(dir: &D) -> io::Result<Vec<QuorumId>> {
     let Some(bytes) = dir.read_file(QUORUM_ID)? else {
         return Ok(Vec::new());
@@ -1009,8 +1009,9 @@ fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Vec<OffsetLine>> {
 /// records, because there is no way to tell here which is current, and the stale one must never
 /// become the leader.
 ///
-/// A duplicate without records is ignored. It is left behind when a disk fails while the log is
-/// being created. A duplicate without a topic id, which a power loss can leave, is ignored too.
+/// A duplicate without records is ignored. Such a duplicate is left behind if a disk fails while
+/// the log is being created. A duplicate without a topic id, which a power loss can leave, is
+/// ignored too.
 fn resolve_duplicates<D: Dir>(found: Vec<FoundLog<D>>) -> Result<Vec<FoundLog<D>>, LogDirsError> {
     let mut kept: Vec<FoundLog<D>> = Vec::with_capacity(found.len());
     let mut indexes = BTreeMap::new();

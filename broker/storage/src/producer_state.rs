@@ -22,8 +22,8 @@ pub const REMEMBERED_BATCHES: usize = 5;
 
 const MAGIC: &[u8; 4] = b"KUPS";
 /// The producer snapshot format version. Older versions are still read. Version 4 lacks the list of
-/// aborted transaction index files, 3 also lacks coordinator epochs and ended transactions, 2 does
-/// not include the version in its checksum, and 1 lacks append times.
+/// aborted transaction index files. Version 3 also lacks coordinator epochs and ended transactions.
+/// In version 2, the checksum does not cover the version number. Version 1 lacks append times.
 const VERSION: u16 = 5;
 
 /// The coordinator epoch of a producer that has no transaction marker yet.
@@ -223,8 +223,8 @@ impl ProducerStates {
     }
 
     /// Validates a coordinator's request to end a transaction. Returns `false` if the marker is
-    /// already in the log. The coordinator retries after a lost response, possibly after the next
-    /// transaction has begun, and the retry must not end that one.
+    /// already in the log. The coordinator retries if a response is lost. The retry may arrive
+    /// after the producer's next transaction has begun, and must not end that new transaction.
     ///
     /// # Errors
     /// `InvalidProducerEpoch`, `CoordinatorFenced`.
@@ -272,9 +272,10 @@ impl ProducerStates {
         Some(self.transactions.ending(transaction, ending.0, ending.1))
     }
 
-    /// Applies a batch that is in the log, without validation: followers and recovery never reject
-    /// one (KAFKA-6003). Needs all of a control batch, but only the header of others. `appended` is
-    /// the wall-clock time of the append, or the current time.
+    /// Updates the producer state with a batch that is already in the log. The batch is not
+    /// validated, because followers and recovery must never reject a batch (KAFKA-6003). A control
+    /// batch must be passed whole, but for other batches the header is enough. `appended` is the
+    /// wall-clock time of the append, or the current time if that is unknown.
     pub fn apply(&mut self, batch: &BatchView<'_>, appended: Timestamp) {
         let id = batch.producer_id();
         let marker = EndMarker::of(batch);

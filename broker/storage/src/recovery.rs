@@ -70,8 +70,8 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Returns the high watermark to use after recovery. That is `checkpointed`, unless the log was
-    /// truncated to a lower offset after the checkpoint was written, in which case it is that
+    /// Returns the high watermark to use after recovery. Normally that is `checkpointed`. If the
+    /// log was truncated to a lower offset after the checkpoint was written, returns that lower
     /// offset.
     #[must_use]
     pub fn high_watermark(&self, checkpointed: Offset) -> Offset {

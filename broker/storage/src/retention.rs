@@ -13,8 +13,9 @@ pub(crate) struct Candidate {
     pub(crate) base: Offset,
     pub(crate) end: Offset,
     pub(crate) size: u64,
-    /// The time that the segment's age counts from: its highest timestamp, using the write time for
-    /// records without one. `None` if it is empty.
+    /// The time from which the segment's age is measured, which is its highest timestamp. A record
+    /// without a timestamp counts with the time at which it was written. `None` if the segment is
+    /// empty.
     pub(crate) newest: Option<Timestamp>,
     /// The highest timestamp of its records, if any has one.
     pub(crate) max_timestamp: Option<Timestamp>,

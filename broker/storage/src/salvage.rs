@@ -115,9 +115,9 @@ pub struct Item {
     pub end_offset: Offset,
     /// The total size of the saved batches.
     pub bytes: u64,
-    /// Whether all the truncated records from `first_offset` on were saved here. If not, the size
-    /// or time limit was reached, and only the records copied by then are included. Any later
-    /// segments that could be hard-linked instead of copied are saved separately.
+    /// Whether this item holds all the truncated records from `first_offset` on. If false, the size
+    /// or time limit was reached, and the item holds only the records that had been copied by then.
+    /// Later segments that could still be hard-linked are saved as separate items.
     pub complete: bool,
     /// The leader epochs of the records, with their start offsets.
     pub epochs: LeaderEpochs,
@@ -149,9 +149,10 @@ impl Item {
         }
     }
 
-    /// Returns the offset up to which this saved copy already holds the log's records in
-    /// `first..end`, or `first` if it holds none. `epochs` are the log's leader epochs. Two records
-    /// are the same if they have the same offset and leader epoch.
+    /// Compares this saved copy with the log's records in `first..end`, and returns the offset up
+    /// to which the copy already holds the same records. Returns `first` if it holds none of them.
+    /// `epochs` are the log's leader epochs. Two records are the same if they have the same offset
+    /// and leader epoch.
     fn holds_until(&self, first: Offset, end: Offset, epochs: &LeaderEpochs) -> Offset {
         let until = self.end_offset.min(end);
         if !self.complete || self.first_offset > first || until <= first {
@@ -413,10 +414,12 @@ fn keep_unreadable<D: Dir>(dir: &D, name: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Saves the segments of `source`, which are about to be truncated, by hard-linking or copying them
-/// into `dir`, oldest first, and adds the files to `item`. Stops at the first segment that cannot
-/// be saved in full. In that case, returns the base offset of the next segment, from which a
-/// separate copy can be started, provided that this segment fits within the size limit.
+/// Saves the segments of `source`, which are about to be truncated, into `dir`, oldest first. Each
+/// segment is hard-linked or copied, and its file is added to `item`.
+///
+/// Stops at the first segment that cannot be saved in full. If the segment after it fits within the
+/// size limit, returns that segment's base offset, so that the caller can start a separate item
+/// there.
 fn fill<D: Dir>(
     source: &Source<'_, D>,
     dir: &D,

@@ -195,8 +195,9 @@ impl<D: Dir> Segment<D> {
         self.written
     }
 
-    /// Returns the time that `max.compaction.lag.ms` counts from: the first batch's timestamp, or
-    /// its write time if that is earlier or it has no timestamp. `None` if the segment is empty.
+    /// Returns the time from which `max.compaction.lag.ms` is measured. That is the first batch's
+    /// timestamp or the time at which the batch was written, whichever is earlier. If the batch has
+    /// no timestamp, its write time is used. Returns `None` if the segment is empty.
     pub(crate) fn first_time(&self) -> Option<Timestamp> {
         let highest = self.max_timestamp.map(|(highest, _)| highest);
         // Ignore a timestamp of 0, which some producers send to mean that there is no timestamp.
@@ -258,8 +259,9 @@ impl<D: Dir> Segment<D> {
         };
     }
 
-    /// Returns the time that the segment's age counts from: its highest timestamp, using the write
-    /// time for records without one. `None` if it has no records.
+    /// Returns the time from which the segment's age is measured, which is its highest timestamp. A
+    /// record without a timestamp counts with the time at which it was written. Returns `None` if
+    /// the segment has no records.
     pub(crate) fn newest(&self) -> Option<Timestamp> {
         self.max_timestamp
             .map(|(time, _)| time)
@@ -331,9 +333,9 @@ impl<D: Dir> Segment<D> {
         if self.size == 0 {
             return false;
         }
-        // The segment's age is the difference of two record timestamps if both exist, and otherwise
-        // of two wall-clock times. Mixing them would be wrong, because producers can set any
-        // timestamp.
+        // Measure the segment's age with record timestamps if both its first batch and the new
+        // batch have one. If either has none, use wall-clock times. Never compare a record
+        // timestamp with the wall clock, because producers can set any timestamp.
         let age = match (self.first_timestamp, batch.max_timestamp().known()) {
             (Some(first), Some(this)) => this.millis_since(first),
             _ => now.millis_since(self.begun),

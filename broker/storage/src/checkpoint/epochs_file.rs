@@ -79,9 +79,9 @@ impl EpochsFile {
         Ok(())
     }
 
-    /// Called after the log is flushed up to `end`. Rewrites the epoch file if it is out of date
-    /// below both `end` and the recovery point that the log was opened with, because recovery would
-    /// trust the file for those offsets.
+    /// Called after the log is flushed up to `end`. Recovery trusts the epoch file below the
+    /// recovery point that the log was opened with. So if the file is out of date for a flushed
+    /// offset below that point, this rewrites the file.
     pub(crate) fn flushed<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
         self.write_below(dir, end.min(self.trusted_below))
     }

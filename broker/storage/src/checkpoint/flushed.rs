@@ -20,9 +20,10 @@ pub(crate) struct Flushed {
     pub(crate) end: Offset,
     /// An upper bound on the recovery point that the checkpoint file on disk may currently hold.
     checkpoint_limit: Offset,
-    /// The lowest offset to which the log was truncated since the checkpoints were last written, if
-    /// they may claim that later offsets are flushed. Recovery treats nothing at or above it as
-    /// flushed, whatever the checkpoints say.
+    /// The truncation floor: the lowest offset to which the log was truncated since the checkpoints
+    /// were last written. It is set only if the checkpoints may claim that later offsets are
+    /// flushed. Recovery treats nothing at or above the floor as flushed, whatever the checkpoints
+    /// say.
     floor: Option<Offset>,
 }
 

@@ -63,8 +63,8 @@ impl LeaderEpochs {
         at.checked_sub(1).map(|at| self.entries[at])
     }
 
-    /// Notes that `epoch` starts at `start`, removing entries whose epoch or start offset is not
-    /// lower. Returns whether anything changed.
+    /// Notes that `epoch` starts at `start`. Removes any entry that has an equal or higher epoch,
+    /// or an equal or higher start offset. Returns whether anything changed.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;

@@ -121,8 +121,9 @@ impl Survivors {
         is_noted && !(stretch(first)..=stretch(last)).any(|stretch| self.holds(stretch))
     }
 
-    /// Returns whether the record at `offset` is the latest of its key, if the bitmap alone can
-    /// tell. This avoids a lookup in the map, which is too large for the CPU caches.
+    /// Returns whether the record at `offset` is the latest record of its key, or `None` if the
+    /// bitmap alone cannot tell. Using the bitmap avoids a lookup in the key map, which is too
+    /// large for the CPU caches.
     pub(super) fn is_last(&self, offset: Offset) -> Option<bool> {
         let is_known = self.width == 1 && self.noted.contains(&offset);
         is_known.then(|| self.holds(offset.0 - self.noted.start.0))

@@ -266,8 +266,8 @@ impl<D: Dir> Rewriting<D> {
     }
 
     /// Takes the next segment to compact. `into` holds the output segment and the end offset of the
-    /// segments already merged into it. If it is given, the next segment is taken only if it starts
-    /// at that offset and fits into the output.
+    /// segments already merged into it. If `into` is given, the next segment is taken only if it
+    /// starts at that offset and fits into the output segment.
     fn next_source(&mut self, into: Option<(&Output<D>, Offset)>) -> Option<Source<D>> {
         let source = self.round.sources.front()?;
         let fits = into.is_none_or(|(output, end)| {

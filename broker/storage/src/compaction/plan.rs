@@ -13,7 +13,8 @@ pub(crate) struct Candidate {
     pub(crate) size: u64,
     /// The time that `max.compaction.lag.ms` counts from.
     pub(crate) first: Option<Timestamp>,
-    /// The segment's highest timestamp, using the write time for records without one.
+    /// The segment's highest timestamp. A record without a timestamp counts with the time at which
+    /// it was written.
     pub(crate) newest: Option<Timestamp>,
     /// Whether one of its tombstones has outlived `delete.retention.ms`.
     pub(crate) has_expired: bool,

@@ -21,8 +21,8 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::disk::open_files::{CachedFile, OpenFiles};
 
-/// Preallocation stops when less than 1/16 of the disk is free, because reserving that space could
-/// make other logs' writes fail.
+/// Preallocation stops when less than `1 / MIN_FREE_DIVISOR` of the disk is free, because reserving
+/// the remaining space could make writes to other logs fail.
 const MIN_FREE_DIVISOR: u64 = 16;
 
 /// The chunk size for non-blocking reads from the page cache.
@@ -100,8 +100,9 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
 }
 
 /// An open file. The implementation may close the file descriptor while the file is idle, and later
-/// reopen the file by path. After the file is deleted, it can therefore be used only as long as the
-/// descriptor stays open, which is while it is in use or has unsynced changes.
+/// reopen the file by path. A deleted file cannot be reopened, so it remains usable only while its
+/// descriptor stays open. The descriptor stays open while the file is in use or has unsynced
+/// changes.
 pub trait DirFile: Send + Sync + Debug + 'static {
     /// Reads at a position and returns the byte count, which may be short. Returns 0 at the end of
     /// the file.

@@ -22,11 +22,11 @@ use crate::error::{Removed, is_removed, is_shortage};
 
 /// Log files may use a quarter of the process's descriptor limit. Connections get half of it.
 const LIMIT_DIVISOR: u64 = 4;
-/// A file's descriptor is closed once this many calls of [`OpenFiles::close_unused`], which scans
-/// the descriptor cache, have found that the file was not used.
+/// How many scans of the descriptor cache ([`OpenFiles::close_unused`]) must find a file unused
+/// before its descriptor is closed.
 const UNUSED_ROUNDS: u8 = 12;
-/// A file must be synced before its descriptor is closed. One scan for idle files syncs at most
-/// this many, since each sync can be slow.
+/// The maximum number of files that one scan for idle files may sync. A file must be synced before
+/// its descriptor is closed, and each sync can be slow.
 const SYNCS_PER_ROUND: usize = 256;
 /// The number of files to close when the system runs out of descriptors.
 const EVICTION_BATCH: usize = 16;
@@ -385,16 +385,16 @@ impl CachedFile {
     /// Makes all changes so far durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
         match self.with(|file| self.shared.sync(file)) {
-            // The file was deleted and cannot be reopened. That is not an error here: its
-            // descriptor was only closed because all its changes were already synced.
+            // The file was deleted and cannot be reopened. That is not an error here, because a
+            // descriptor is closed only after all of the file's changes are synced.
             Err(error) if is_removed(&error) => Ok(()),
             synced => synced,
         }
     }
 
-    /// Prepares a large file for deletion, by keeping its descriptor open. Deleting it then does
-    /// not free all its space at once, which would stall the disk, and [`reclaim`] can free it
-    /// gradually.
+    /// Prepares a large file for deletion, by keeping its descriptor open. Deleting a closed file
+    /// frees all its space at once, which stalls the disk. With the descriptor open, [`reclaim`]
+    /// can free the space gradually instead.
     pub(crate) fn retire(&self) {
         if let Ok(metadata) = self.with(File::metadata)
             && metadata.nlink() == 1

@@ -110,8 +110,9 @@ impl<D: Dir> Log<D> {
     /// start exactly at the log end. Nothing is appended unless all of them are valid.
     ///
     /// # Errors
-    /// `Corrupt`, `OutOfSequence`, `WrongEpoch` if a batch is of an epoch above the fetch's or
-    /// below the log's last (KAFKA-18723); `Storage`.
+    /// `Corrupt` if a batch is invalid. `OutOfSequence` if a batch does not start at the log end.
+    /// `WrongEpoch` if a batch's leader epoch is newer than `fetch_epoch` (KAFKA-18723) or older
+    /// than the log's latest epoch. `Storage` if the disk fails.
     pub fn append_as_follower(
         &mut self,
         records: &[u8],

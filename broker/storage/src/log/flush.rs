@@ -112,9 +112,9 @@ impl<D: Dir> Log<D> {
         remove_old_snapshots(&self.dir, &self.segments)
     }
 
-    /// Returns the offset below which the log is flushed, for a caller that stores it somewhere
-    /// other than the recovery point checkpoint and reads the whole log on restart. Pass the result
-    /// to `checkpointed` once it is stored.
+    /// Returns the offset below which the log is flushed. This is for a caller that does not use
+    /// the recovery point checkpoint, but stores the offset elsewhere and reads the whole log on
+    /// restart. Once the offset is stored, pass the result to `checkpointed`.
     pub fn flushed_point(&self) -> RecoveryPoint {
         RecoveryPoint {
             offset: self.flushed.end,

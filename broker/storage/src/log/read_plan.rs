@@ -47,9 +47,9 @@ pub struct ReadPlan<D: Dir> {
     /// removed all the remaining records from it. The records that are returned all come from a
     /// single segment.
     pub(crate) segments: Vec<PlannedSegment<D>>,
-    /// The log's leader epochs. No checksum covers a batch's epoch field, so the read uses these to
-    /// correct it in batches that were written before this process started. Empty if the read
-    /// covers no such batches.
+    /// The log's leader epochs. No checksum covers a batch's epoch field, so the read uses these
+    /// epochs to correct that field in batches that were written before this process started. Empty
+    /// if the read covers no such batches.
     pub(crate) epochs: LeaderEpochs,
     /// The log's `history` counter when the read was planned. A truncation changes it.
     pub(crate) history: u64,
@@ -149,9 +149,10 @@ impl<D: Dir> ReadPlan<D> {
         })
     }
 
-    /// Builds an empty batch that moves a consumer's position past offsets that compaction has
-    /// emptied, when no record follows them. `last` is the last batch in that range. The result
-    /// carries its leader epoch, which the consumer uses to validate its new position.
+    /// Builds an empty batch that moves a consumer's position past a range of offsets whose records
+    /// compaction has removed. It is used when no record follows that range. `last` is the last
+    /// batch in the range. The new batch carries the leader epoch of `last`, which the consumer
+    /// uses to validate its new position.
     fn end_of_gap(&self, last: &BatchHeader) -> Bytes {
         let last = last.view();
         let epoch = self.epochs.epoch_of(&last).unwrap_or(last.leader_epoch());

@@ -47,9 +47,9 @@ impl<D: Dir> Log<D> {
         Ok(self.end_offset())
     }
 
-    /// Durably saves a copy of ("salvages") the records that are about to be truncated, starting
-    /// with the batch that contains `from`, or at the log start if that is higher. The log is not
-    /// modified.
+    /// Salvages the records that are about to be truncated, which means saving a durable copy of
+    /// them. The copy starts with the batch that contains `from`, or at the log start if that is
+    /// higher. The log is not modified.
     ///
     /// Returns one outcome per saved range of records: none if there is nothing to truncate, and
     /// several if a size limit left a gap. A failure to copy is reported as an outcome rather than

@@ -38,9 +38,10 @@ impl<D: Dir> Recoverer<'_, D> {
     /// Tries to repair one batch's epoch, and returns whether it did. No checksum covers the
     /// batch's epoch or the epoch file, so either could be wrong.
     ///
-    /// The batch is repaired if it is the only one of several that disagrees with the file (or with
-    /// its neighbours, where the file does not cover it) and one flipped bit explains the
-    /// difference. Otherwise the file is presumed wrong.
+    /// Each batch's epoch is compared with the file or, if the file does not cover the batch, with
+    /// the neighbouring batches. A batch is repaired only if the log has several batches, no other
+    /// batch disagrees, and one flipped bit explains the difference. In all other cases the file is
+    /// presumed wrong.
     fn repair_batch(&mut self, bases: &[Offset]) -> io::Result<bool> {
         self.searched_for_flip = true;
         let mut odd = Vec::new();

@@ -58,9 +58,9 @@ impl<D: Dir> Recoverer<'_, D> {
         Ok(Some(list))
     }
 
-    /// Scans the batches of one segment. A segment that is known to be flushed is scanned from its
-    /// last index entry, and any other from the recovery point. If its indexes are unusable, the
-    /// whole segment is scanned. `top` is the next segment's base offset.
+    /// Scans the batches of one segment. If the segment is known to be flushed, the scan starts at
+    /// its last index entry. If not, it starts at the recovery point. If the segment's indexes are
+    /// unusable, the whole segment is scanned. `top` is the next segment's base offset.
     fn walk(
         &mut self,
         segment: &mut Segment<D>,
@@ -98,9 +98,9 @@ impl<D: Dir> Recoverer<'_, D> {
         if learn_epochs && !self.epochs_lost {
             self.epochs.truncate_from_end(expected);
         }
-        // Look up the leader epoch of the preceding batch in the epoch file, unless the scan starts
-        // at the log's very first batch. The file's entries for earlier offsets may be stale, left
-        // over from before the log was reset.
+        // Look up the leader epoch of the preceding batch in the epoch file. Ignore the result if
+        // the scan starts at the log's very first batch, because the file's entries for earlier
+        // offsets may be left over from before the log was reset.
         let before = self.epochs.epoch_at(expected.plus(-1));
         let mut last_epoch = before
             .filter(|_| position > 0 || !is_first)

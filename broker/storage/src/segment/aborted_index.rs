@@ -90,9 +90,9 @@ pub(crate) struct IndexExtent<F> {
 }
 
 impl<D: Dir> AbortedIndex<D> {
-    /// Opens the index files among the directory `entries`, removing any whose last entry is
-    /// missing or corrupt. If one is removed, also returns the offset from which entries may be
-    /// missing.
+    /// Opens the index files among the directory `entries`. A file whose last entry is missing or
+    /// corrupt is deleted. If any file is deleted, also returns the offset from which index entries
+    /// may be missing.
     pub(crate) fn open(dir: &D, entries: &[Entry]) -> io::Result<(Self, Option<Offset>)> {
         let (mut files, mut lost_from) = (Vec::new(), None);
         for entry in entries {

@@ -12,9 +12,8 @@ use kuorum_protocol::record::{BatchView, for_each_record};
 pub struct Horizon(Option<Timestamp>);
 
 impl Horizon {
-    /// Lowers the tracked delete horizon to that of `batch`, if the batch has an earlier one and
-    /// holds a tombstone. Transaction markers are ignored, because they may have to be kept past
-    /// their horizon.
+    /// Updates the earliest delete horizon with that of `batch`, if the batch holds a tombstone.
+    /// Transaction markers are ignored, because they may have to be kept past their horizon.
     pub(crate) fn note(&mut self, batch: &BatchView<'_>) {
         let horizon = batch.base_timestamp();
         if !batch.has_delete_horizon() || batch.is_control() || self.has_passed(horizon) {

@@ -88,7 +88,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
         self.position
     }
 
-    /// Bytes read from the file so far.
+    /// Returns the number of bytes that have been read from the file so far.
     pub(crate) fn read_bytes(&self) -> u64 {
         self.read_bytes
     }

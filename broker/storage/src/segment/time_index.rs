@@ -58,8 +58,8 @@ impl<F: DirFile> TimeIndex<F> {
         Ok(ends && (!deep || self.entries.all_rise(rises)?))
     }
 
-    /// Returns the last entry whose timestamp is below `wanted`. A search can skip all records up
-    /// to its offset.
+    /// Returns the last entry whose timestamp is below `wanted`. A search for `wanted` can skip all
+    /// records up to that entry's offset.
     pub(crate) fn last_before(&self, wanted: Timestamp) -> io::Result<Option<(Timestamp, Offset)>> {
         let after = self
             .entries
@@ -74,7 +74,7 @@ impl<F: DirFile> TimeIndex<F> {
         self.entries.last().map(|entry| self.point(&entry))
     }
 
-    /// Adds an entry if the timestamp has risen.
+    /// Adds an entry if its timestamp is higher than that of the last entry.
     pub(crate) fn push(&mut self, at: Timestamp, offset: Offset) -> io::Result<()> {
         if self
             .last()
