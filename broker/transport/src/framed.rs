@@ -65,9 +65,9 @@ impl FrameReader {
         }
     }
 
-    /// Enables reading a large frame into the previous frame's allocation, if that frame has been
-    /// dropped. This avoids page faults and copying while a new buffer grows. A small frame
-    /// releases the retained allocation.
+    /// Makes the reader reuse the previous frame's allocation for the next large frame, if the
+    /// previous frame has been dropped by then. This avoids page faults and copying while a new
+    /// buffer grows. When a small frame arrives, the retained allocation is released.
     #[must_use]
     pub fn reusing(self) -> Self {
         Self {

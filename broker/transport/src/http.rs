@@ -50,9 +50,9 @@ const PROBES: [&str; 2] = ["/livez", "/readyz"];
 pub struct ServeOptions {
     /// The listener's name.
     pub listener: Arc<str>,
-    /// The maximum number of open connections. Further ones wait in the kernel's backlog.
-    /// Connections from one IP address that have not yet sent a request may use at most half of
-    /// this limit.
+    /// The maximum number of open connections. Further ones wait in the kernel's backlog. A single
+    /// IP address may use at most half of this limit for connections that have not yet sent a
+    /// request.
     pub max_connections: usize,
     /// The listener's TLS configuration, or `None` for plaintext.
     pub tls: Option<Acceptor>,

@@ -23,8 +23,8 @@ use crate::http::client::{BoxError, Client, read_body};
 use crate::tls::Connector;
 
 /// The timeout for loading a token issuer's public keys. It is shorter than the minimum interval
-/// between two loads. So when a slow load ends, the logins that were waiting for it are still
-/// inside that interval, and do not each start another load.
+/// between two loads. So when a slow load ends, that interval has not passed yet, and the logins
+/// that were waiting cannot each start another load.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often to check whether a key set is due for its periodic reload.

@@ -45,8 +45,8 @@ const MIN_REQUEST: usize = 8;
 /// How long the accept loop pauses after an error, such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The maximum time for which a connection is held before being closed, when its IP address has
-/// exceeded the connection creation quota (KIP-612).
+/// The longest time for which a throttled connection is kept waiting before it is closed. A
+/// connection is throttled if its IP address has exceeded the connection creation quota (KIP-612).
 const MAX_THROTTLE: Duration = Duration::from_secs(1);
 
 /// The limits and timeouts of a server.
@@ -140,8 +140,8 @@ impl<S> Shared<S> {
 }
 
 impl<S: Service, L: Accepting> Server<S, L> {
-    /// Creates a server for `socket`. The caller binds it, so that the caller can explain a port
-    /// that is already in use.
+    /// Creates a server for `socket`. The caller binds the socket itself, so that it can report a
+    /// helpful error if the port is already in use.
     pub fn new(socket: L, config: ServerConfig, service: S) -> Self {
         Self {
             socket,

@@ -171,9 +171,9 @@ impl Supervisor {
         essential
     }
 
-    /// Returns a guard to hold during a piece of work, named `what`, that has no task of its own
-    /// and runs as part of another. If the work panics, dropping the guard records a failure, which
-    /// makes the process exit. The work may finish or be cancelled without that effect.
+    /// Returns a guard for a piece of work, named `what`, that runs inside another task. If the
+    /// work panics while the guard is held, the supervisor records a failure, which makes the
+    /// process exit. Finishing or cancelling the work is not a failure.
     #[must_use]
     pub fn watch_finite(&self, what: &'static str) -> Essential {
         Essential {

@@ -155,8 +155,8 @@ impl Authenticator {
         credential: Credential,
         users: Users<'_>,
     ) -> Result<Identity, LoginError> {
-        // Decide when a failure response would be sent before checking the credential, so that the
-        // response time does not reveal how long the check took.
+        // Before checking the credential, fix the time at which a failure would be reported. The
+        // response time then does not reveal how long the check took.
         let refuse_at = Instant::now() + self.options.failed_login_delay;
         let mechanism = match credential {
             Credential::Password { .. } => "Basic",

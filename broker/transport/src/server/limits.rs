@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How large a burst the connection rate limit allows. After a quiet period, as many connections
-/// may be accepted at once as the rate limit permits in this length of time.
+/// The burst that the connection rate limit allows, expressed as a duration. After a quiet period,
+/// this much time's worth of connections may be accepted at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// Limits on the number of connections per IP address and on the rate of new connections. Clones

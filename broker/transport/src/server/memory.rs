@@ -31,8 +31,8 @@ struct Inner {
     large: Lane,
 }
 
-/// Where partly read requests of one size class, ordinary or large, wait for memory. Reading such a
-/// request pauses while at least `limit` bytes of the memory budget are in use.
+/// The waiting state for partly read requests of one size class, either ordinary or large. Reading
+/// such a request pauses while at least `limit` bytes of the memory budget are in use.
 #[derive(Debug)]
 struct Lane {
     limit: usize,

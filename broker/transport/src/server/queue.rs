@@ -31,8 +31,8 @@ impl ResponseQueue {
     }
 
     /// Returns the size of the queue in bytes. A request that completed immediately counts with the
-    /// size of its response. One whose response was deferred counts with the size of the request
-    /// itself.
+    /// size of its response. A request whose response was deferred counts with the size of the
+    /// request itself.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }

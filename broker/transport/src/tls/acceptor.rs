@@ -114,15 +114,15 @@ async fn throttled<F: Future>(permits: &Semaphore, future: F) -> F::Output {
     loop {
         let permit = permits.acquire().await;
         // Yield to the runtime before doing the handshake's CPU-heavy work, so that established
-        // connections run first. Keep the semaphore permit meanwhile, so that it still limits how
-        // many handshakes are ready to run.
+        // connections run first. Hold the permit while yielding, so that the semaphore still limits
+        // how many handshakes are ready to run.
         tokio::task::yield_now().await;
         if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
             return output;
         }
         drop(permit);
         // Without holding a permit, wait until the handshake can make progress. Returning `Pending`
-        // once is enough, because polling `future` above arranged for this task to be woken then.
+        // once is enough, because polling `future` above has registered this task's waker.
         let mut is_woken = false;
         poll_fn(|_| match std::mem::replace(&mut is_woken, true) {
             true => Poll::Ready(()),

@@ -314,8 +314,8 @@ fn load_identity(
             "it contains no certificate",
         ));
     }
-    // Sort the certificates by expiry, latest first. If several match the private key or the same
-    // issuer, the one that expires last is then chosen.
+    // Sort the certificates by expiry, latest first. If several certificates match the private key,
+    // or several could be the issuer of another, the one that expires last is then chosen.
     certificates.sort_by_key(|certificate| std::cmp::Reverse(certificate.expiry()));
     let mut problem = "it contains no private key".to_owned();
     for key in keys {

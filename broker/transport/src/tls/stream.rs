@@ -40,8 +40,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream<S> {
         }
     }
 
-    /// Closes the connection, with TLS's closing alert if that can be sent without waiting.
-    /// OpenSSL's clients report an error if it is missing.
+    /// Closes the connection. On a TLS connection, first sends the `close_notify` alert if that is
+    /// possible without waiting, because OpenSSL clients report an error if they do not receive it.
     pub(crate) fn close_notify(self) {
         if let Self::Tls(mut stream) = self {
             let _ = Pin::new(&mut stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));

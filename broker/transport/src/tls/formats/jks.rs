@@ -76,9 +76,9 @@ fn blob<'a>(input: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Decrypts a private key from a JKS store. The stored form is a salt, the encrypted key and a
-/// checksum. The key is encrypted by XOR with a sequence of SHA-1 digests, each of the password and
-/// the previous digest, starting from the salt. Returns `None` if the data is malformed or the
-/// password is wrong.
+/// checksum. The key is encrypted by XOR with a sequence of SHA-1 digests. The first digest is
+/// computed from the password and the salt, and each later digest from the password and the
+/// previous digest. Returns `None` if the data is malformed or the password is wrong.
 fn decrypt(der: &[u8], password: &str) -> Option<PrivateKeyDer<'static>> {
     let [_algorithm, data] = <[Any; 2]>::try_from(Vec::<Any>::from_der(der).ok()?).ok()?;
     let (salt, rest) = data.value().split_first_chunk::<DIGEST_SIZE>()?;
