@@ -153,8 +153,8 @@ impl TestBroker {
         let gone = RealDir::new(dir.path().join("gone"));
         let mut dirs = vec![AnyDir::new(data.clone())];
         if gone.as_path().exists() {
-            // A second log directory, `gone`, is opened only if the test has created it, which
-            // tests do in order to make it unreadable.
+            // The second log directory, `gone`, normally does not exist and is not opened. A test
+            // creates it to simulate a directory that exists but cannot be read.
             dirs.push(AnyDir::new(gone.clone()));
         }
         let log_dirs = LogDirs::open(dirs, CLUSTER, ME.0).expect("opened");

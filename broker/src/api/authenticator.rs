@@ -49,9 +49,10 @@ impl Authenticator {
         let oauth = oauth.filter_map(|it| it.security.sasl.as_ref()?.oauth.as_ref());
         Self {
             listeners: listeners.collect(),
-            // This key derives fake SCRAM salts for unknown users, to hide which users exist. The
-            // cluster id is not secret, but it is used only until the first user is created; a
-            // cluster-wide secret key then takes over.
+            // Use the cluster id as the key from which fake SCRAM salts are derived for unknown
+            // users. The fake salts hide which users exist. The cluster id is not secret, but it is
+            // used only until the first user is created. After that, a cluster-wide secret key is
+            // used.
             verifier: Verifier::new(config.cluster_id.as_bytes()),
             keys: KeySets::new(oauth, clock.clone()),
             // Limit concurrent password checks, so that a burst of logins uses at most half of the

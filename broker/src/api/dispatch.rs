@@ -34,9 +34,10 @@ use login::Login;
 use sasl::{Route, SaslLogin};
 
 /// The idle timeout of a connection that has sent AddOffsetsToTxn but not yet EndTxn. It works
-/// around a problem in librdkafka 2.10 and later: if the group coordinator is killed at that point,
-/// the client can keep waiting for it until one of its connections opens or closes. Closing this
-/// idle connection makes the client look up the new coordinator.
+/// around a problem in librdkafka 2.10 and later: if the group coordinator is killed between those
+/// two requests, the client can keep waiting for the dead coordinator until one of the client's
+/// connections opens or closes. Closing this idle connection makes the client look up the new
+/// coordinator.
 const TXN_OFFSETS_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service behind every listener of a broker.

@@ -83,8 +83,8 @@ impl Reservation {
         self.bytes = bytes;
     }
 
-    /// Ties `records` to this reservation, which is released once all records tied to it have been
-    /// sent or dropped.
+    /// Returns `records` in a wrapper that keeps this reservation alive. The reserved memory is
+    /// released once all such records have been sent or dropped.
     #[must_use]
     pub fn hold(self: &Arc<Self>, records: Bytes) -> Bytes {
         if records.is_empty() {

@@ -19,14 +19,14 @@ pub(crate) const FINAL_EPOCH: i32 = -1;
 /// The epoch of a request that wants a new session.
 const INITIAL_EPOCH: i32 = 0;
 
-/// Any new session may evict one that has been unused for this long
+/// A fetch session that has been unused for this long may be evicted by any new session
 /// (`min.incremental.fetch.session.eviction.ms`).
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// A request for more partitions than this gets no session, which bounds a session's memory.
 pub(crate) const MAX_PARTITIONS: usize = 100_000;
 
-/// How a request names a topic: by name up to version 12, by id since.
+/// How a Fetch request identifies a topic: by name up to version 12, and by id from version 13.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopicKey {
     Name(Arc<str>),
@@ -130,7 +130,7 @@ struct State {
 
 #[derive(Debug)]
 struct Session {
-    /// The epoch its next request must carry.
+    /// The session epoch that the session's next request must carry.
     next_epoch: i32,
     by_id: bool,
     privileged: bool,
@@ -203,8 +203,8 @@ impl FetchSessions {
     }
 
     /// Ends a fetch whose results are discarded, and returns the session id for its empty response.
-    /// An established session stays as it is. A new one is closed, because its client still needs a
-    /// full response.
+    /// An existing session is left unchanged. A session that this fetch has just created is closed,
+    /// because its client has not received the full response that a session starts with.
     pub fn discard(&self, plan: &FetchPlan) -> i32 {
         if let Kind::First(id) = plan.kind {
             self.state.lock().sessions.remove(&id);

@@ -1,5 +1,5 @@
 //! The leader's fetch sessions for its followers. When a follower asks for a partition, the session
-//! keeps that fetch (a `PendingFetch`) open, and it keeps at most one per partition.
+//! stores that as a `PendingFetch`. A session has at most one pending fetch per partition.
 //!
 //! Invariant: a pending fetch stays open across requests until it is answered, and is answered
 //! exactly once. A follower's next request therefore lists only the partitions that were answered,
@@ -117,10 +117,10 @@ impl FollowerSession {
         true
     }
 
-    /// Returns the pending fetches that are new or whose partitions have changed, oldest first.
-    /// They will not be returned again automatically. For each one, the caller must therefore
-    /// answer it, register it to be woken by its partition's next change, or mark it as changed
-    /// again.
+    /// Returns the pending fetches that are new or whose partitions have changed, oldest first. A
+    /// fetch is not returned again unless its partition is marked as changed again. So the caller
+    /// must either answer each fetch, register it to be woken by its partition's next change, or
+    /// mark it as changed.
     pub fn take_due(&self) -> Vec<PendingFetch> {
         let state = self.state.lock();
         let news = self.parked.take_changed().into_iter();
@@ -141,9 +141,10 @@ impl FollowerSession {
         }
     }
 
-    /// Removes from the session the pending fetches in `answers`, and those for which `note` has
-    /// stored a result without records. Returns each one's partition and result for the response. A
-    /// fetch that a concurrent request has already answered is left out.
+    /// Completes pending fetches, and returns the partition and result of each for the response.
+    /// This covers the fetches in `answers`, and the fetches for which `note` has stored a result.
+    /// They are removed from the session. A fetch that a concurrent request has already answered is
+    /// left out.
     pub fn close<A: From<ReadOutcome>>(&self, answers: Vec<(PendingFetch, A)>) -> Vec<(Wanted, A)> {
         let mut state = self.state.lock();
         let notes = std::mem::take(&mut state.notes).into_values();

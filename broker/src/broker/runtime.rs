@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// The limit on blocking threads, which are spawned on demand. Each log directory uses some
-/// (`disk_threads`), and so does each `block_in_place` call. If they ran out, the runtime would
-/// stall.
+/// The maximum number of threads in Tokio's blocking pool, which spawns them on demand. Each log
+/// directory uses some of these threads (see `disk_threads`), and each `block_in_place` call uses
+/// one. If the pool ran out of threads, the runtime would stall.
 const BLOCKING_THREADS: usize = 512;
 
 /// The number of runtime workers in addition to one per CPU. This many workers can block on a hung

@@ -190,8 +190,8 @@ impl ControllerClient {
     }
 
     /// Picks the controller on which to open a long-lived stream, such as the metadata feed. `turn`
-    /// counts the attempts. Even attempts use the active controller if it is known. The other
-    /// attempts go through all known controller addresses in rotation.
+    /// counts the attempts. Even-numbered attempts use the active controller if it is known. The
+    /// other attempts go through all known controller addresses in rotation.
     pub async fn pick(&self, turn: usize) -> Result<ControllerPeer, ControllerError> {
         let active = *self.shared.active.borrow();
         let turn = match active.and_then(|id| self.position(id)) {
@@ -410,9 +410,9 @@ impl ControllerClient {
                     let reply = self.attempt::<A>(&controller, path, body.clone(), wait());
                     let trouble = match reply.await {
                         // Try another controller if this one belongs to another cluster or quorum.
-                        // For a request that changes the voters, a cluster id mismatch is returned
-                        // to the caller instead, because there it can mean that the controller
-                        // being added belongs to another cluster.
+                        // The exception is a cluster id mismatch for a request that changes the
+                        // voters. That error is returned to the caller, because it can mean that
+                        // the controller being added belongs to another cluster.
                         Ok(Reply::Err(refusal))
                             if (is_stranger(&refusal) && path != rpc::PATH_CHANGE_VOTERS)
                                 || is_other_quorum(&refusal) =>
@@ -531,9 +531,10 @@ impl ControllerClient {
         request.body(body).send().await
     }
 
-    /// Returns the index of the controller to try first: the one believed to be active, or else the
-    /// one after the controller that last failed to respond. Always starting at the same controller
-    /// would make every call wait for a timeout while that controller is frozen.
+    /// Returns the index of the controller to try first. That is the active controller, if it is
+    /// known. If not, it is the next controller after the one that last failed to respond. Always
+    /// starting with the same controller would make every call wait for a timeout while that
+    /// controller is frozen.
     fn first_choice(&self) -> usize {
         let active = *self.shared.active.borrow();
         let known = active.and_then(|id| self.position(id));
@@ -601,9 +602,10 @@ impl ControllerClient {
         });
     }
 
-    /// Handles a NOT_CONTROLLER error from the controller `from`, and ignores other errors. Takes
-    /// the list of voters and the id of the active controller from the error, if it has them. If it
-    /// names no other controller as active, this only stops treating `from` as the active one.
+    /// Handles a NOT_CONTROLLER error from the controller `from`, and ignores other errors. If the
+    /// error lists the voters or names another controller as active, the client adopts that
+    /// information. If the error names no other active controller, the client just stops treating
+    /// `from` as active.
     fn heed(&self, from: u64, refusal: &RpcError) {
         if refusal.code != i16::from(ErrorCode::NotController) {
             return;

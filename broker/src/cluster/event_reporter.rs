@@ -46,8 +46,8 @@ struct Queue {
     /// How many replica events were dropped since the last completed request, because the queue was
     /// full.
     dropped: u64,
-    /// Events that each report that retention has deleted records from a log. Unlike the events
-    /// about replicas, these have no sequence numbers.
+    /// Events reporting that retention has deleted records from a log. Unlike replica events, these
+    /// have no sequence numbers.
     deletions: VecDeque<DeletedRecords>,
     /// Consumer group rebalances. Unlike replica events, these have no sequence numbers.
     rebalances: VecDeque<GroupRebalance>,
@@ -112,13 +112,14 @@ impl EventReports {
         self.wake.notify_one();
     }
 
-    /// Queues a consumer group's new generation. Never blocks. The event is dropped if a full
-    /// request's worth is already queued.
+    /// Queues a consumer group's new generation. Never blocks. The event is dropped if the queue
+    /// already holds as many rebalances as fit in one request.
     pub fn push_rebalance(&self, rebalance: GroupRebalance) {
         self.push_unnumbered(rebalance, |queue| &mut queue.rebalances);
     }
 
-    /// Queues the fencing of a transactional producer. Otherwise like [`Self::push_rebalance`].
+    /// Queues an event reporting that a transactional producer was fenced. Like
+    /// [`Self::push_rebalance`], this never blocks, and drops the event if the queue is full.
     pub fn push_fenced(&self, producer: FencedProducer) {
         self.push_unnumbered(producer, |queue| &mut queue.fenced_producers);
     }

@@ -314,9 +314,9 @@ impl Lifecycle {
         }
     }
 
-    /// Whether this broker still leads partitions, but could hand over none of them, because no
-    /// other replica of any of them is on an active broker. Waiting for a follower to catch up is
-    /// then pointless.
+    /// Whether this broker still leads partitions and none of them has another replica on an active
+    /// broker. No leadership can then be handed over, so waiting for a follower to catch up is
+    /// pointless.
     fn has_no_successors(&self) -> bool {
         let image = self.cache.image();
         let me = self.membership.id;
@@ -415,9 +415,10 @@ impl Lifecycle {
     }
 }
 
-/// Keeps a long-lived HTTP response (the session stream) open from the active controller. If it
-/// closes without notice, the controller concludes that this broker has crashed. After a controller
-/// failover, the stream is reopened well before the new controller would stop waiting for it.
+/// Keeps the session stream open. This is a long-lived HTTP response from the active controller. If
+/// the stream closes without a `goodbye` request, the controller concludes that this broker has
+/// crashed. After a controller failover, the stream is reopened well within the time that the new
+/// controller allows for that.
 async fn hold_session(
     controllers: ControllerClient,
     request: SessionRequest,

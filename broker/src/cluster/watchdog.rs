@@ -24,8 +24,8 @@ const CHECKS: u32 = 10;
 /// dropped.
 ///
 /// Each check looks at whether a small test task that was spawned on `runtime` has run. The start
-/// of a Produce request counts as progress too, because large produce requests can keep the test
-/// task queued for so long that a busy runtime would look stuck.
+/// of a Produce request counts as progress too. Large Produce requests can keep the test task
+/// queued for a long time, so a runtime that is merely busy would otherwise look stuck.
 pub(crate) async fn run(runtime: Handle, produce_requests: Counter, membership: Arc<Membership>) {
     let spawn_probe = || AbortOnDropHandle::new(runtime.spawn(async {}));
     let mut probe = spawn_probe();

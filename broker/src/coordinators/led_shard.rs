@@ -97,9 +97,9 @@ impl<C: Coordinated> Verification<C> {
         Self { shard, number }
     }
 
-    /// Returns whether the transaction coordinator's answer can still be trusted, which it cannot
-    /// if a marker has ended the transaction meanwhile. Call this while holding the coordinator
-    /// state's lock.
+    /// Returns whether the transaction coordinator's answer is still valid. It is invalid if a
+    /// marker has ended the transaction since the check began. Call this while holding the
+    /// coordinator state's lock.
     pub fn counts(&self) -> bool {
         self.shard.verifying.lock().contains_key(&self.number)
     }

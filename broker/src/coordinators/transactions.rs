@@ -31,7 +31,8 @@ use markers::Decided;
 /// How long a producer's request may wait for the coordinator's write to be replicated.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Transactions, which live in `__transaction_state`.
+/// The transaction coordinator, with its settings. It stores the state of transactional ids in
+/// `__transaction_state`.
 #[derive(Debug)]
 pub struct Transactions {
     settings: Settings,

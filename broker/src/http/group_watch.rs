@@ -1,5 +1,5 @@
-//! Consumer group monitoring: the members, lag and age of the oldest unread record for the groups
-//! that this broker coordinates.
+//! Monitors the consumer groups that this broker coordinates. For each group it reports the
+//! members, the lag, and the age of the oldest unread record.
 //!
 //! The coordinator knows the committed offsets, and partition leaders know the end offsets and
 //! record timestamps. Leaders are queried on demand, once for all groups.

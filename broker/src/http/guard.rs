@@ -41,8 +41,9 @@ pub(super) fn authenticator(services: &HttpServices) -> Arc<Authenticator> {
 /// Middleware that requires a login and the Describe permission on the cluster. Denials are written
 /// to the audit log, so that an operator in audit mode can see which scrapers still need an ACL.
 ///
-/// Until the broker has caught up, its metadata may hold a deleted password or lack an ACL, so a
-/// request that depends on either gets 503.
+/// Until the broker has caught up with the metadata log, its copy of the metadata may still hold a
+/// deleted password, or may lack an ACL. During that time, a request that depends on a password or
+/// an ACL gets 503.
 pub(super) async fn may_describe_cluster(
     State((services, authenticator)): State<(Weak<HttpServices>, Arc<Authenticator>)>,
     Extension(peer): Extension<Peer>,

@@ -27,8 +27,8 @@ impl InSync {
 }
 
 /// Whether the broker is in the ISR of all its partitions. Partitions without a leader are ignored,
-/// because the broker cannot catch up on them. So are replicas that a reassignment is still adding,
-/// because the cluster did not rely on them before the restart.
+/// because the broker cannot catch up on them. Replicas that a reassignment is still adding are
+/// also ignored, because the cluster did not rely on them before the restart.
 fn has_caught_up(image: &MetadataImage, me: BrokerId) -> bool {
     image.partitions().all(|(_, _, partition)| {
         !partition.replicas.contains(&me)

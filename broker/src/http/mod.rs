@@ -46,8 +46,8 @@ use transaction_watch::producers::silent_transactions;
 /// need only a few.
 const MAX_CONNECTIONS: usize = 256;
 
-/// Spawns the HTTP listener, which runs until `shutdown` is cancelled, and the consumer group
-/// monitor, which runs until `stop` is. Other brokers are queried through `http`.
+/// Spawns the HTTP listener and the consumer group monitor. The listener runs until `shutdown` is
+/// cancelled, and the monitor until `stop` is cancelled. Other brokers are queried through `http`.
 pub(crate) fn start<L: Accepting>(
     services: &Arc<BrokerServices>,
     socket: L,

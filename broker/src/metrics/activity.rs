@@ -38,8 +38,8 @@ impl Activity {
     pub fn count(&self, clock: &Clock, topic_id: TopicId, counts: TrafficCounts) {
         let is_first = {
             let mut feed = self.feed.lock();
-            // Read the clock while holding the lock. With an earlier reading, this traffic could
-            // belong to a time interval whose total another thread has already finalized.
+            // Read the clock while holding the lock. A time read before taking the lock could fall
+            // in an interval whose total another thread has already finalized.
             feed.count(clock.wall(), topic_id, counts)
         };
         if is_first {
@@ -81,8 +81,8 @@ struct Feed {
     /// interval in which it was added.
     entries: VecDeque<(i64, ActivityEntry)>,
     dropped: u64,
-    /// The time from which the history is complete. It is the end of the time interval of the
-    /// newest entry that was dropped to limit memory.
+    /// The time from which the history is complete. Older entries were dropped to limit memory, and
+    /// this is the end of the last time interval that lost an entry.
     dropped_until: i64,
 }
 

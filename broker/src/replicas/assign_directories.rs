@@ -25,10 +25,10 @@ use crate::replicas::replica_manager::ReplicaManager;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// The logs of new replicas are synced to disk, and their log directories reported to the
-/// controllers, once no replica has been added for this long, or after `MAX_LINGER` at the latest.
-/// Topics are often created in bulk, and syncing meanwhile would keep the disk busy. The delay is
-/// safe, because no acknowledged data depends on these syncs.
+/// How long to wait for further new replicas before syncing their logs to disk and reporting their
+/// log directories to the controllers. The wait restarts with each new replica, up to `MAX_LINGER`
+/// in total. Topics are often created in bulk, and syncing in the middle of that would keep the
+/// disk busy. The delay is safe, because no acknowledged data depends on these syncs.
 const LINGER: Duration = Duration::from_millis(500);
 const MAX_LINGER: Duration = Duration::from_secs(10);
 /// Maximum number of assignments per request. Logs are synced and reported in batches of this size.
@@ -51,8 +51,8 @@ impl Placements {
         self.wake.notify_one();
     }
 
-    /// Waits until a replica's log directory is queued for reporting, and then until no more are
-    /// being queued or `MAX_LINGER` has passed.
+    /// Waits until a replica's log directory is queued for reporting. Then waits until no further
+    /// replicas are being queued, but for at most `MAX_LINGER`.
     async fn settle(&self) {
         self.wake.notified().await;
         let at_last = Instant::now() + MAX_LINGER;

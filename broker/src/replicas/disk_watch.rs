@@ -52,8 +52,8 @@ impl DiskWatch {
             self.hung_checks = 0;
         } else if self.hung_checks > 0 && !under_way.is_empty() {
             // A disk operation was recently found to be hung, and no operation has completed at
-            // normal speed since. Count this check as another hung one, because the operation that
-            // is now in flight may hang too.
+            // normal speed since. Count the disk as hanging in this check too, because the
+            // operation that is now in flight may hang too.
             self.hung_checks += 1;
         } else {
             // The disk is idle, or no operation has hung recently. Gradually reduce the count of

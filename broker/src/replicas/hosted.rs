@@ -36,8 +36,8 @@ use crate::replicas::throttle::{RateLimit, Throttle};
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{Effects, Partition, ReplicaStats, Truncation};
 
-/// How long `try_with` waits for the partition's lock. This is long enough to outwait an ordinary
-/// append, but not a lock holder that is blocked on the disk.
+/// How long `try_with` waits for the partition's lock. An ordinary append finishes within this
+/// time, but a thread that is blocked on the disk while holding the lock does not.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(2);
 
 /// A partition that has its log on this broker.
@@ -219,8 +219,9 @@ impl Hosted {
     /// Runs `act` under the partition's lock, then carries out its effects: submits a flush, queues
     /// an ISR proposal, completes waiting produces and wakes waiting fetches.
     ///
-    /// Serving and fetching never flush under this lock. Truncating, deleting segments and durably
-    /// moving the log start do, so run those only where blocking is allowed.
+    /// Produce and fetch operations never sync the disk while holding this lock. Truncating the
+    /// log, deleting segments and durably moving the log start offset do sync it, so run those
+    /// operations only where blocking is allowed.
     pub fn with<R>(
         self: &Arc<Self>,
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,

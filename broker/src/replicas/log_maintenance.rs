@@ -37,8 +37,9 @@ pub async fn run(
     intervals: Intervals,
     stop: CancellationToken,
 ) {
-    // Timer ticks, checkpoints and retention run in three independent loops. A slow disk in the
-    // other two then cannot delay the ticks, which expire produce requests.
+    // Timer ticks, checkpoints and retention run in three independent loops. A checkpoint or
+    // retention check that is waiting for a slow disk then cannot delay the ticks, which time out
+    // produce requests.
     let ticks = async {
         let mut tick = every(TICK);
         while next(&mut tick, &stop).await {
@@ -174,9 +175,9 @@ impl EventBudget {
     /// `BURST`.
     const REFILL: usize = 4;
 
-    /// Chooses which retention deletions to report as events. If they exceed the budget, prefers
-    /// those whose record timestamps seem to be in the wrong unit (which can make records expire
-    /// early), and then the largest.
+    /// Chooses which retention deletions to report as events. If there are more than the budget
+    /// allows, deletions whose record timestamps seem to be in the wrong unit come first, because
+    /// such timestamps can make records expire early. The largest deletions come next.
     fn choose(&mut self, mut deletions: Vec<DeletedRecords>) -> Vec<DeletedRecords> {
         self.0 = (self.0 + Self::REFILL).min(Self::BURST);
         if deletions.len() > self.0 {

@@ -121,8 +121,9 @@ impl MetadataFollower {
                     continue;
                 }
                 FeedEnd::ForeignQuorum(cause) => {
-                    // Keep retrying, and log only now and then: a controller that has just
-                    // restarted can appear to belong to another quorum until it catches up.
+                    // Keep retrying, because a controller that has just restarted can appear to
+                    // belong to another quorum until it catches up. Rate-limit the log message
+                    // meanwhile.
                     let due = said_foreign.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL);
                     if backoff >= MAX_BACKOFF && due {
                         said_foreign = Some(Instant::now());
@@ -200,9 +201,9 @@ impl MetadataFollower {
                 // The controller refused the request because its quorum id differs from this
                 // broker's. That quorum may still be the legitimate replacement that a cluster
                 // recovery created, but only its metadata can show that. So send a zero quorum id
-                // from now on, which lets the next attempt read that metadata. Do not do this if
-                // the broker has already accepted metadata from its own quorum. Its replicas then
-                // keep the leader and follower roles from that quorum until the broker restarts.
+                // from now on, which lets the next attempt read that metadata. Skip this if the
+                // broker has already accepted metadata from its own quorum. In that case, the
+                // replicas keep the roles that the old quorum gave them until the broker restarts.
                 if !progress.accepted {
                     self.controllers.set_quorum_id(Some(QuorumId::ZERO));
                 }
@@ -265,7 +266,8 @@ impl MetadataFollower {
 
     /// Checks that the metadata image comes from the controller quorum that created this broker's
     /// logs. If so, marks the image as accepted and records the quorum's id in the log directories.
-    /// Fails if the whole metadata log has been read and still does not show this.
+    /// Fails if the whole metadata log has been read and the image still cannot be matched to that
+    /// quorum.
     async fn check_quorum(&self, progress: &mut Progress) -> Result<(), String> {
         if !progress.accepted {
             let recorded = self.replicas.log_dirs().quorum_id();
@@ -300,9 +302,9 @@ impl MetadataFollower {
         Ok(())
     }
 
-    /// Returns what identifies the controller quorum that created this broker's logs: the quorum id
-    /// stored in the log directories or, if there is none, the directory and topic ids found at
-    /// startup.
+    /// Returns the ids by which this broker recognizes the controller quorum that created its logs.
+    /// Normally that is the quorum id stored in the log directories. If none is stored, the
+    /// directory ids and topic ids found at startup are used.
     fn owner(&self) -> Owner {
         let log_dirs = self.replicas.log_dirs();
         let unrecorded = || Owner::Unrecorded {
@@ -379,7 +381,7 @@ impl Progress {
         }
     }
 
-    /// Applies every whole line of `buffer` and leaves the rest in it.
+    /// Applies every complete line in `buffer`. An incomplete last line stays in the buffer.
     fn take_lines(&mut self, buffer: &mut BytesMut) -> Result<(), String> {
         let mut scanned = 0;
         while let Some(length) = buffer[scanned..].iter().position(|byte| *byte == b'\n') {

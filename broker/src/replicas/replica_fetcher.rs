@@ -1,4 +1,5 @@
-//! Replica fetchers: one task per leader, which fetches all partitions that follow that leader.
+//! Replica fetchers. There is one task for each leader broker, and it fetches all of the local
+//! replicas that follow that broker.
 //!
 //! Each partition decides what to request (`Partition::next_step`) and how to handle the response.
 //! This module builds and sends the requests. A partition that is still flushing delays the others
@@ -61,8 +62,8 @@ const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// How long a leader may be silent beyond the fetch's maximum wait. A response that keeps arriving,
 /// however slowly, does not time out.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long one Fetch response should take to arrive. The fetch size adapts to this, because a
-/// large response also delays the partitions that have only a few records in it.
+/// The target time for receiving one Fetch response. The fetch size is adjusted to meet it, because
+/// a large response delays every partition in it, even those with only a few records.
 const TARGET_RESPONSE_TIME: Duration = Duration::from_secs(1);
 /// The minimum fetch size. A larger batch is still returned whole.
 const MIN_FETCH_BYTES: usize = 64 * 1024;
@@ -95,10 +96,10 @@ pub struct FetchLimits {
     pub several_disks: bool,
 }
 
-/// After this broker loses its connection to a leader, it tells clients for this long that the
-/// leader's partitions have no leader. That is normally enough for the controllers to fence a dead
-/// leader. The limit ensures that a healthy leader that only this broker cannot reach is soon
-/// advertised again.
+/// How long this broker tells clients that a partition has no leader, after it loses its connection
+/// to that leader. This is normally enough time for the controllers to fence a dead leader. The
+/// time is limited because the leader may be healthy and unreachable only from this broker, and
+/// should then soon be advertised again.
 const UNREACHABLE_WINDOW: Duration = Duration::from_secs(1);
 
 /// All fetchers of this broker, one per leader that it follows.
@@ -245,7 +246,8 @@ impl Fetchers {
         }
     }
 
-    /// Returns the leaders that this broker has just lost contact with, and since when.
+    /// Returns the leaders that this broker has recently lost contact with, each with the time at
+    /// which contact was lost.
     ///
     /// Responses to clients do not name these brokers as leaders. When a leader dies, its clients
     /// refresh their metadata before the controllers have fenced it. If they were given the dead

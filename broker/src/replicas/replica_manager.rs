@@ -78,7 +78,8 @@ pub struct ReplicaManager {
 }
 
 impl ReplicaManager {
-    /// Returns the leaders that have just become unreachable, and since when.
+    /// Returns the leaders that this broker has recently lost contact with, each with the time at
+    /// which contact was lost.
     pub fn recently_unreachable(&self) -> Vec<(BrokerId, Instant)> {
         self.hosts.dependencies.fetchers.recently_unreachable()
     }
@@ -212,9 +213,9 @@ impl ReplicaManager {
     }
 
     /// Syncs the logs of new replicas, and returns the replica-to-directory assignments that can
-    /// now be reported to the controllers: those whose log is durable, and those whose directory
-    /// has failed. An empty log in a failed directory is assigned to `DirectoryId::LOST`, which
-    /// loses no records.
+    /// now be reported to the controllers. An assignment can be reported once its log is durable,
+    /// or if its directory has failed. An empty log in a failed directory is assigned to
+    /// `DirectoryId::LOST`. Since the log is empty, no records are lost.
     pub async fn settled(self: &Arc<Self>, placements: Vec<Placement>) -> Vec<Placement> {
         let this = Arc::clone(self);
         let made = tokio::task::spawn_blocking(move || {
@@ -385,9 +386,9 @@ impl ReplicaManager {
                         it recovers");
             } else if self.is_listed_online(directory) {
                 // The disk responds again, but the cluster metadata does not list its directory as
-                // offline yet. Keep reporting it as hung until the metadata does. Otherwise the
-                // controllers might miss the hang, and not start the new leader epochs that the
-                // directory's partitions need.
+                // offline yet. Keep reporting the directory as hung until the metadata lists it as
+                // offline. Otherwise the controllers might miss the hang, and not start the new
+                // leader epochs that the directory's partitions need.
                 continue;
             } else {
                 info!(%directory, path = dir.path(), "a log directory's disk is responding again");

@@ -17,8 +17,9 @@ pub(super) struct TakeoverTimer {
 
 impl TakeoverTimer {
     /// Called when the replica changes role or appends records. `leads_in` is the leader epoch if
-    /// this replica is the leader. Returns the timestamps that describe its becoming leader (the
-    /// last write before, the leader change and the first write after) if any of them has changed.
+    /// this replica is the leader. If one of the three timestamps of the leader change was updated,
+    /// returns all three: the last write before the change, the change itself, and the first write
+    /// after it.
     pub(super) fn observe(
         &mut self,
         (topic_id, partition): Key,

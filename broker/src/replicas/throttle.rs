@@ -36,7 +36,7 @@ impl Throttle {
     }
 }
 
-/// A token bucket of bytes that holds up to one second's worth.
+/// A token bucket that limits a byte rate. It holds at most one second's worth of bytes.
 #[derive(Debug)]
 pub struct RateLimit {
     /// Bytes per second.
@@ -73,8 +73,8 @@ impl RateLimit {
     ///
     /// If it does not. The error holds how long to wait before checking again.
     pub fn admit(&self, now: Monotonic) -> Result<(), Duration> {
-        /// The longest wait that is returned. With a very low rate the wait could be long, and the
-        /// caller would not notice if the rate were raised meanwhile.
+        /// The upper limit on the returned wait time. With a very low rate, the wait could
+        /// otherwise be so long that the caller would not notice if the rate were raised.
         const MAX_WAIT: Duration = Duration::from_secs(1);
         let rate = self.rate.load(Ordering::Relaxed);
         if rate == UNLIMITED {

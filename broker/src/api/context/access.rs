@@ -200,7 +200,8 @@ impl Context {
         self.services.replicas.responded_within(leader, within)
     }
 
-    /// The leaders that this broker has just lost contact with, and when.
+    /// Returns the leaders that this broker has recently lost contact with, each with the time at
+    /// which contact was lost.
     pub fn unreachable_leaders(&self) -> Vec<(BrokerId, Instant)> {
         self.services.replicas.recently_unreachable()
     }

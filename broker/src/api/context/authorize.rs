@@ -76,10 +76,11 @@ impl Context {
         Ok(Allowed(()))
     }
 
-    /// Checks whether the caller has a cluster permission that makes the request's usual check of
-    /// each resource unnecessary. A result of `None` is not logged as a denial. This follows the
-    /// ACLs even in audit mode, in which denials are only logged and not enforced, so that the
-    /// check of each resource still runs and logs its denials.
+    /// Checks whether the caller may perform `operation` on the cluster, which makes the request's
+    /// usual per-resource checks unnecessary. A result of `None` is not logged as a denial.
+    ///
+    /// In audit mode, where denials are logged but not enforced, this still returns `None` if the
+    /// ACLs do not grant the permission. The per-resource checks then run and log their denials.
     pub fn cluster_grant(&self, operation: Operation) -> Option<Allowed> {
         let (principal, cluster) = (self.principal.as_str(), Resource::CLUSTER);
         let is_granted = self.bypasses_acls()

@@ -37,8 +37,9 @@ pub(super) struct SaslLogin {
     listener: Arc<Listener>,
     address: IpAddr,
     /// Whether the peer presented a broker's or controller's certificate, and so needs no SASL
-    /// login. This is cleared if it sends a SaslHandshake anyway, because a tool that borrows a
-    /// node's key store must act as the user it logs in as.
+    /// login. The flag is cleared if the peer sends a SaslHandshake anyway. Such a peer may be a
+    /// tool that uses a node's key store, and it must get the permissions of the user that it logs
+    /// in as.
     is_node: bool,
     has_logged_in: bool,
     deletions: watch::Receiver<()>,
@@ -169,8 +170,8 @@ impl SaslLogin {
         }
     }
 
-    /// Handles a SASL message that arrives without a Kafka header, as they do after SaslHandshake
-    /// v0. That version has no way to send an error to the client.
+    /// Handles a SASL message that has no Kafka header. Clients send such messages after
+    /// SaslHandshake v0. In that version, the broker has no way to send an error to the client.
     pub(super) async fn raw_token(
         &mut self,
         services: &BrokerServices,

@@ -79,7 +79,8 @@ pub fn unexpected_reply() -> Outcome {
 }
 
 /// Auto-creates topics with the cluster's defaults, and waits until they are visible. Returns an
-/// error code for each rejected topic, which is retriable unless the name is invalid.
+/// error code for each topic that was rejected. The code is retriable unless the topic's name is
+/// invalid.
 pub async fn create_missing_topics(
     cx: &Context,
     names: Allowed<Vec<String>>,

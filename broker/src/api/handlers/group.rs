@@ -38,8 +38,9 @@ fn named_group<'a>(
     }
 }
 
-/// Explains why the group refuses a member that uses the other group protocol, if it does. The
-/// reason is also logged, because JoinGroup has no error message and librdkafka shows none.
+/// If the group refuses members that use the other group protocol (classic or KIP-848), returns the
+/// reason. The reason is also logged, because a JoinGroup response has no field for an error
+/// message, and librdkafka does not display error messages.
 fn explain_protocol_refusal(access: &GroupAccess<'_>) -> Option<String> {
     let group = *access.id;
     let obstacle = access.act(|shard, now, _| shard.migration_obstacle(group, now));

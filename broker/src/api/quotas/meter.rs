@@ -24,7 +24,7 @@ pub struct Meter {
     request_time: Option<Limit>,
     mutations: Option<QuotaClient>,
     is_metadata: bool,
-    /// The time from which the request's handling time has yet to be counted against the
+    /// The start of the handling time that has not yet been counted against the
     /// `request_percentage` quota.
     running_since: Mutex<Instant>,
     is_time_checked: AtomicBool,
@@ -69,9 +69,10 @@ impl Meter {
                 Request::DeleteTopics(_) => mutations(version >= 5),
                 Request::CreatePartitions(_) => mutations(version >= 3),
                 // A Metadata request can auto-create topics, so `controller_mutation_rate` applies.
-                // Unlike for the requests above, the creation may be refused for exceeding the
-                // quota in every request version. That needs no special error code: the topic is
-                // reported as unknown, and every client retries.
+                // The requests above can be refused for exceeding the quota only in their newer
+                // versions, but an auto-creation can be refused in any version. The refusal needs
+                // no special error code: the topic is reported as unknown, and every client
+                // retries.
                 Request::Metadata(_) => mutations(true),
                 _ => None,
             },
@@ -94,10 +95,10 @@ impl Meter {
 
     /// Returns the size limit that the quota puts on a fetch.
     pub fn max_fetch_bytes(&self) -> Option<usize> {
-        // Limit a fetch to a fifth of the amount that an idle client may use at once. The fetch
-        // that exceeds the quota is still served, and its bytes stop counting after eleven seconds.
-        // Without this limit, a client that fetched the whole amount each time could therefore
-        // exceed its quota by up to a third on average.
+        // Limit a fetch to a fifth of the burst that an idle client is allowed. The fetch that
+        // takes a client over its quota is still served, and its bytes count against the quota for
+        // only eleven seconds. So if a client could fetch the whole burst each time, its average
+        // rate could exceed the quota by up to a third.
         Some((Rate::max_burst(self.fetched_bytes?.per_second) / 5.0) as usize)
     }
 
@@ -123,9 +124,9 @@ impl Meter {
         self.mutations.as_ref()
     }
 
-    /// Pauses the connection for the throttle time that the controller returned. A Metadata request
-    /// that was throttled for auto-creating a topic causes no pause, because the client still needs
-    /// the metadata of its other topics.
+    /// Pauses the connection for the throttle time that the controller returned. There is no pause
+    /// if the throttled request was a Metadata request that tried to auto-create a topic, because
+    /// the client still needs the metadata of its other topics.
     pub fn throttle_mutations(&self, throttle_ms: i32) {
         if !self.is_metadata {
             self.throttle(QuotaKey::ControllerMutationRate, throttle_ms);

@@ -52,9 +52,9 @@ struct Limit {
 }
 
 impl Quotas {
-    /// Creates empty tables of quota usage. Throttle times are capped at `max_throttle`. The broker
-    /// does not read from a throttled connection, so it would not notice during a long pause that
-    /// the client has disconnected.
+    /// Creates empty tables of quota usage. Throttle times are capped at `max_throttle`, because
+    /// the broker does not read from a throttled connection and so cannot notice a disconnect until
+    /// the pause ends.
     pub fn new(max_throttle: Duration, metrics: Throttles) -> Self {
         Self {
             rates: QuotaKey::ALL.map(|_| Mutex::new(Buckets::new(MAX_BUCKETS, IDLE_MS))),

@@ -63,8 +63,8 @@ impl Verifier {
             }
             Some(leader) => {
                 let request = request(id, producer, &partitions, mode);
-                // Start with a retriable error for every partition. It remains the result of any
-                // partition for which the coordinator returns none.
+                // Start with a retriable error for every partition. A partition keeps that error if
+                // the coordinator returns no result for it.
                 let unknown = Err(ErrorCode::CoordinatorNotAvailable);
                 let mut verdicts = same_for_all(&partitions, unknown);
                 let is_lost = |image: &MetadataImage| leader_of(image, id) != Some(leader);

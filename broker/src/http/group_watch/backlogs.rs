@@ -22,14 +22,14 @@ use kuorum_partition::replica_set;
 const COUNT_TIME: Duration = Duration::from_millis(200);
 /// How long a request waits for the counts. A disk may be slow, or its threads busy.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(300);
-/// Minimum number of batches that a count of unread records examines each time it is advanced,
-/// however small its share of the time is.
+/// The minimum number of batches examined in one step of counting unread records, even if the time
+/// for that step has run out.
 const MIN_BATCHES: usize = 8;
-/// Maximum number of batches that a count of unread records examines each time it is advanced.
+/// The maximum number of batches examined in one step of counting unread records.
 const MAX_BATCHES: usize = 10_000;
 /// The maximum size and age of one generation of the cache of unread record counts. The cache has a
-/// current and a previous generation. When the current one reaches either limit, it becomes the
-/// previous one, and the old previous one is dropped.
+/// current and a previous generation. When the current generation reaches either limit, it replaces
+/// the previous generation, and a new one is started.
 const GENERATION: (usize, Duration) = (100_000, Duration::from_secs(10 * 60));
 
 /// Identifies a cached count of unread records: the partition, its leader epoch, and the group's

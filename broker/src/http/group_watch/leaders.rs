@@ -45,7 +45,7 @@ pub(super) struct OffsetsQuery {
     /// this offset onwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Offset>,
-    /// A timestamp for which to find the first offset.
+    /// If set, the leader also looks up the offset of the first record at or after this timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
 }

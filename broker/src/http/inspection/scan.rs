@@ -258,9 +258,9 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
                     .is_none()
             {
                 self.found.skipped_batches += 1;
-                // End this request's scan of the partition by using up its byte limit. Before
-                // decoding failed, the batch may already have been decompressed up to the size
-                // limit, which is expensive.
+                // Use up the partition's byte limit, so that this request stops scanning it. The
+                // failed decoding may have been expensive, because the batch may have been
+                // decompressed up to the size limit.
                 self.unscanned = 0;
             }
         }

@@ -32,8 +32,8 @@ use crate::http::common::{
 const MAX_ITEMS: usize = 1_001;
 /// A producer counts as silent once it has not written for this long.
 const SILENT_MS: i64 = 60_000;
-/// Maximum number of open transactions reported per partition whose producer has not written for
-/// `SILENT_MS`.
+/// The maximum number of silent transactions that are reported per partition. An open transaction
+/// is silent if its producer has not written for `SILENT_MS`.
 const MAX_SILENT: usize = 1_000;
 
 pub(super) fn routes() -> Router<Weak<HttpServices>> {
@@ -148,8 +148,8 @@ async fn end(services: Arc<BrokerServices>, hanging: AbortHangingRequest) -> Res
             }],
             coordinator_epoch: coordinator_epoch.max(0),
             // Write the marker with transaction version 0, which lets it carry the producer's
-            // current epoch. Version 2 would require a bumped epoch, and only a transaction
-            // coordinator can bump it. None takes part in this abort.
+            // current epoch. Version 2 would require a bumped epoch. Only a transaction coordinator
+            // can bump the epoch, and this abort does not involve a coordinator.
             transaction_version: 0,
         }],
     };

@@ -116,7 +116,8 @@ impl<R> FetcherSession<R> {
         };
     }
 
-    /// Drops the earlier sessions that have no request in flight.
+    /// Drops each earlier session that has no request in flight. `is_awaited` tells whether the
+    /// session with a given id has such a request.
     pub(super) fn keep_earlier(&mut self, is_awaited: impl Fn(i32) -> bool) {
         self.earlier.retain(|session, _| is_awaited(*session));
     }

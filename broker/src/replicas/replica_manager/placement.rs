@@ -1,7 +1,7 @@
 //! Places replicas in specific log directories, for AlterReplicaLogDirs (KIP-113).
 //!
-//! Invariant: a replica that holds records, or that the cluster may rely on, is never moved. Only
-//! one that has not started fetching is recreated in another directory.
+//! Invariant: a replica that holds records, or that the cluster may rely on, is never moved. A
+//! replica is recreated in another directory only if it has not started fetching.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,9 +13,9 @@ use tracing::{info, warn};
 
 use super::{Hosted, Key, ReplicaManager};
 
-/// How long a replica added to a broker with several directories waits for AlterReplicaLogDirs
-/// before it fetches. Kafka's tool starts the reassignment first and names the directories
-/// afterwards.
+/// On a broker with several log directories, how long a newly added replica waits for an
+/// AlterReplicaLogDirs request before it starts fetching. The wait is needed because Kafka's
+/// reassignment tool starts the reassignment first, and sends that request afterwards.
 const DIR_REQUEST_WAIT: Duration = Duration::from_secs(2);
 
 /// A topic, a partition and the path of the requested log directory.

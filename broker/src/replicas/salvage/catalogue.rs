@@ -1,6 +1,6 @@
-//! An index, stored in the sled embedded database, that caches a summary of each salvaged item (a
-//! saved copy of records truncated after an unclean election), so that startup need not read every
-//! item.
+//! An index that caches a summary of each salvaged item, so that startup need not read every item.
+//! An item is a saved copy of records that were truncated after an unclean election. The index is
+//! stored in sled, an embedded database.
 //!
 //! Invariant: the index is only a cache, and its errors never reach callers. Entries that do not
 //! match the files are rebuilt from them. A damaged index is moved aside with a warning.
@@ -36,16 +36,16 @@ pub struct Catalogue {
 #[derive(Debug, Serialize, Deserialize)]
 struct Row {
     version: u16,
-    /// The metadata of the saved copy of truncated records from which this cache entry was
-    /// computed. If the copy that is now on disk under the same name has different metadata, the
-    /// cache entry is outdated and is computed again.
+    /// The metadata of the salvaged item (a saved copy of truncated records) that this cache entry
+    /// summarizes. If the item on disk now has different metadata, the entry is outdated and is
+    /// computed again.
     item: Item,
     summary: Summary,
 }
 
 impl Catalogue {
-    /// Opens the index in `path`, replacing a damaged one with an empty one. Returns `None` if that
-    /// fails too, and all items are then summarized at every start.
+    /// Opens the index in `path`. A damaged index is replaced with an empty one. If that fails too,
+    /// returns `None`, and every start then has to summarize all items again.
     pub fn open(path: &Path) -> Option<Self> {
         let trouble = match open_or_rebuild(path) {
             Ok(catalogue) => return Some(catalogue),

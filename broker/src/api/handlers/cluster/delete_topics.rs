@@ -120,9 +120,9 @@ fn selected(request: &DeleteTopicsRequest, version: i16) -> Vec<TopicSelector> {
         .collect()
 }
 
-/// Checks that the caller has the Delete permission on the cluster or on the topic. The error
-/// reveals that a topic does not exist, or the name that belongs to a topic id, only if the caller
-/// may describe the topic.
+/// Checks that the caller has the Delete permission on the cluster or on the topic. If the caller
+/// may not describe the topic, the error does not reveal whether a topic of that name exists, or
+/// which name belongs to a topic id.
 fn authorize(
     cx: &Context,
     image: &MetadataImage,

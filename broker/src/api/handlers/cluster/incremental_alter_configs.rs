@@ -29,8 +29,8 @@ pub async fn incremental_alter_configs(
         name: &resource.resource_name,
         wanted: match resource.resource_type {
             // Logger levels are local to this broker, so they must not be forwarded to the
-            // controller. Returning `Err` prevents the forwarding. It carries a successful outcome,
-            // so the code below applies the levels if the caller is authorized.
+            // controller. Returning `Err` prevents the forwarding. The `Err` holds a successful
+            // outcome, which tells the code below to apply the levels if the caller is authorized.
             resource_type::BROKER_LOGGER => Err(Outcome::ok()),
             _ => read(resource).and_then(|wanted| within_limits(cx, wanted)),
         },

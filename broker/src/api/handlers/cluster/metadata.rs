@@ -103,9 +103,9 @@ fn build_response(
     let mut response = query.build_response(&image, &cluster, version);
     authorize(cx, query, &mut response);
     if cx.authorizer.is_enforcing() && response.cluster_id.is_some() {
-        // Choose the broker to advertise as the controller again, now that the topics that the
-        // caller may not describe are hidden. The choice prefers a leader of the response's topics,
-        // so the earlier choice could reveal that a hidden topic exists.
+        // Now that the topics that the caller may not describe have been hidden, choose again which
+        // broker to advertise as the controller. The choice prefers a broker that leads one of the
+        // response's partitions, so the earlier choice could reveal that a hidden topic exists.
         let nodes = view::nodes_in_service(&image, cluster.listener);
         response.controller_id = controller_id(&nodes, &response.topics, &cluster.who);
     }
@@ -415,8 +415,8 @@ impl MetadataQuery {
 
 /// Picks the broker to advertise as the controller, preferring one that leads a partition of
 /// `topics`. librdkafka refreshes its metadata when it cannot reach the leader of a partition that
-/// it uses, but not when it cannot reach the controller. If one broker is both, the client notices
-/// when its controller dies.
+/// it uses, but not when it cannot reach the controller. If the advertised controller is also such
+/// a leader, the client therefore notices when that broker dies.
 fn controller_id(
     nodes: &[view::Node],
     topics: &[MetadataResponseTopic],

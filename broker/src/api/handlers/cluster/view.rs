@@ -5,7 +5,8 @@ use kuorum_metadata::image::{BrokerImage, MetadataImage, PartitionImage};
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
-/// The value of an authorized operations field that was not requested.
+/// The value of an `authorized_operations` field when the client did not ask for its authorized
+/// operations.
 pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// Whether a topic is internal.

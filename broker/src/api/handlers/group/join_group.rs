@@ -1,4 +1,5 @@
-//! JoinGroup (API 11): answered when the next generation begins.
+//! JoinGroup (API 11): adds a member to a classic group. The response is sent when the group's next
+//! generation begins.
 
 use std::time::Duration;
 
@@ -30,9 +31,9 @@ pub async fn join_group(
         Err(error) => return build_response(Err(error), String::new(), version),
     };
     let outcome = ask(cx, &access, request, version).await;
-    // An error response normally repeats the member id from the request. As in Kafka, it has an
-    // empty member id instead if the group uses the consumer protocol (KIP-848), unless the error
-    // is an invalid session timeout.
+    // An error response normally repeats the member id from the request. If the group uses the
+    // consumer protocol (KIP-848), Kafka returns an empty member id instead, except with
+    // INVALID_SESSION_TIMEOUT. Do the same.
     if outcome
         .as_ref()
         .is_err_and(|error| *error != ErrorCode::InvalidSessionTimeout)

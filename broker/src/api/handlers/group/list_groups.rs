@@ -4,7 +4,7 @@ use kuorum_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsRespon
 
 use crate::api::context::Context;
 
-/// Lists groups, by state and type if asked.
+/// Lists the groups, applying the request's filters for state and type.
 pub async fn list_groups(
     cx: &Context,
     request: ListGroupsRequest,

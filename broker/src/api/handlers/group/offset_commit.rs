@@ -102,8 +102,9 @@ pub async fn offset_commit(
 }
 
 /// Returns whether an error for the whole group, such as an unknown member, takes precedence over
-/// `code`, the result of [`check`] for one partition. It takes precedence over success, and also
-/// over OFFSET_METADATA_TOO_LARGE, because Kafka validates the member before the offset's metadata.
+/// `code`, the result of [`check`] for one partition. The group's error takes precedence over
+/// success, and also over OFFSET_METADATA_TOO_LARGE, because Kafka validates the member before the
+/// offset's metadata.
 pub(super) fn reaches_group(code: i16) -> bool {
     code == 0 || code == ErrorCode::OffsetMetadataTooLarge.code()
 }

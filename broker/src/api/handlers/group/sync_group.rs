@@ -1,4 +1,5 @@
-//! SyncGroup (API 14): answered when the leader's assignment is committed.
+//! SyncGroup (API 14): returns a member's assignment. The response is sent once the assignment that
+//! the group leader computed is committed.
 
 use kuorum_coordinator::{Outcome, Response, Sync};
 use kuorum_protocol::error_code::ErrorCode;

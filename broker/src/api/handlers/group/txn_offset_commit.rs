@@ -149,8 +149,8 @@ fn error_for_version(version: i16, error: ErrorCode) -> ErrorCode {
         ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_SINCE => {
             ErrorCode::InvalidTxnState
         }
-        // Older clients get COORDINATOR_LOAD_IN_PROGRESS instead, which makes them retry without
-        // looking up the coordinator again.
+        // Send older clients COORDINATOR_LOAD_IN_PROGRESS instead of CONCURRENT_TRANSACTIONS. That
+        // error makes them retry without looking up the coordinator again.
         ErrorCode::ConcurrentTransactions if version < IMPLICIT_ADD_SINCE => {
             error_for_version(version, ErrorCode::CoordinatorLoadInProgress)
         }

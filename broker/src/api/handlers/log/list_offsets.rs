@@ -33,8 +33,9 @@ pub async fn list_offsets(
     let image = cx.metadata.image();
     let twice = named_twice(&request);
     let reader = match request.replica_id {
-        // Treat the sender as a replica only if it counts as one of the cluster's nodes. Clients
-        // can send a replica id too: kafka-python 3.0.0 to 3.0.11 does.
+        // Treat the sender as a replica only if it is a broker or controller of this cluster. A
+        // replica id alone is not enough, because some clients send one too, such as kafka-python
+        // 3.0.0 to 3.0.11.
         0.. if cx.is_node => Reader::Replica {
             broker: BrokerId(request.replica_id),
             broker_epoch: BrokerEpoch::UNKNOWN,

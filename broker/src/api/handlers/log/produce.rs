@@ -143,8 +143,8 @@ enum State {
     Done(Result<Appended, PartitionError>),
     /// Appended, and waiting for replication.
     Waiting(Appended, Parked),
-    /// The batch was appended with `acks=1`. The response waits, until the given deadline at most,
-    /// for the flush that makes the batch visible to consumers.
+    /// The batch was appended with `acks=1`. The response waits for the flush that makes the batch
+    /// visible to consumers, but not beyond the given deadline.
     Flushing(Appended, Parked, Instant),
     /// The batch was rejected. The error is sent only after the controllers confirm that this
     /// broker is still the leader.
@@ -185,8 +185,8 @@ enum RunOn {
 }
 
 /// Validates a batch, recompresses it if the topic requires, and appends it. If `run_on` is a
-/// shared request thread and the batch would take too long there, leaves it to be appended later on
-/// a thread that may block.
+/// shared request thread and the batch would take too long to process there, the batch is not
+/// appended yet. It is appended later, on a thread that may block.
 fn append_one(
     cx: &Context,
     image: &MetadataImage,
@@ -285,8 +285,8 @@ fn append_one(
         }
         // The partition refused the batch because of its transaction state. A transactional batch
         // gets the same error as after a failed verification, so that the client can abort. A
-        // non-transactional batch in an open transaction is a client bug, and keeps the plain
-        // error.
+        // non-transactional batch from a producer with an open transaction is a client bug, so its
+        // error is returned unchanged by the next arm.
         Err(ProduceError::Refused(AppendError::InvalidTransactionState)) if is_transactional => {
             let refused = ErrorCode::InvalidTxnState;
             return Err(PartitionError::Unverified(verification::error_for_version(

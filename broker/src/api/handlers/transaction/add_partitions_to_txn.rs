@@ -1,6 +1,6 @@
-//! AddPartitionsToTxn (API 24): adds partitions to a transaction before they are written to.
-//! Clients send it for themselves. Since version 4, leaders send it on behalf of their clients,
-//! possibly only to verify (KIP-890).
+//! AddPartitionsToTxn (API 24): adds partitions to a transaction before the producer writes to
+//! them. Up to version 3, producers send this request. From version 4, partition leaders send it on
+//! behalf of producers, either to add a partition or only to verify that it was added (KIP-890).
 
 use futures_util::future::join_all;
 use kuorum_coordinator::transaction::{Add, Partitions, Producer, Request};
@@ -112,8 +112,8 @@ fn partitions_of(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
     all
 }
 
-/// Returns the per-partition errors if the request must be refused. If one partition cannot be
-/// added, none is.
+/// Returns an error for each partition if the request must be refused. If any partition cannot be
+/// added, the whole request is refused.
 fn refused(cx: &Context, partitions: &Partitions) -> Option<Verdicts> {
     let image = cx.metadata.image();
     let check = |topic: &str, index: PartitionIndex| {

@@ -1,5 +1,6 @@
-//! InitProducerId (API 22): assigns a producer id and epoch. Without a transactional id, the
-//! producer id is new. With one, the previous producer of that transactional id is fenced.
+//! InitProducerId (API 22): assigns a producer id and epoch. A producer without a transactional id
+//! gets a new producer id. If the request has a transactional id, the previous producer with that
+//! transactional id is fenced.
 
 use kuorum_coordinator::transaction::{Init, Producer, Request};
 use kuorum_protocol::error_code::ErrorCode;

@@ -33,8 +33,9 @@ pub(super) async fn read_until(
                 Read::Found(outcome) if is_idle => {
                     // There are no records, but queue a result for the next response if the
                     // follower has yet to learn the high watermark, or is outside the ISR. A
-                    // follower can rejoin the ISR only by fetching the partition again, and it does
-                    // that only after it receives a result.
+                    // follower outside the ISR needs the result because it can rejoin only by
+                    // fetching the partition again, and it sends that fetch only after it has
+                    // received a result.
                     if !outcome.is_in_sync || outcome.high_watermark.0 > wanted.high_watermark {
                         session.note(pending, outcome);
                     }

@@ -30,22 +30,23 @@ use kuorum_partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec,
 const METADATA_LAG_WAIT: Duration = Duration::from_millis(100);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A generous estimate of how long it takes, after a broker's session with the controllers has
-/// expired, until its partitions have new leaders and other brokers know them.
+/// A generous estimate of how long a leader failover takes. It runs from the expiry of a broker's
+/// session with the controllers until the other brokers know the new leaders of that broker's
+/// partitions.
 const ELECTION_TIME: Duration = Duration::from_secs(2);
 
-/// How many times in a row a fetch tries to read a partition whose log is truncated during each
-/// attempt.
+/// The maximum number of attempts to read a partition. A read is repeated if the log was truncated
+/// while it was being read.
 const MAX_READ_ATTEMPTS: usize = 3;
 
 /// How long a response that already has data from memory waits for the disk reads of other
 /// partitions.
 const DISK_READ_LINGER: Duration = Duration::from_millis(5);
 
-/// An extra delay, beyond `max_wait_ms`, for a Fetch response that holds only an empty batch. It
-/// works around a bug in kafka-go, which rewinds to offset 1 on such a response unless it arrives
-/// after the client's own deadline. That deadline is slightly later than `max_wait_ms`, because the
-/// client rounds down when it computes `max_wait_ms` from it.
+/// An extra delay, beyond `max_wait_ms`, for a Fetch response that holds only an empty batch. The
+/// delay works around a bug in kafka-go, which rewinds to offset 1 if such a response arrives
+/// before the client's own deadline. That deadline is slightly later than `max_wait_ms`, because
+/// the client rounds down when it computes `max_wait_ms` from it.
 const EMPTY_BATCH_DELAY: Duration = Duration::from_millis(5);
 
 /// The result of reading one partition.
@@ -216,9 +217,9 @@ impl<'a> Reading<'a> {
 
 /// Runs the disk reads concurrently on their log directories' threads, stores the results in
 /// `found`, and returns the number of bytes read. If the response already has something to return
-/// (`says_something`), it does not wait for slow reads; they still load their data into the page
-/// cache for the next fetch. A read from a hung disk fails once its log directory is declared
-/// failed.
+/// (`says_something`), this function does not wait for slow reads. Those reads keep running, and
+/// load their data into the page cache for the next fetch. A read from a hung disk fails once its
+/// log directory is declared failed.
 async fn read_from_disk(
     cx: &Context,
     on_disk: Vec<(usize, OnDisk)>,
