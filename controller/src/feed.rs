@@ -53,11 +53,7 @@ pub fn lines(
                 Next::Entries(entries, end) => {
                     let more = !entries.is_empty();
                     for (offset, records) in entries {
-                        // Leave out informational records, which do not change the metadata image.
-                        // Brokers do not need them, and older brokers cannot parse them.
-                        let records = records.iter().filter(|record| !record.is_informational());
-                        let records = records.cloned().collect();
-                        yield Ok(line(&FeedLine::Entry { offset, records }));
+                        yield Ok(FeedLine::encode_entry(offset, &records).into());
                     }
                     let moved = end > next;
                     next = next.max(end);
@@ -88,7 +84,7 @@ pub fn lines(
                         return;
                     }
                 }
-                () = clock.sleep(IDLE) => {
+                () = clock.next_tick(IDLE) => {
                     yield Ok(idle(&quorum, next - 1));
                 }
                 () = going_down.cancelled() => return,

@@ -84,12 +84,18 @@ impl Serialize for RecordBatch {
         let mut batch = serializer.serialize_struct("RecordBatch", 4)?;
         batch.serialize_field("controller_epoch", &self.controller_epoch)?;
         batch.serialize_field("decided_at", &self.decided_at)?;
-        batch.serialize_field("records", &records)?;
+        batch.serialize_field("records", &to_json(&records))?;
         if !told.is_empty() {
             batch.serialize_field("told", &told)?;
         }
         batch.end()
     }
+}
+
+/// Encodes records as a JSON array. It is not generic, so that it is compiled here with full
+/// optimisation, and not in the controller's crate, which gets less.
+pub(crate) fn to_json(records: &[&MetadataRecord]) -> Box<serde_json::value::RawValue> {
+    serde_json::value::to_raw_value(records).expect("records serialize to JSON")
 }
 
 fn unknown_time() -> Timestamp {

@@ -412,6 +412,17 @@ pub enum FeedLine {
     },
 }
 
+impl FeedLine {
+    /// Encodes a [`FeedLine::Entry`] and its newline without cloning the records. Informational
+    /// records are left out, because brokers do not need them and older ones cannot parse them.
+    pub fn encode_entry(offset: i64, records: &[MetadataRecord]) -> String {
+        let records = records.iter().filter(|record| !record.is_informational());
+        let records = crate::record::to_json(&records.collect::<Vec<_>>());
+        let start = format!(r#"{{"entry":{{"offset":{offset},"records":"#);
+        [&start, records.get(), "}}\n"].concat()
+    }
+}
+
 impl RpcError {
     /// Creates an error from a code and a message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {

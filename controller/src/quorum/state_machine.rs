@@ -441,7 +441,11 @@ impl<D: Dir> StateMachine<D> {
             .fetch_add(count, Ordering::Relaxed);
         let records = Arc::unwrap_or_clone(batch).records;
         news.entries.push(((offset, records.into()), 256 * count));
-        news.events.extend(events);
+        // A failover can have more events than the history keeps, so avoid copying them.
+        match news.events.is_empty() {
+            true => news.events = events,
+            false => news.events.extend(events),
+        }
         true
     }
 }
