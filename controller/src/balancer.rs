@@ -15,7 +15,7 @@ use crate::active::Active;
 use crate::broker_client::BrokerClient;
 
 /// How often to check whether a new plan is needed.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often to plan while there is nothing to do.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the balancer plans again while replica moves are running, waiting to start or blocked.
@@ -56,7 +56,7 @@ impl Trigger {
 pub async fn run(active: Active, broker_client: BrokerClient, clock: Clock) {
     let mut last: Option<(Trigger, Monotonic)> = None;
     loop {
-        clock.sleep(POLL_INTERVAL).await;
+        clock.next_tick(POLL_INTERVAL).await;
         let Some((image, standings)) = active.standings(None) else {
             last = None;
             continue;

@@ -14,7 +14,7 @@ use crate::active::Active;
 
 /// Time between test connections to a broker that may be dead. They must not be too frequent,
 /// because each stays in the accept backlog of a broker whose process is frozen.
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_millis(200);
 /// Delays between the first few test connections to a broker after its connection to the controller
 /// breaks. Several are needed because an exiting process closes its sockets one by one, so its
 /// listener may still accept the first test connection.
@@ -34,7 +34,7 @@ pub async fn run(active: Active, clock: Clock) {
     loop {
         tokio::select! {
             Ok(()) = epoch.changed() => probe_missing(&active),
-            () = clock.sleep(INTERVAL) => probe_missing(&active),
+            () = clock.next_tick(INTERVAL) => probe_missing(&active),
             () = active.stream_ended() => {
                 for pause in QUICK_PROBES {
                     clock.sleep(pause).await;

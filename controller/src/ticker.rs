@@ -48,7 +48,7 @@ pub async fn run(
     let mut due = rebalance.map(|it| clock.now().monotonic + it.interval);
     let mut returns = None;
     loop {
-        clock.sleep(tick).await;
+        clock.next_tick(tick).await;
         active.tick();
         let Some(Rebalancing {
             interval,

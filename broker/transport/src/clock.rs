@@ -108,6 +108,14 @@ impl Clock {
         tokio::time::sleep(duration).await;
     }
 
+    /// Waits until the next multiple of `period` on this clock. Periodic tasks that wait this way
+    /// wake up together, which costs an idle process less than a wake-up for each.
+    pub async fn next_tick(&self, period: Duration) {
+        let ticks = self.now().monotonic.0.as_nanos() / period.as_nanos().max(1) + 1;
+        let at = Duration::from_nanos((ticks * period.as_nanos()) as u64);
+        self.sleep_until(Monotonic(at)).await;
+    }
+
     /// Returns a random `u64`.
     pub fn random(&self) -> u64 {
         self.with_random(|random| random.next_u64())

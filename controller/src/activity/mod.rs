@@ -53,7 +53,7 @@ pub async fn collect(activity: Activity, quorum: Quorum, client: BrokerClient, c
             Some(broker) = tasks.next() => {
                 followed.remove(&broker);
             }
-            () = clock.sleep(RETRY) => {}
+            () = clock.next_tick(RETRY) => {}
         }
     }
 }

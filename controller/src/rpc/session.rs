@@ -38,7 +38,7 @@ pub(super) async fn open(
             yield Ok::<_, Infallible>(Bytes::from_static(b"\n"));
             let left = epoch.wait_for(|epoch| *epoch != opened_under);
             tokio::select! {
-                () = rpc.clock.sleep(KEEPALIVE_INTERVAL) => {}
+                () = rpc.clock.next_tick(KEEPALIVE_INTERVAL) => {}
                 _ = left => return,
                 () = rpc.going_down.cancelled() => return,
             }
