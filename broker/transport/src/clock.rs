@@ -202,6 +202,16 @@ impl Default for Clock {
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn ticks_fall_on_multiples_of_the_period() {
+        let clock = Clock::seeded(1);
+        clock.sleep(Duration::from_millis(130)).await;
+        for expected in [200, 400] {
+            clock.next_tick(Duration::from_millis(200)).await;
+            assert_eq!(clock.now().monotonic.0.as_millis(), expected);
+        }
+    }
+
     #[test]
     fn a_seed_replays_randomness_and_wall_time_follows_the_monotonic_clock() {
         let (one, two) = (Clock::seeded(7), Clock::seeded(7));
