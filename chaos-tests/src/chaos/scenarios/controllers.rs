@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use kuorum_admin_api::Quorum;
 
 use super::{Lab, Mutation, NOTHING, Scenario};
 use crate::cluster::Process;
@@ -35,7 +36,14 @@ async fn replace_each(lab: &Lab) -> Result<()> {
         lab.faults.kill(Process::Controller(id))?;
         lab.faults.wipe_controller(id)?;
         lab.faults.start(Process::Controller(id))?;
-        lab.flow(&stream, RATE / 2).await?;
+        lab.topic(&format!("without-{id}"), 1, 3, &[]).await?;
+        lab.flow(&stream, 3 * RATE).await?;
+        let quorum: Quorum = lab.admin.get("/api/v1/quorum").await?;
+        let voter = quorum.voters.iter().find(|voter| voter.id == id as u64);
+        ensure!(
+            voter.is_some_and(|voter| voter.lag != Some(0)),
+            "the empty controller {id} counts as the old voter: {voter:?}"
+        );
         let began = Instant::now();
         lab.kuorum(&["quorum", "replace", &id.to_string()])?;
         lab.step(format!(
