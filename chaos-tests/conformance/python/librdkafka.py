@@ -221,19 +221,6 @@ def _():
     equal(errors, ["MSG_SIZE_TOO_LARGE"], "error")
 
 
-if "CLUSTER" in os.environ and not OLD:
-    @check("alter a configuration just after the broker that plays the controller was killed")
-    def _():
-        for _ in range(3):
-            client = AdminClient(CLIENT)
-            controller = str(client.list_topics(timeout=10).controller_id)
-            subprocess.run([os.environ["CLUSTER"], "kill", "broker", controller], check=True, stdout=subprocess.DEVNULL)
-            try:
-                alter_configs(client, TOPIC, {"retention.ms": "7200000"}, patience=5)
-            finally:
-                subprocess.run([os.environ["CLUSTER"], "up"], check=True, stdout=subprocess.DEVNULL)
-
-
 GROUP = f"{TOPIC}-group"
 GROUP_TOPIC = f"{TOPIC}-shared"
 PARTITIONS = 4
@@ -444,6 +431,21 @@ if "CLUSTER" in os.environ and not OLD:
             equal(len(committed), 1, "transactions committed within 10 s")
         finally:
             subprocess.run([os.environ["CLUSTER"], "up"], check=True, stdout=subprocess.DEVNULL)
+
+
+# After the checks of groups, because librdkafka's admin client can crash when a group's coordinator has moved
+# (https://github.com/confluentinc/librdkafka/issues/5040).
+if "CLUSTER" in os.environ and not OLD:
+    @check("alter a configuration just after the broker that plays the controller was killed")
+    def _():
+        for _ in range(3):
+            client = AdminClient(CLIENT)
+            controller = str(client.list_topics(timeout=10).controller_id)
+            subprocess.run([os.environ["CLUSTER"], "kill", "broker", controller], check=True, stdout=subprocess.DEVNULL)
+            try:
+                alter_configs(client, TOPIC, {"retention.ms": "7200000"}, patience=5)
+            finally:
+                subprocess.run([os.environ["CLUSTER"], "up"], check=True, stdout=subprocess.DEVNULL)
 
 
 @check("delete the topics")
