@@ -9,7 +9,7 @@ use kuorum_admin_api::{
 use crate::Global;
 use crate::admin::{Admin, with_query};
 use crate::failure::Failure;
-use crate::output::{Output, counted, json, list, or_dash, print_line, shortened, table};
+use crate::output::{Output, counted, json, list, note, or_dash, print_line, shortened, table};
 use crate::time;
 
 #[derive(Debug, Args)]
@@ -38,8 +38,13 @@ impl Balancer {
         if global.output == Output::Json {
             return json(&balancer);
         }
+        // The response names the configured mode, even in a preview.
+        let shown = mode.unwrap_or(balancer.mode);
+        if shown != balancer.mode {
+            note("this is a preview: balancer.mode is unchanged, and `kuorum configs` sets it");
+        }
         let delay = time::span(balancer.replace_after_ms);
-        print_line(&match balancer.mode {
+        print_line(&match shown {
             BalancerMode::Off => "mode off: replicas move only for a decommission".to_owned(),
             BalancerMode::Heal => {
                 format!("mode heal: replicas that are out for {delay} are replaced")

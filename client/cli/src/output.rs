@@ -1,11 +1,13 @@
 //! Output helpers for tables, JSON, notes and prompts.
 //!
 //! Invariant: stdout carries only results. A closed pipe ends the command quietly, except for
-//! `produce`, which still has input to send. Control characters in user-chosen names are escaped.
+//! `produce`, which still has input to send, and after [`fail_on_closed_pipe`]. Control characters
+//! in user-chosen names are escaped.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
@@ -48,11 +50,26 @@ pub(crate) fn note(text: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", lines.join("\n"));
 }
 
+static FAILS_ON_CLOSED_PIPE: AtomicBool = AtomicBool::new(false);
+
+/// Makes a closed stdout an error from now on. For commands whose exit code 0 would claim that work
+/// was done or that a check has passed.
+pub(crate) fn fail_on_closed_pipe() {
+    FAILS_ON_CLOSED_PIPE.store(true, Ordering::Relaxed);
+}
+
 /// Checks the result of a write to stdout. On a broken pipe, as after `| head`, exits the process
-/// quietly with code 0.
+/// quietly with code 0, unless [`fail_on_closed_pipe`] was called.
 pub(crate) fn written(result: io::Result<()>) -> Result<(), Failure> {
     match result {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+            if FAILS_ON_CLOSED_PIPE.load(Ordering::Relaxed) {
+                return Err(Failure::usage(
+                    "stdout was closed before the command had finished",
+                ));
+            }
+            std::process::exit(0)
+        }
         result => Ok(result?),
     }
 }

@@ -6,7 +6,7 @@ use kuorum_admin_api::{HealthReason, NodeRole, StopCheck};
 use crate::Global;
 use crate::admin::Admin;
 use crate::failure::Failure;
-use crate::output::{Output, json, print_line};
+use crate::output::{Output, fail_on_closed_pipe, json, print_line};
 
 /// The maximum number of partitions listed in a message. The `-o json` output lists more.
 const NAMED: usize = 20;
@@ -54,6 +54,9 @@ impl Scope {
 impl CheckStop {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let check = self.scope.check(global, self.id).await?;
+        if !check.safe {
+            fail_on_closed_pipe();
+        }
         match global.output {
             Output::Json => json(&check)?,
             Output::Table if check.safe => print_line(&format!("{} may stop now", name(&check)))?,

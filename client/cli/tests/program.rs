@@ -167,11 +167,32 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
         "{report}"
     );
 
+    // A closed pipe must not turn "may not stop" into exit code 0.
+    let (_, unread) = std::io::pipe().unwrap();
+    let mut check = cluster.command("brokers check-stop 1");
+    let check = check.stdout(unread).output().unwrap();
+    assert!(!check.status.success(), "{check:?}");
+
     let (code, findings) = cluster.doctor();
     let named = findings
         .iter()
         .any(|one| one["subject"] == "broker 3" && one["level"] == "failed");
     assert!(code == Some(4) && named, "{code:?}: {findings:#?}");
+}
+
+#[test]
+fn slips_are_refused_before_the_cluster_is_asked() {
+    for (arguments, words) in [
+        (&["backup", "-"][..], "not written to stdout"),
+        (&["backup", "."][..], "is a directory"),
+        (&["roll", "--exec", ""][..], "--exec is empty"),
+    ] {
+        let mut command = Command::new(KUORUM);
+        let output = command.arg("cluster").args(arguments).output().unwrap();
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
+        assert!(stderr.contains(words), "{stderr}");
+    }
 }
 
 #[test]

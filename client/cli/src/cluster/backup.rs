@@ -23,12 +23,22 @@ pub(crate) struct Backup {
 
 impl Backup {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let path = self.file.display().to_string();
+        if path == "-" {
+            return Err(Failure::usage(
+                "a backup is not written to stdout: name a new file",
+            ));
+        }
+        if self.file.is_dir() {
+            return Err(Failure::usage(format!(
+                "{path} is a directory: name a new file in it"
+            )));
+        }
         let admin = Admin::new(global)?;
         let bytes = admin.bytes("/cluster/backup").await?;
         let backup = backup::Backup::decode(&bytes).map_err(|error| {
             Failure::refused(format!("the controllers sent an unusable backup: {error}"))
         })?;
-        let path = self.file.display().to_string();
         write_new(&self.file, &bytes).map_err(|error| {
             Failure::usage(match error.kind() {
                 io::ErrorKind::AlreadyExists => {

@@ -11,7 +11,9 @@ use reqwest::Method;
 
 use crate::admin::Admin;
 use crate::failure::Failure;
-use crate::output::{Output, confirm, json, list, note, or_dash, print_line, table};
+use crate::output::{
+    Output, confirm, fail_on_closed_pipe, json, list, note, or_dash, print_line, table,
+};
 use crate::{Global, time};
 
 #[derive(Debug, Args)]
@@ -39,12 +41,18 @@ impl Recover {
             confirm: None,
         };
         let plan = send(global, &request).await?;
-        let is_last = self.dry_run || !plan.blockers.is_empty() || !self.yes;
-        match global.output {
-            Output::Table => show(&plan)?,
-            Output::Json if is_last => json(&plan)?,
-            Output::Json => {}
+        if !self.dry_run || !plan.blockers.is_empty() {
+            fail_on_closed_pipe();
         }
+        let is_last = self.dry_run || !plan.blockers.is_empty() || !self.yes;
+        let shown = match global.output {
+            Output::Table => show(&plan),
+            Output::Json if is_last => json(&plan),
+            Output::Json => Ok(()),
+        };
+        shown.map_err(|failure| {
+            Failure::usage(format!("{}; nothing was changed", failure.message))
+        })?;
         for warning in &plan.warnings {
             note(&format!("warning: {warning}"));
         }

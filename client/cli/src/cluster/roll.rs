@@ -13,7 +13,7 @@ use tokio::process::Command;
 use crate::Global;
 use crate::admin::Admin;
 use crate::failure::{Exit, Failure};
-use crate::output::{Output, json, note, print_line};
+use crate::output::{Output, fail_on_closed_pipe, json, note, print_line};
 use crate::stop_check::{Scope, name, refusal, role};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -43,6 +43,11 @@ pub(crate) struct Roll {
 
 impl Roll {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        if self.exec.trim().is_empty() {
+            return Err(Failure::usage(
+                "--exec is empty: give the command that restarts one node",
+            ));
+        }
         let path = format!("/stop-checks{}", self.scope.query());
         let StopChecks { items: mut nodes } = Admin::new(global)?.get(&path).await?;
         nodes.sort_by_key(order);
@@ -61,25 +66,30 @@ impl Roll {
             true => "would restart",
             false => "restarted",
         };
+        if !self.dry_run {
+            fail_on_closed_pipe();
+        }
         for (done, node) in nodes.iter().enumerate() {
             if !self.dry_run
                 && let Err(failure) = self.restart(global, node.id).await
             {
-                let left = names[done..].join(", ");
                 return Err(Failure {
                     exit: if done > 0 {
                         Exit::Partial
                     } else {
                         failure.exit
                     },
-                    message: format!(
-                        "{}\nThe roll has stopped. Not done: {left}",
-                        failure.message
-                    ),
+                    message: stopped(&failure, &names[done..]),
                 });
             }
             if global.output == Output::Table {
-                print_line(&format!("{verb} {}", names[done]))?;
+                let left = &names[done + 1..];
+                match print_line(&format!("{verb} {}", names[done])) {
+                    Err(failure) if !self.dry_run && !left.is_empty() => {
+                        return Err(Failure::partial(stopped(&failure, left)));
+                    }
+                    printed => printed?,
+                }
             }
         }
         match global.output {
@@ -157,6 +167,12 @@ impl Roll {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// Says why the roll has stopped, and which nodes are `left`.
+fn stopped(failure: &Failure, left: &[String]) -> String {
+    let (why, left) = (&failure.message, left.join(", "));
+    format!("{why}\nThe roll has stopped. Not done: {left}")
 }
 
 /// Returns the sort key for the restart order. Nodes that are down come first, because stopping
