@@ -64,21 +64,15 @@ fn main() -> ExitCode {
 fn format(path: &Path, cluster_id: &str) -> Result<()> {
     let values = config::load(path)?;
     let formatted = broker::format(&values, cluster_id)?;
-    #[allow(clippy::print_stdout)] // This is the command's output.
-    {
-        match formatted.is_empty() {
-            true => println!(
-                "already formatted for broker {} of cluster {cluster_id}",
-                values.node_id
-            ),
-            false => println!(
-                "formatted {} for broker {} of cluster {cluster_id}",
-                formatted.join(", "),
-                values.node_id
-            ),
-        }
-    }
-    Ok(())
+    let done = match formatted.is_empty() {
+        true => "already formatted".to_owned(),
+        false => format!("formatted {}", formatted.join(", ")),
+    };
+    let line = format!(
+        "{done} for broker {} of cluster {cluster_id}",
+        values.node_id
+    );
+    program::print_line(&line).context("cannot write to stdout")
 }
 
 fn run(path: &Path) -> Result<()> {

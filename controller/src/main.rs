@@ -94,17 +94,12 @@ fn format_directory(format: &Format) -> Result<()> {
     let config = load(&format.config)?;
     let options = &format.options;
     let lines = options.format(&config, &options.cluster_id_or_new())?;
-    #[allow(clippy::print_stdout)] // This is the command's output.
-    {
-        println!("{}", lines.join("\n"));
-    }
-    Ok(())
+    program::print_line(&lines.join("\n")).context("cannot write to stdout")
 }
 
-#[allow(clippy::print_stdout)] // This is the command's output.
 fn recover_quorum(path: &Path, source: &recover::Recover) -> Result<()> {
-    println!("{}", recover::run(&load(path)?, source)?);
-    Ok(())
+    let report = recover::run(&load(path)?, source)?;
+    program::print_line(&report).context("cannot write to stdout")
 }
 
 fn run(path: &Path) -> Result<()> {

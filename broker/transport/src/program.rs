@@ -1,7 +1,7 @@
 //! Process handling shared by the broker and controller programs: stop signals, exit and restart.
 
 use std::fmt::Display;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
@@ -34,6 +34,18 @@ impl StopSignals {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}
         }
+    }
+}
+
+/// Prints the result of a command that has done its work. A closed pipe, as after `| head`, is not
+/// an error.
+///
+/// # Errors
+/// If stdout cannot be written for another reason.
+pub fn print_line(text: &str) -> io::Result<()> {
+    match writeln!(io::stdout().lock(), "{text}") {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        result => result,
     }
 }
 
