@@ -200,9 +200,11 @@ async fn read(from: &Path, cluster_id: &str, clock: Clock) -> Result<Source, Rec
 fn read_backup(path: &Path) -> anyhow::Result<Source> {
     let file = std::fs::metadata(path)?;
     anyhow::ensure!(
-        file.is_file() && file.len() <= MAX_BACKUP_BYTES,
-        BackupError::NotABackup
+        file.is_file(),
+        "it is a pipe or a device: save the backup to a file first"
     );
+    anyhow::ensure!(file.len() > 0, "it is empty. Use another copy");
+    anyhow::ensure!(file.len() <= MAX_BACKUP_BYTES, BackupError::NotABackup);
     let backup = Backup::decode(&std::fs::read(path)?)?;
     Ok(Source {
         kind: RecoverySource::Backup,

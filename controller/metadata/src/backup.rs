@@ -32,7 +32,10 @@ struct Header {
 /// Why a backup cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    #[error("it is not a file that `kuorum cluster backup` wrote")]
+    #[error(
+        "it is not a file that `kuorum cluster backup` wrote. If it was compressed, archived or \
+         encoded since, unpack it first"
+    )]
     NotABackup,
     #[error("it is cut short: it has {found} of {expected} bytes. Use another copy")]
     CutShort { expected: u64, found: u64 },

@@ -251,7 +251,8 @@ impl Facts<'_> {
             ),
             (Some(voter), _) => return Ok(voter),
             (None, _) => format!(
-                "controller {id} is not a voter; `kuorum quorum add {id} HOST:PORT` adds it"
+                "controller {id} is not a voter: `kuorum quorum status` lists the voters, and \
+                 `kuorum quorum add` adds one"
             ),
         };
         Err(Refusal::new(ErrorCode::VoterNotFound, message))
