@@ -410,7 +410,7 @@ TXT
 add() { # broker id
     [ ! -d "$(home broker "$1")" ] || die "broker $1 was added already: 'make start-broker ID=$1$vars' starts it"
     render broker "$1"; format broker "$1"; start_one broker "$1"; await_bound broker "$1"
-    echo "Broker $1 is up. Partitions come to it when they are moved there: kuorum reassignments plan --topics … --brokers …"
+    echo "Broker $1 runs. Once 'kuorum brokers list' shows it as active, partitions can be moved to it: kuorum reassignments plan --topics … --brokers …"
 }
 
 wipe_controller() { # id
