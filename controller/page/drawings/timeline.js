@@ -136,7 +136,8 @@ function placeNotes(axis, notes) {
       const start = x + width > axis.right ? x - width : x
       let line = 0
       while (line < NOTE_LINES && lineEnds[line] > start - 4) line++
-      if (line === NOTE_LINES) return { ...note, x, start, line: line - 1, label: '' }
+      // A note without room gets a dot below the labels, where it covers none.
+      if (line === NOTE_LINES) return { ...note, x, start, line, label: '' }
       lineEnds[line] = start + width
       return { ...note, x, start, line, label }
     })

@@ -106,6 +106,12 @@ export const capitalized = text => text.charAt(0).toUpperCase() + text.slice(1)
 /** @param {string} text */
 export const sentence = text => capitalized(text) + (/[.?!]$/.test(text) ? '' : '.')
 
+/**
+ * The cause of an election, for a reader who does not know what fencing is.
+ * @param {string} cause
+ */
+export const plainCause = cause => cause.replace('broker unfenced', 'the broker came back into service')
+
 /** @param {string} text @param {number} length */
 export const clipped = (text, length) =>
   text.length > length ? `${[...text].slice(0, Math.max(0, length - 1)).join('')}…` : text

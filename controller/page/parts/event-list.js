@@ -21,6 +21,7 @@ export function eventsCard(events, range) {
   const rows = [...alike.values()]
     .reverse()
     .map(all => ({ ...(all.find(({ topic }) => !topic?.startsWith('__')) ?? all[0]), others: all.length - 1 }))
+    .sort((a, b) => timeOf(b) - timeOf(a))
   return card(
     {
       title: 'Events',

@@ -4,7 +4,7 @@ import { drawDivergence } from '../drawings/divergence.js'
 import { drawFailover } from '../drawings/failover.js'
 import { path } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { MINUTE, SECOND, UNKNOWN, counted, duration, moment, number, sentence } from '../lib/format.js'
+import { MINUTE, SECOND, UNKNOWN, counted, duration, moment, number, plainCause, sentence } from '../lib/format.js'
 import { chosen, link } from '../lib/route.js'
 import { exportButton, figure } from './figure.js'
 import { badge, card, notice } from './panel.js'
@@ -57,7 +57,11 @@ export const incidentTable = incidents =>
       name: 'What',
       cell: ({ failover, election }) => (failover ? failoverTitle(failover) : election && electionTitle(election)),
     },
-    { name: 'Cause', kind: 'wide', cell: ({ failover, election }) => h('span.quiet', (failover ?? election)?.cause) },
+    {
+      name: 'Cause',
+      kind: 'wide',
+      cell: ({ failover, election }) => h('span.quiet', plainCause((failover ?? election)?.cause ?? '')),
+    },
     { name: 'Partitions', kind: 'number', cell: ({ failover }) => number(failover?.partition_count ?? 1) },
     {
       name: 'Writes paused',
@@ -86,7 +90,7 @@ export const electionCard = election =>
   card(
     {
       title: `${electionTitle(election)} at ${moment(election.at_ms)}`,
-      about: sentence(election.cause),
+      about: sentence(plainCause(election.cause)),
       actions: exportButton('divergence'),
     },
     h(

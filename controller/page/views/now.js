@@ -1,7 +1,7 @@
 // `#/`: health, nodes, throughput, partitions and the groups that lag most.
 
 import { matrixDrawing } from '../drawings/matrix.js'
-import { get } from '../lib/api.js'
+import { get, list } from '../lib/api.js'
 import { h } from '../lib/dom.js'
 import { UNKNOWN, bytes, compact, counted, number } from '../lib/format.js'
 import { chosen, linkWith } from '../lib/route.js'
@@ -11,7 +11,7 @@ import { search, searched, toggle } from '../parts/fields.js'
 import { exportButton, figure } from '../parts/figure.js'
 import { healthCard } from '../parts/health.js'
 import { watchNodes } from '../parts/nodes.js'
-import { card, empty, gaps, heading, loaded, tabs, tiles } from '../parts/panel.js'
+import { card, empty, gaps, heading, loaded, notice, tabs, tiles } from '../parts/panel.js'
 import { table } from '../parts/table.js'
 import { watchThroughput } from '../parts/throughput.js'
 
@@ -33,7 +33,8 @@ const trouble = ({ leaders, isr, replicas }) =>
 /** @param {Api.Matrix} matrix */
 function matrixBody(matrix) {
   const isFiltered = Boolean(chosen('state') || chosen('q'))
-  const topics = searched(matrix.topics, ({ name }) => name)
+  const found = searched(matrix.topics, ({ name }) => name)
+  const topics = found
     .filter(topic => !topic.internal || isFiltered || chosen('internal') || trouble(topic) === 2)
     .map(topic => ({ topic, rank: trouble(topic) }))
     .sort((a, b) => b.rank - a.rank)
@@ -56,6 +57,7 @@ function matrixBody(matrix) {
         ),
       ),
     topics.length ? h('div.body', figure('matrix', matrixDrawing({ ...matrix, topics }), 'tall')) : none,
+    topics.length < found.length && h('p.footnote', 'Internal topics are counted, but not drawn.'),
     gaps(matrix),
   ]
 }
@@ -78,6 +80,23 @@ const lagCard = source =>
     ]),
   )
 
+/**
+ * A cluster is healthy again after an unclean election, although records are missing from it.
+ * @param {Api.SalvageItem[]} items
+ */
+function salvageNotice(items) {
+  const waiting = items.filter(({ replays }) => !replays.some(({ state }) => state === 'done'))
+  const total = waiting.reduce((sum, { records }) => sum + records, 0)
+  return (
+    total > 0 &&
+    notice(
+      'warn',
+      h('strong', `${counted(total, 'record')} cut off by an unclean election, and not replayed. `),
+      h('a', { href: '#/salvage' }, 'See what was saved'),
+    )
+  )
+}
+
 export default function now() {
   /** @type {Source<Api.Health>} */
   const health = watch(() => get('/cluster/health'))
@@ -90,6 +109,8 @@ export default function now() {
   const throughput = watchThroughput()
   /** @type {Source<Api.List<Api.Group>>} */
   const lag = watch(() => get('/lag', { limit: LAGGING_GROUPS }), { everyMs: 10_000, onEvents: false })
+  /** @type {Source<Api.List<Api.SalvageItem>>} */
+  const salvage = watch(() => list('/salvage'), { everyMs: 30_000, onEvents: false })
   const drawMatrix = remembered(() => matrixCard(matrix))
 
   return () => {
@@ -98,6 +119,7 @@ export default function now() {
     return [
       heading('Now', { about: nodes.quorum.data && `Cluster ${nodes.quorum.data.cluster_id}` }),
       healthCard(health),
+      salvageNotice(salvage.data?.items ?? []),
       tiles([
         [
           'Brokers up',

@@ -2,7 +2,7 @@
 
 import { get, list, path, send } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { MINUTE, UNKNOWN, duration, moment, number, sentence, words } from '../lib/format.js'
+import { MINUTE, UNKNOWN, duration, moment, number, plainCause, sentence, words } from '../lib/format.js'
 import { link } from '../lib/route.js'
 import { watch } from '../lib/screen.js'
 import { brokerLink } from '../parts/cells.js'
@@ -52,7 +52,7 @@ const epochTable = (topic, epochs) =>
     {
       name: 'Why',
       kind: 'wide',
-      cell: ({ cause, unclean }) => [unclean && badge('bad', 'Unclean'), ' ', cause ?? UNKNOWN],
+      cell: ({ cause, unclean }) => [unclean && badge('bad', 'Unclean'), ' ', cause ? plainCause(cause) : UNKNOWN],
     },
     { name: 'Start offset', kind: 'number', cell: ({ start_offset }) => number(start_offset) },
     { name: 'End offset', kind: 'number', cell: ({ end_offset }) => number(end_offset) },
@@ -111,7 +111,7 @@ export default function partition(topic, index) {
       notice(
         data.leader === null ? 'bad' : 'info',
         h('strong', `${who} since ${since_ms ? moment(since_ms) : `epoch ${data.leader_epoch} began`}. `),
-        cause && sentence(cause),
+        cause && sentence(plainCause(cause)),
       ),
       tiles([
         ['Leader epoch', data.leader_epoch],

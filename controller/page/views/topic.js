@@ -2,7 +2,7 @@
 
 import { get, list, path } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, bytes, compact, moment, number, words } from '../lib/format.js'
+import { UNKNOWN, bytes, compact, moment, number, plainCause, words } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
 import { brokerLink, largest, meter, topicState } from '../parts/cells.js'
 import { badge, card, empty, gaps, loaded, notice, tiles } from '../parts/panel.js'
@@ -48,7 +48,8 @@ function partitionTable(name, partitions, events) {
     const event = origin(partition)
     const previous = event?.details.previous_leader
     const after = previous == null ? '' : `after broker ${previous}: `
-    const cause = partition.leader_epoch === 0 ? 'first leader of the partition' : event && after + event.cause
+    const cause =
+      partition.leader_epoch === 0 ? 'first leader of the partition' : event && after + plainCause(event.cause)
     return h('span.quiet', { title: cause }, cause ?? UNKNOWN)
   }
   return table('Partitions', partitions, [
