@@ -46,7 +46,10 @@ pub fn at_risk(
 ) -> BTreeMap<BrokerId, AtRisk> {
     let mut found: BTreeMap<BrokerId, AtRisk> = BTreeMap::new();
     let is_up = |id: &&BrokerId| image.is_active(**id) && !is_silent(**id);
-    for topic in image.topics() {
+    // Internal topics come last, so that they do not fill the sample.
+    let (internal, others): (Vec<_>, Vec<_>) =
+        image.topics().partition(|it| it.name.starts_with("__"));
+    for topic in others.into_iter().chain(internal) {
         let configured = image.min_insync_replicas(&topic.name);
         for (index, partition) in &topic.partitions {
             let needed = configured.min(partition.replication_factor());
@@ -108,6 +111,9 @@ pub struct LeaderReturn {
 enum Stage {
     CatchingUp,
     InSyncSince(Monotonic),
+    /// The broker has what it could get back, but it is also the preferred leader of a partition
+    /// that has no leader yet, as after a power cut.
+    AwaitingElections,
     Done,
 }
 
@@ -143,12 +149,17 @@ impl LeaderReturn {
         }
         self.next_scan = now + SCAN_INTERVAL;
         let behind = catching_up(image);
+        let leaderless = image.partitions().filter(|(_, _, it)| it.leader.is_none());
+        let awaiting: BTreeSet<BrokerId> = leaderless
+            .filter_map(|(_, _, it)| it.replicas.first().copied())
+            .collect();
         let mut due = BTreeSet::new();
         for ((id, _), stage) in &mut self.brokers {
             match *stage {
                 Stage::Done => {}
                 _ if behind.contains(id) => *stage = Stage::CatchingUp,
-                Stage::CatchingUp => *stage = Stage::InSyncSince(now),
+                Stage::AwaitingElections if awaiting.contains(id) => {}
+                Stage::CatchingUp | Stage::AwaitingElections => *stage = Stage::InSyncSince(now),
                 Stage::InSyncSince(since) => {
                     due.extend((now.since(since) >= self.delay).then_some(*id));
                 }
@@ -157,8 +168,11 @@ impl LeaderReturn {
         let decision = leaders::rebalance_to(image, soft, |id| due.contains(&id), limit);
         if decision.response < limit {
             let served = self.brokers.iter_mut();
-            for (_, stage) in served.filter(|((id, _), _)| due.contains(id)) {
-                *stage = Stage::Done;
+            for ((id, _), stage) in served.filter(|((id, _), _)| due.contains(id)) {
+                *stage = match awaiting.contains(id) {
+                    true => Stage::AwaitingElections,
+                    false => Stage::Done,
+                };
             }
         }
         decision

@@ -96,6 +96,19 @@ fn leaders_return_once_the_broker_has_been_in_every_isr_for_the_delay() {
 }
 
 #[test]
+fn the_first_broker_back_after_an_outage_gets_its_leaders_once_they_are_elected() {
+    let (mut world, mut returns) = restarted();
+    world.fence(2);
+    assert_eq!(world.partition("a", 0).leader, None);
+    assert_eq!(run(&mut world, &mut returns, 4), [0; 4]);
+    world.start(2);
+    for topic in ["a", "b", "c"] {
+        set_isr(&mut world, topic, "2,1");
+    }
+    assert_eq!(run(&mut world, &mut returns, 4), [0, 0, 2, 1]);
+}
+
+#[test]
 fn a_drained_broker_gets_its_leaders_when_it_is_undrained() {
     let (mut world, mut returns) = restarted();
     for topic in ["a", "b", "c"] {
