@@ -181,6 +181,18 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
 }
 
 #[test]
+fn bash_completes_a_subcommand_whatever_the_profile() {
+    let script = r#"eval "$("$0" completion bash --profile missing)"
+        COMP_WORDS=(kuorum bench fa) COMP_CWORD=2
+        _kuorum kuorum fa bench; echo "${COMPREPLY[@]}""#;
+    let output = Command::new("bash")
+        .args(["-c", script, KUORUM])
+        .output()
+        .unwrap();
+    assert_eq!(output.stdout, b"failover\n", "{output:?}");
+}
+
+#[test]
 fn slips_are_refused_before_the_cluster_is_asked() {
     for (arguments, words) in [
         (&["backup", "-"][..], "not written to stdout"),
@@ -193,16 +205,4 @@ fn slips_are_refused_before_the_cluster_is_asked() {
         assert_eq!(output.status.code(), Some(1), "{stderr}");
         assert!(stderr.contains(words), "{stderr}");
     }
-}
-
-#[test]
-fn bash_completes_a_subcommand_whatever_the_profile() {
-    let script = r#"eval "$("$0" completion bash --profile missing)"
-        COMP_WORDS=(kuorum bench fa) COMP_CWORD=2
-        _kuorum kuorum fa bench; echo "${COMPREPLY[@]}""#;
-    let output = Command::new("bash")
-        .args(["-c", script, KUORUM])
-        .output()
-        .unwrap();
-    assert_eq!(output.stdout, b"failover\n", "{output:?}");
 }
