@@ -21,8 +21,8 @@ use crate::quorum::{Next, Quorum};
 const IDLE: Duration = Duration::from_secs(1);
 /// Bytes to send before yielding to other tasks.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// How long a controller may be without a leader, or a leader without a majority, before it closes
-/// its metadata streams to brokers.
+/// How long a follower may know no leader, or a leader may lack a majority, before the controller
+/// closes its metadata streams to brokers.
 pub(crate) const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Streams the metadata log from the given offset on, as newline-terminated `FeedLine`s.
@@ -53,11 +53,7 @@ pub fn lines(
                 Next::Entries(entries, end) => {
                     let more = !entries.is_empty();
                     for (offset, records) in entries {
-                        // Leave out informational records, which do not change the metadata image.
-                        // Brokers do not need them, and older brokers cannot parse them.
-                        let records = records.iter().filter(|record| !record.is_informational());
-                        let records = records.cloned().collect();
-                        yield Ok(line(&FeedLine::Entry { offset, records }));
+                        yield Ok(FeedLine::encode_entry(offset, &records).into());
                     }
                     let moved = end > next;
                     next = next.max(end);
@@ -88,7 +84,7 @@ pub fn lines(
                         return;
                     }
                 }
-                () = clock.sleep(IDLE) => {
+                () = clock.next_tick(IDLE) => {
                     yield Ok(idle(&quorum, next - 1));
                 }
                 () = going_down.cancelled() => return,

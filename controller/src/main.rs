@@ -94,17 +94,12 @@ fn format_directory(format: &Format) -> Result<()> {
     let config = load(&format.config)?;
     let options = &format.options;
     let lines = options.format(&config, &options.cluster_id_or_new())?;
-    #[allow(clippy::print_stdout)] // This is the command's output.
-    {
-        println!("{}", lines.join("\n"));
-    }
-    Ok(())
+    program::print_line(&lines.join("\n")).context("cannot write to stdout")
 }
 
-#[allow(clippy::print_stdout)] // This is the command's output.
 fn recover_quorum(path: &Path, source: &recover::Recover) -> Result<()> {
-    println!("{}", recover::run(&load(path)?, source)?);
-    Ok(())
+    let report = recover::run(&load(path)?, source)?;
+    program::print_line(&report).context("cannot write to stdout")
 }
 
 fn run(path: &Path) -> Result<()> {
@@ -139,7 +134,8 @@ async fn serve(config: ControllerConfig) -> Result<()> {
         () = signals.recv() => {}
         ended = controller.failed() => {
             // An essential task has failed, so the state in memory may no longer match the disk.
-            // Restart or exit without a graceful shutdown, which would write more.
+            // Restart or exit at once. A graceful shutdown is skipped, because it would write more
+            // data to disk.
             match ended.can_restart {
                 true => return Err(restart(&ended.what)),
                 false => bail!("{}; repair the cause and start this controller again", ended.what),

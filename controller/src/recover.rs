@@ -158,9 +158,10 @@ fn address(config: &ControllerConfig) -> Result<String, RecoverError> {
         .ok_or(RecoverError::NoAddress)
 }
 
-/// Reformats a directory that has no Raft state, to give it a new directory id. If an operator only
-/// removed the Raft files, the directory still has the id of an old voter. Surviving controllers of
-/// the lost quorum would then recognize it as that voter, and could overwrite the new quorum's log.
+/// Reformats a directory that has no Raft state, to give it a new directory id. If an operator
+/// removed only the Raft files, the directory still has the id of an old voter. With that id,
+/// surviving controllers of the lost quorum would take this controller for the old voter, and could
+/// overwrite the new quorum's log.
 fn renew(config: &ControllerConfig, directory: MetadataDir) -> Result<MetadataDir, IdentityError> {
     let (path, cluster_id) = (
         &config.metadata_log_dir,
@@ -199,9 +200,11 @@ async fn read(from: &Path, cluster_id: &str, clock: Clock) -> Result<Source, Rec
 fn read_backup(path: &Path) -> anyhow::Result<Source> {
     let file = std::fs::metadata(path)?;
     anyhow::ensure!(
-        file.is_file() && file.len() <= MAX_BACKUP_BYTES,
-        BackupError::NotABackup
+        file.is_file(),
+        "it is a pipe or a device: save the backup to a file first"
     );
+    anyhow::ensure!(file.len() > 0, "it is empty. Use another copy");
+    anyhow::ensure!(file.len() <= MAX_BACKUP_BYTES, BackupError::NotABackup);
     let backup = Backup::decode(&std::fs::read(path)?)?;
     Ok(Source {
         kind: RecoverySource::Backup,

@@ -108,6 +108,14 @@ impl Clock {
         tokio::time::sleep(duration).await;
     }
 
+    /// Waits until the next multiple of `period` on this clock. Periodic tasks that wait this way
+    /// wake up together, which costs an idle process less than a wake-up for each.
+    pub async fn next_tick(&self, period: Duration) {
+        let ticks = self.now().monotonic.0.as_nanos() / period.as_nanos().max(1) + 1;
+        let at = Duration::from_nanos((ticks * period.as_nanos()) as u64);
+        self.sleep_until(Monotonic(at)).await;
+    }
+
     /// Returns a random `u64`.
     pub fn random(&self) -> u64 {
         self.with_random(|random| random.next_u64())
@@ -193,6 +201,16 @@ impl Default for Clock {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn ticks_fall_on_multiples_of_the_period() {
+        let clock = Clock::seeded(1);
+        clock.sleep(Duration::from_millis(130)).await;
+        for expected in [200, 400] {
+            clock.next_tick(Duration::from_millis(200)).await;
+            assert_eq!(clock.now().monotonic.0.as_millis(), expected);
+        }
+    }
 
     #[test]
     fn a_seed_replays_randomness_and_wall_time_follows_the_monotonic_clock() {

@@ -1,11 +1,13 @@
 //! Output helpers for tables, JSON, notes and prompts.
 //!
 //! Invariant: stdout carries only results. A closed pipe ends the command quietly, except for
-//! `produce`, which still has input to send. Control characters in user-chosen names are escaped.
+//! `produce`, which still has input to send, and after [`fail_on_closed_pipe`]. Control characters
+//! in user-chosen names are escaped.
 
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
@@ -48,11 +50,26 @@ pub(crate) fn note(text: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", lines.join("\n"));
 }
 
+static FAILS_ON_CLOSED_PIPE: AtomicBool = AtomicBool::new(false);
+
+/// Makes a closed stdout an error from now on. For commands whose exit code 0 would claim that work
+/// was done or that a check has passed.
+pub(crate) fn fail_on_closed_pipe() {
+    FAILS_ON_CLOSED_PIPE.store(true, Ordering::Relaxed);
+}
+
 /// Checks the result of a write to stdout. On a broken pipe, as after `| head`, exits the process
-/// quietly with code 0.
+/// quietly with code 0, unless [`fail_on_closed_pipe`] was called.
 pub(crate) fn written(result: io::Result<()>) -> Result<(), Failure> {
     match result {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+            if FAILS_ON_CLOSED_PIPE.load(Ordering::Relaxed) {
+                return Err(Failure::usage(
+                    "stdout was closed before the command had finished",
+                ));
+            }
+            std::process::exit(0)
+        }
         result => Ok(result?),
     }
 }
@@ -67,8 +84,8 @@ pub(crate) async fn stdout_closed() {
 async fn reader_gone(written_to: &impl AsFd) {
     // Wrap the descriptor in a tokio pipe `Sender` to wait for the error event that signals a
     // closed read end. `from_owned_fd_unchecked` is used because it leaves the descriptor in
-    // blocking mode. It fails for a regular file, which cannot be polled, and this function then
-    // never completes.
+    // blocking mode. The conversion fails for a regular file, which cannot be polled. In that case
+    // this function never completes.
     let end = written_to.as_fd().try_clone_to_owned();
     if let Ok(end) = end.and_then(Sender::from_owned_fd_unchecked)
         && end.ready(Interest::ERROR).await.is_ok()

@@ -47,8 +47,8 @@ pub const HEADER_TO: &str = "kuorum-to";
 /// The header with the id of the controller quorum that a broker's logs belong to. Controllers of
 /// any other quorum reject the request. The header is absent until the broker knows the id.
 ///
-/// The value is zero if the logs record no quorum id, and the broker has found that they do not
-/// belong to the quorum it is contacting. The cluster health check reports such brokers.
+/// The broker sends zero if its logs record no quorum id and do not match the metadata of the
+/// quorum that it is contacting. The cluster health check reports such brokers.
 pub const HEADER_QUORUM_ID: &str = "kuorum-quorum-id";
 /// The RPC version, currently `1`.
 pub const HEADER_VERSION: &str = "kuorum-rpc-version";
@@ -158,7 +158,8 @@ pub struct RegisterRequest {
     #[serde(flatten)]
     pub logs: LogStates,
     /// Whether one of the broker's log directories is offline. If so, a replica whose directory is
-    /// not listed in this request counts as unreadable for now, rather than as lost.
+    /// not listed in this request may be in the offline directory. It therefore counts as
+    /// temporarily unreadable rather than as lost.
     #[serde(default)]
     pub some_offline: bool,
     /// The maximum number of replicas that the broker can host. Older brokers omit it and have no
@@ -411,6 +412,17 @@ pub enum FeedLine {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         voters: Option<VoterSet>,
     },
+}
+
+impl FeedLine {
+    /// Encodes a [`FeedLine::Entry`] and its newline without cloning the records. Informational
+    /// records are left out, because brokers do not need them and older ones cannot parse them.
+    pub fn encode_entry(offset: i64, records: &[MetadataRecord]) -> String {
+        let records = records.iter().filter(|record| !record.is_informational());
+        let records = crate::record::to_json(&records.collect::<Vec<_>>());
+        let start = format!(r#"{{"entry":{{"offset":{offset},"records":"#);
+        [&start, records.get(), "}}\n"].concat()
+    }
 }
 
 impl RpcError {

@@ -155,8 +155,9 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(cause) => return Ok(State::Unreadable(cause)),
     };
-    // When checking for data left by Apache Kafka, look in the parent of the default metadata
-    // directory. The parent is the mounted volume, which is where Kafka would have stored its data.
+    // Check for data left by Apache Kafka. If `path` is the default metadata directory, look in its
+    // parent instead. The parent is the mounted volume, which is where Kafka would have stored its
+    // data.
     let volume = path
         .parent()
         .filter(|_| path.ends_with(METADATA_DIRECTORY))
@@ -233,6 +234,12 @@ fn check_writable(path: &Path) -> Result<()> {
 }
 
 fn unusable(path: &Path, cause: &io::Error) -> anyhow::Error {
+    if cause.kind() == io::ErrorKind::NotADirectory {
+        return anyhow!(
+            "{} is a file or lies below one; name a directory",
+            path.display()
+        );
+    }
     let user = rustix::process::getuid().as_raw();
     anyhow!(
         "{} is not a writable directory: {cause}; give it to user {user} (chown, or fsGroup in Kubernetes), or \

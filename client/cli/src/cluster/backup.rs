@@ -23,12 +23,22 @@ pub(crate) struct Backup {
 
 impl Backup {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let path = self.file.display().to_string();
+        if path == "-" {
+            return Err(Failure::usage(
+                "a backup is not written to stdout: name a new file",
+            ));
+        }
+        if self.file.is_dir() {
+            return Err(Failure::usage(format!(
+                "{path} is a directory: name a new file in it"
+            )));
+        }
         let admin = Admin::new(global)?;
         let bytes = admin.bytes("/cluster/backup").await?;
         let backup = backup::Backup::decode(&bytes).map_err(|error| {
             Failure::refused(format!("the controllers sent an unusable backup: {error}"))
         })?;
-        let path = self.file.display().to_string();
         write_new(&self.file, &bytes).map_err(|error| {
             Failure::usage(match error.kind() {
                 io::ErrorKind::AlreadyExists => {
@@ -63,7 +73,8 @@ impl Backup {
     }
 }
 
-/// Durably creates a file with mode 0600. A file that could not be completed is removed.
+/// Creates a file with mode 0600, writes `bytes` to it and syncs it to disk. If the write fails,
+/// the partial file is removed.
 fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options

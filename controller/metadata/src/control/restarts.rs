@@ -10,8 +10,8 @@ use super::{Decision, Heartbeats, leaders};
 use crate::image::MetadataImage;
 use crate::log_state::LogState;
 
-/// The interval between scans of all partitions while a broker that is back in service waits to
-/// become leader again of the partitions for which it is the preferred leader.
+/// How often all partitions are scanned while a broker that has returned to service is waiting to
+/// get its preferred leaderships back.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A summary of a set of partitions: how many there are, and the names of the first few.
@@ -24,8 +24,9 @@ pub struct Partitions {
 /// The partitions that would be below `min.insync.replicas` without one broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AtRisk {
-    /// The partitions that would fall below `min.insync.replicas` if the broker stopped now, but
-    /// not once their other replicas are back in sync.
+    /// The partitions that would fall below `min.insync.replicas` if the broker stopped now,
+    /// because some of their other replicas are out of sync. Waiting for those replicas removes the
+    /// risk.
     pub too_few_in_sync: Partitions,
     /// The partitions that need all of their replicas to meet `min.insync.replicas`.
     pub too_few_replicas: Partitions,
@@ -35,8 +36,9 @@ pub struct AtRisk {
 /// `min.insync.replicas`, naming at most `sample` of them. Brokers for which `is_silent` returns
 /// true do not count as in sync.
 ///
-/// A broker that is still catching up also counts as unsafe to stop, because stopping it would
-/// prolong the outage. A fenced broker is safe to stop, because it is already out of service.
+/// This includes a broker that is still catching up on such a partition, because stopping it would
+/// keep the partition below the minimum for longer. A fenced broker is safe to stop, because it is
+/// already out of service.
 pub fn at_risk(
     image: &MetadataImage,
     is_silent: impl Fn(BrokerId) -> bool,
@@ -44,7 +46,10 @@ pub fn at_risk(
 ) -> BTreeMap<BrokerId, AtRisk> {
     let mut found: BTreeMap<BrokerId, AtRisk> = BTreeMap::new();
     let is_up = |id: &&BrokerId| image.is_active(**id) && !is_silent(**id);
-    for topic in image.topics() {
+    // Internal topics come last, so that they do not fill the sample.
+    let (internal, others): (Vec<_>, Vec<_>) =
+        image.topics().partition(|it| it.name.starts_with("__"));
+    for topic in others.into_iter().chain(internal) {
         let configured = image.min_insync_replicas(&topic.name);
         for (index, partition) in &topic.partitions {
             let needed = configured.min(partition.replication_factor());
@@ -106,6 +111,9 @@ pub struct LeaderReturn {
 enum Stage {
     CatchingUp,
     InSyncSince(Monotonic),
+    /// The broker has what it could get back, but it is also the preferred leader of a partition
+    /// that has no leader yet, as after a power cut.
+    AwaitingElections,
     Done,
 }
 
@@ -141,12 +149,17 @@ impl LeaderReturn {
         }
         self.next_scan = now + SCAN_INTERVAL;
         let behind = catching_up(image);
+        let leaderless = image.partitions().filter(|(_, _, it)| it.leader.is_none());
+        let awaiting: BTreeSet<BrokerId> = leaderless
+            .filter_map(|(_, _, it)| it.replicas.first().copied())
+            .collect();
         let mut due = BTreeSet::new();
         for ((id, _), stage) in &mut self.brokers {
             match *stage {
                 Stage::Done => {}
                 _ if behind.contains(id) => *stage = Stage::CatchingUp,
-                Stage::CatchingUp => *stage = Stage::InSyncSince(now),
+                Stage::AwaitingElections if awaiting.contains(id) => {}
+                Stage::CatchingUp | Stage::AwaitingElections => *stage = Stage::InSyncSince(now),
                 Stage::InSyncSince(since) => {
                     due.extend((now.since(since) >= self.delay).then_some(*id));
                 }
@@ -155,8 +168,11 @@ impl LeaderReturn {
         let decision = leaders::rebalance_to(image, soft, |id| due.contains(&id), limit);
         if decision.response < limit {
             let served = self.brokers.iter_mut();
-            for (_, stage) in served.filter(|((id, _), _)| due.contains(id)) {
-                *stage = Stage::Done;
+            for ((id, _), stage) in served.filter(|((id, _), _)| due.contains(id)) {
+                *stage = match awaiting.contains(id) {
+                    true => Stage::AwaitingElections,
+                    false => Stage::Done,
+                };
             }
         }
         decision
