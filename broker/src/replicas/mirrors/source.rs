@@ -154,7 +154,7 @@ impl Source {
         }
     }
 
-    /// Asks the source who leads the partitions. Those that are left out get an error.
+    /// Looks up each partition's leader in the source, and notes an error for a partition without one.
     async fn locate(&self, partitions: &[Led]) -> Result<Routes, String> {
         let cluster = &self.cluster;
         for led in partitions {

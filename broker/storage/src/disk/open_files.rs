@@ -52,7 +52,7 @@ struct Ring {
     cursor: usize,
 }
 
-/// The state of a file that its handle shares with the cache.
+/// Per-file state, shared between the file's handle and the cache.
 #[derive(Debug)]
 struct Shared {
     path: PathBuf,

@@ -30,7 +30,7 @@ impl ClassicMetadata {
     }
 }
 
-/// Keys partitions by topic id, dropping unknown topics.
+/// Converts `named` from topic names to topic ids, dropping unknown topics.
 pub(super) fn by_id(named: &NamedPartitions, topics: &dyn Topics) -> Partitions {
     let named = named.iter().filter(|(_, indexes)| !indexes.is_empty());
     named
