@@ -141,7 +141,7 @@ fn show(detail: &MirrorDetail, by_partition: bool) -> Result<(), Failure> {
     if topics.is_empty() {
         print_line("no topic is mirrored")?;
     } else if by_partition {
-        partition_table(topics)?;
+        partition_table(topics, true)?;
     } else {
         let header = ["TOPIC", "STATE", "PARTITIONS", "LAG", "BEHIND"];
         table(&header, topics.iter().map(topic_row))?;
@@ -194,7 +194,7 @@ fn topic_row(topic: &MirroredTopic) -> Vec<String> {
     ]
 }
 
-pub(super) fn partition_table(topics: &[MirroredTopic]) -> Result<(), Failure> {
+pub(super) fn partition_table(topics: &[MirroredTopic], with_lag: bool) -> Result<(), Failure> {
     let header = [
         "PARTITION",
         "STATE",
@@ -204,9 +204,10 @@ pub(super) fn partition_table(topics: &[MirroredTopic]) -> Result<(), Failure> {
         "LAG",
         "BEHIND",
     ];
+    let columns = if with_lag { header.len() } else { 4 };
     let rows = topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|it| {
-            vec![
+            let row = [
                 format!("{}-{}", topic.name, it.partition),
                 words(it.state),
                 or_dash(it.last_mirrored_offset),
@@ -214,10 +215,11 @@ pub(super) fn partition_table(topics: &[MirroredTopic]) -> Result<(), Failure> {
                 or_dash(it.source_end_offset),
                 or_dash(it.lag_records),
                 or_dash(it.lag_ms.map(time::span)),
-            ]
+            ];
+            row[..columns].to_vec()
         })
     });
-    table(&header, rows)
+    table(&header[..columns], rows)
 }
 
 /// Returns a line for each transaction that a failover aborted.

@@ -100,7 +100,7 @@ impl Failover {
             Output::Table if !report.blockers.is_empty() => {}
             Output::Table => {
                 print_line(&summary("failed over", &report))?;
-                partition_table(&report.topics)?;
+                partition_table(&report.topics, false)?;
                 let aborts = abort_lines(&report.topics);
                 aborts.iter().try_for_each(|line| print_line(line))?;
                 if aborts.is_empty() && report.complete {
