@@ -127,6 +127,7 @@ try {
     '/brokers',
     '/brokers/1',
     '/balancer',
+    '/mirrors',
     '/access',
   ]
   for (const route of routes) row(`#${route} complete, median of three`, await medianOf(3, route, 'whole'), 1000, 'ms')

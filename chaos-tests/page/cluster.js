@@ -7,7 +7,7 @@ import { promisify } from 'node:util'
 import { request } from 'playwright-core'
 
 const run = promisify(execFile)
-const { BIN_DIR, CLUSTER_DIR } = process.env
+const { BIN_DIR } = process.env
 const DEADLINE_MS = 60_000
 
 /** Returns the first truthy result of `probe`. */
@@ -26,7 +26,7 @@ export class Cluster {
   #client
   #children = []
 
-  /** Starts a new cluster. `env` may set SECURE and SET. */
+  /** Starts a new cluster. `env` may set SECURE and SET, and for a second cluster CLUSTER_DIR and PORT_BASE. */
   static async start(env = {}) {
     const cluster = new Cluster()
     cluster.#env = { ...process.env, SECURE: '', SET: '', ...env }
@@ -38,7 +38,7 @@ export class Cluster {
     cluster.brokers = cluster.#env.KUORUM_BOOTSTRAP.split(',')
     const extraHTTPHeaders = {}
     if (env.SECURE) {
-      const properties = readFileSync(`${CLUSTER_DIR}/security/admin.librdkafka.properties`, 'utf8')
+      const properties = readFileSync(`${cluster.#env.CLUSTER_DIR}/security/admin.librdkafka.properties`, 'utf8')
       cluster.password = /^sasl.password=(.*)$/m.exec(properties)[1]
       extraHTTPHeaders.authorization = `Basic ${btoa(`admin:${cluster.password}`)}`
     }

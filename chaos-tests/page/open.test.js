@@ -27,6 +27,7 @@ test('a new cluster and wrong addresses have their own states', async () => {
     ['/groups', 'No consumer groups to show'],
     ['/salvage', 'No salvaged records to show'],
     ['/topics/missing', 'Not found'],
+    ['/mirrors/missing', 'Not found'],
     ['/groups/%', 'There is no such page'],
     ['/', 'No topics to show'],
   ]) {
@@ -244,6 +245,7 @@ test('every view is accessible and fits a phone, also while a broker is down', a
     ['brokers', '/brokers', 'must keep running'],
     ['broker', `/brokers/${(leader % 3) + 1}`, 'must keep running'],
     ['balancer', '/balancer', 'Queued'],
+    ['mirrors', '/mirrors', 'No mirrors to show'],
     ['access', '/access', 'ACLs have no effect'],
   ]) {
     await t.test(name, async () => {

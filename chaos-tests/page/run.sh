@@ -17,7 +17,7 @@ export CHROMIUM
 # The ports of `make up` may be in use.
 [ "${PORT_BASE:-9092}" != 9092 ] || PORT_BASE=26092
 export PORT_BASE CLUSTER_DIR=.cluster-page BIN_DIR=${BIN_DIR:-${CARGO_TARGET_DIR:-target}/release}
-trap 'deploy/cluster.sh clean >/dev/null' EXIT
+trap 'for name in "" -source; do CLUSTER_DIR=.cluster-page$name deploy/cluster.sh clean >/dev/null; done' EXIT
 
 # One file at a time, because they share the ports.
 tests() {
@@ -28,7 +28,7 @@ tests() {
 case ${1:-} in
     install) ;;
     smoke) tests failover ;;
-    test) shift; if [ $# = 0 ]; then tests failover open secure; else tests "$@"; fi ;;
+    test) shift; if [ $# = 0 ]; then tests failover open secure mirrors; else tests "$@"; fi ;;
     bench | screenshot) node "$here/$1.js" ;;
-    *) echo "usage: run.sh smoke|test [failover|open|secure]|bench|screenshot|install" >&2; exit 2 ;;
+    *) echo "usage: run.sh smoke|test [failover|open|secure|mirrors]|bench|screenshot|install" >&2; exit 2 ;;
 esac

@@ -88,6 +88,7 @@ test('a user without rights sees nothing of a topic', async () => {
     '/salvage',
     '/brokers',
     '/balancer',
+    '/mirrors',
     '/access',
   ])
   for (const route of ['/topics/salaries', '/topics/salaries/records', '/topics/salaries/partitions/0']) {

@@ -129,6 +129,7 @@ declare namespace Api {
     planned: boolean
     unclean: boolean
     partition_count: number
+    stopped_partitions: number
     last_write_ms: Known
     detected_ms: number
     elected_ms: Known
@@ -159,6 +160,7 @@ declare namespace Api {
     partitions: number
     replication_factor: number
     internal: boolean
+    mirror?: string | null
     survives?: string
     leaderless: number
     under_replicated: number
@@ -351,5 +353,50 @@ declare namespace Api {
     moves: Move[]
     blockers: { code: string; message: string }[]
     brokers: { id: number; state: string; out_ms: Known; replicas: number; used_bytes: Known; available_bytes: Known }[]
+  }
+
+  interface MirrorProblem {
+    code: string
+    message: string
+  }
+  interface Mirror {
+    name: string
+    state: string
+    addresses: string[]
+    source_cluster_id: string
+    topics: string[]
+    groups: string[]
+    acls: boolean
+    own_retention: boolean
+    throttle: number
+    topic_count: number
+    partition_count: number
+    lag_records: Known
+    lag_ms: Known
+    source_reached_at_ms: Known
+    offsets_copied_at_ms: Known
+    problems: MirrorProblem[]
+  }
+  interface MirroredPartition {
+    partition: number
+    state: string
+    last_mirrored_offset: Known
+    lag_records: Known
+    lag_ms: Known
+    stop_reason: string | null
+    aborted_transactions: { producer_id: number; first_offset: number }[]
+  }
+  interface MirroredTopic {
+    name: string
+    switched_at_ms: Known
+    partitions: MirroredPartition[]
+  }
+  interface MirrorDetail extends Mirror, Gaps {
+    mirrored_topics: MirroredTopic[]
+  }
+  interface MirrorSwitch {
+    complete: boolean
+    blockers: MirrorProblem[]
+    topics: MirroredTopic[]
   }
 }

@@ -29,6 +29,8 @@ const ROUTES = [
   ['/brokers', () => import('./views/brokers.js')],
   ['/brokers/*', () => import('./views/broker.js')],
   ['/balancer', () => import('./views/balancer.js')],
+  ['/mirrors', () => import('./views/mirrors.js')],
+  ['/mirrors/*', () => import('./views/mirror.js')],
   ['/access', () => import('./views/access.js')],
 ]
 

@@ -22,6 +22,10 @@ export const field = (label, name, attributes, hint) =>
     hint && h('small', hint),
   )
 
+/** @param {string} label @param {string} name @param {Child} hint */
+export const textField = (label, name, hint) =>
+  h('label.field', { key: name }, h('span', label), h('textarea', { name, spellcheck: 'false' }), h('small', hint))
+
 /** @param {string} label @param {string} name @param {Options} choices @param {Attributes} [attributes] */
 export const selectField = (label, name, choices, attributes) =>
   h('label.field', { key: name }, h('span', label), h('select', { name, ...attributes }, options(choices)))

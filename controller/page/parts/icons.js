@@ -13,6 +13,7 @@ const PATHS = {
   salvage: 'M2 3h12v3H2zM3 6v7h10V6M6.5 9h3',
   brokers: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1',
   balancer: 'M3.5 13.5v-7M8 13.5v-11M12.5 13.5v-7M1.5 13.5h13',
+  mirrors: 'M5.5 5.5h8v8h-8zM2.5 10.5v-8h8',
   access: 'M3.5 7h9v6.5h-9zM5.5 7V5a2.5 2.5 0 0 1 5 0v2',
   good: `${CIRCLE}M5.25 8.25l2 2 3.5-4.25`,
   warn: 'M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.1',

@@ -74,10 +74,10 @@ export const tabs = (label, links) =>
  * Shows the API's `commands` as code.
  * @param {string} text
  */
-export const prose = text =>
-  sentence(text)
-    .split('`')
-    .map((part, index) => (index % 2 ? h('code', part) : part))
+export const withCode = text => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part))
+
+/** @param {string} text */
+export const prose = text => withCode(sentence(text))
 
 /**
  * Draws a source's data, or else why there is none.

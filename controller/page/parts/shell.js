@@ -18,6 +18,7 @@ const MENU = [
   ['salvage', 'Salvage', '/salvage'],
   ['brokers', 'Brokers', '/brokers'],
   ['balancer', 'Balancer', '/balancer'],
+  ['mirrors', 'Mirrors', '/mirrors'],
   ['access', 'Users and ACLs', '/access'],
 ]
 

@@ -5,6 +5,7 @@ import { h } from '../lib/dom.js'
 import { UNKNOWN, bytes, compact, moment, number, plainCause, words } from '../lib/format.js'
 import { watch } from '../lib/screen.js'
 import { brokerLink, largest, meter, topicState } from '../parts/cells.js'
+import { mirrorLink } from '../parts/mirror-state.js'
 import { badge, card, empty, gaps, loaded, notice, tiles } from '../parts/panel.js'
 import { watchSettings } from '../parts/settings.js'
 import { table } from '../parts/table.js'
@@ -117,6 +118,14 @@ export default function topic(name) {
     const size = sizes.data?.topics[0]
     return [
       topicHeading(name, 'overview', true),
+      data.mirror &&
+        notice(
+          'info',
+          h('strong', 'Mirrored. '),
+          'The records come from mirror ',
+          mirrorLink(data.mirror),
+          ', and producers are refused until the topic is promoted.',
+        ),
       data.survives &&
         notice(
           'info',

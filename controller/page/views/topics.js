@@ -7,7 +7,7 @@ import { watch } from '../lib/screen.js'
 import { largest, meter, topicLink, topicState } from '../parts/cells.js'
 import { action } from '../parts/dialog.js'
 import { field, search, searched, toggle } from '../parts/fields.js'
-import { card, empty, gaps, heading, loaded } from '../parts/panel.js'
+import { badge, card, empty, gaps, heading, loaded } from '../parts/panel.js'
 import { table } from '../parts/table.js'
 
 /** @import { Source } from '../lib/source.js' */
@@ -31,6 +31,9 @@ const create = () => ({
     return `${name} was created`
   },
 })
+
+/** @param {Api.Topic} topic */
+const topicName = ({ name, mirror }) => [topicLink(name), mirror && [' ', badge(null, 'Mirrored')]]
 
 export default function topics() {
   /** @type {Source<Api.List<Api.Topic>>} */
@@ -56,7 +59,7 @@ export default function topics() {
         loaded(all, answer => [
           rows.length
             ? table('Topics', rows, [
-                { name: 'Topic', kind: 'wide', sort: ({ name }) => name, cell: ({ name }) => topicLink(name) },
+                { name: 'Topic', kind: 'wide', sort: ({ name }) => name, cell: topicName },
                 { name: 'State', sort: topic => topic.leaderless + topic.under_replicated, cell: topicState },
                 {
                   name: 'Partitions',
