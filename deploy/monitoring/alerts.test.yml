@@ -232,3 +232,101 @@ tests:
               summary: a cannot load the changed certificate of listener CLIENT.
               description: Repair the file before you restart the node.
               runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_mirror_partitions{job="kuorum",instance="a",mirror="old",state="stopped"}
+        values: 0x9 3x20
+      - series: kuorum_mirror_partitions{job="kuorum",instance="a",mirror="old",state="following"}
+        values: 6x9 3x20
+    alert_rule_test:
+      - {alertname: KuorumMirrorStopped, eval_time: 9m}
+      - alertname: KuorumMirrorStopped
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum, mirror: old}
+            exp_annotations:
+              summary: 3 partitions of mirror old have stopped copying.
+              description: "`kuorum mirrors status` gives the cause. Fail the topic over, or copy it anew."
+              runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_mirror_source_grew_partitions{job="kuorum",instance="a",mirror="old"}
+        values: 0x9 3x20
+    alert_rule_test:
+      - {alertname: KuorumMirrorSourceGrew, eval_time: 9m}
+      - alertname: KuorumMirrorSourceGrew
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum, mirror: old}
+            exp_annotations:
+              summary: The source of mirror old has records that are missing here, in 3 promoted partitions.
+              description: Stop its producers. `kuorum mirrors verify` lists the records.
+              runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_mirror_lag_seconds{job="kuorum",instance="a",mirror="old"}
+        values: 1x9 90x20
+      - series: kuorum_mirror_paused{job="kuorum",instance="a",mirror="old"}
+        values: 0x30
+      - series: kuorum_mirror_lag_seconds{job="kuorum",instance="a",mirror="paused"}
+        values: 90x30
+      - series: kuorum_mirror_paused{job="kuorum",instance="a",mirror="paused"}
+        values: 1x30
+    alert_rule_test:
+      - {alertname: KuorumMirrorBehind, eval_time: 14m}
+      - alertname: KuorumMirrorBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, mirror: old}
+            exp_annotations:
+              summary: Mirror old is more than a minute behind.
+              description: A failover would lose what it lacks. Check the throttle and the network.
+              runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_mirror_source_reachable{job="kuorum",instance="a",mirror="old"}
+        values: 1x9 0x20
+    alert_rule_test:
+      - {alertname: KuorumMirrorSourceUnreachable, eval_time: 11m}
+      - alertname: KuorumMirrorSourceUnreachable
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, mirror: old}
+            exp_annotations:
+              summary: Mirror old cannot read its source.
+              description: "`kuorum mirrors status` says whether the network, the login or a right is at fault."
+              runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_mirror_skipped_topics{job="kuorum",instance="a",mirror="old"}
+        values: 0x9 3x20
+    alert_rule_test:
+      - {alertname: KuorumMirrorSkipsTopics, eval_time: 14m}
+      - alertname: KuorumMirrorSkipsTopics
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, mirror: old}
+            exp_annotations:
+              summary: Mirror old cannot follow 3 topics that it selects.
+              description: "`kuorum mirrors status` names them and the cause."
+              runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_mirror_paused{job="kuorum",instance="a",mirror="old"}
+        values: 0x9 1x70
+    alert_rule_test:
+      - {alertname: KuorumMirrorPaused, eval_time: 69m}
+      - alertname: KuorumMirrorPaused
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, mirror: old}
+            exp_annotations:
+              summary: Mirror old has been paused for an hour.
+              description: Resume it before the source deletes records that it lacks.
+              runbook: docs/operations.md#when-a-mirror-has-a-problem

@@ -138,3 +138,57 @@ groups:
           summary: "{{ $labels.instance }} cannot load the changed certificate of listener {{ $labels.listener }}."
           description: Repair the file before you restart the node.
           runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumMirrorStopped
+        expr: max by (job, mirror) (kuorum_mirror_partitions{state="stopped"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of mirror {{ $labels.mirror }} have stopped copying."
+          description: "`kuorum mirrors status` gives the cause. Fail the topic over, or copy it anew."
+          runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+      - alert: KuorumMirrorSourceGrew
+        expr: max by (job, mirror) (kuorum_mirror_source_grew_partitions) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The source of mirror {{ $labels.mirror }} has records that are missing here, in {{ $value }} promoted partitions.
+          description: Stop its producers. `kuorum mirrors verify` lists the records.
+          runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+      - alert: KuorumMirrorBehind
+        expr: |-
+          max by (job, mirror) (kuorum_mirror_lag_seconds) > 60
+            unless max by (job, mirror) (kuorum_mirror_paused) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Mirror {{ $labels.mirror }} is more than a minute behind.
+          description: A failover would lose what it lacks. Check the throttle and the network.
+          runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+      - alert: KuorumMirrorSourceUnreachable
+        expr: max by (job, mirror) (kuorum_mirror_source_reachable) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Mirror {{ $labels.mirror }} cannot read its source.
+          description: "`kuorum mirrors status` says whether the network, the login or a right is at fault."
+          runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+      - alert: KuorumMirrorSkipsTopics
+        expr: max by (job, mirror) (kuorum_mirror_skipped_topics) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Mirror {{ $labels.mirror }} cannot follow {{ $value }} topics that it selects.
+          description: "`kuorum mirrors status` names them and the cause."
+          runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+      - alert: KuorumMirrorPaused
+        expr: max by (job, mirror) (kuorum_mirror_paused) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Mirror {{ $labels.mirror }} has been paused for an hour.
+          description: Resume it before the source deletes records that it lacks.
+          runbook: docs/operations.md#when-a-mirror-has-a-problem

@@ -240,6 +240,8 @@ async fn every_monitored_metric_exists(cluster: &LocalCluster, admin: &Admin) ->
             .iter()
             .any(|prefix| word.starts_with(prefix))
     };
+    // This cluster has no mirror. `client/cli/tests/program.rs` checks the metrics of mirrors.
+    let words = words.filter(|word| !word.contains("_mirror_"));
     let named: BTreeSet<&str> = words.filter(is_metric).collect();
     assert!(named.len() > 30, "{named:?}");
     assert_eq!(named.difference(&served).collect::<Vec<_>>(), [&""; 0]);
