@@ -3,6 +3,7 @@
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kuorum_metadata::mirror::offsets::GroupOffset;
+use kuorum_protocol::messages::describe_groups::DescribeGroupsRequest;
 use kuorum_protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use kuorum_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use kuorum_protocol::{ApiKey, ErrorCode, Offset};
@@ -92,12 +93,33 @@ impl Source {
     ) -> Result<Vec<SourceGroup>, SourceError> {
         let mut listed = self.list_groups_at(broker).await?;
         listed.retain(|group| commits_offsets(group) && matches(&group.group_id));
+        self.add_states(broker, &mut listed).await?;
         let version = self.link(broker).await?.version(ApiKey::OffsetFetch)?;
         let is_batched = version >= BATCHED_OFFSET_FETCH;
         let chunks = listed.chunks(if is_batched { GROUPS_PER_REQUEST } else { 1 });
         let fetches = chunks.map(|it| self.fetch_offsets(broker, it, is_batched, require_stable));
         let fetches: Vec<_> = fetches.collect();
         stream::iter(fetches).buffered(IN_FLIGHT).try_concat().await
+    }
+
+    /// Asks for the groups' states if they were not listed, as before Kafka 2.6.
+    async fn add_states(&self, broker: i32, listed: &mut [ListedGroup]) -> Result<(), SourceError> {
+        if listed.iter().all(|it| !it.group_state.is_empty()) {
+            return Ok(());
+        }
+        let request = DescribeGroupsRequest {
+            groups: listed.iter().map(|it| it.group_id.clone()).collect(),
+            ..DescribeGroupsRequest::default()
+        };
+        let response = self.call(broker, &request).await?;
+        for described in response.groups {
+            let name = described.group_id;
+            SourceError::check(described.error_code, || format!("describe group {name}"))?;
+            if let Some(group) = listed.iter_mut().find(|it| it.group_id == name) {
+                group.group_state = described.group_state;
+            }
+        }
+        Ok(())
     }
 
     async fn fetch_offsets(
