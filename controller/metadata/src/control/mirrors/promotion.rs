@@ -178,7 +178,7 @@ fn check_partition(
     }
     if report.high_watermark < end {
         let lag = end.0 - report.high_watermark.0;
-        return Err(("LAG", format!("{name} is {lag} records behind{advice}")));
+        return Err(("LAG", format!("{name} has a lag of {lag}{advice}")));
     }
     // Equal ends do not prove equal records, because the source may have lost some and written
     // others. A leader reports the source's end only after it has ruled that out.
