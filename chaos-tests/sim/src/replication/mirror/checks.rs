@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use kuorum_metadata::mirror::{MirrorOpened, MirrorStop, StopReason, SwitchKind};
-use kuorum_protocol::Offset;
 use kuorum_protocol::record::{BatchView, RawRecords};
+use kuorum_protocol::{Offset, ProducerId};
 
 use super::source::{BatchId, Content, OpenTransactions, Removal, SourcePartition};
 use crate::checkers::Violation;
@@ -87,7 +87,7 @@ impl VisibleCopy {
     fn continues_with(&self, batch: Option<BatchId>, source: &SourcePartition) -> Checked {
         if !self.leads_to(batch, source) {
             let end = self.end;
-            return ensure(source.log.start >= end, "one-history", || {
+            return ensure(source.deleted_below >= end, "one-history", || {
                 format!("the copy goes on at offset {end}, after records that the source has lost")
             });
         }
@@ -100,7 +100,7 @@ impl VisibleCopy {
                 (Some(Removal::Expired), Content::Tombstone(key)) => !self.keys.contains(key),
                 (Some(Removal::Expired), Content::Marker(id, _)) => !self.open.contains_key(id),
                 (Some(_), _) => true,
-                (None, _) => self.last.is_none() && skipped.next <= source.log.start,
+                (None, _) => self.last.is_none() && skipped.next <= source.deleted_below,
             };
             ensure(is_harmless, "nothing-is-skipped", || {
                 let (base, content, removed) = (skipped.base, &skipped.content, skipped.removed);
@@ -153,7 +153,13 @@ impl VisibleCopy {
         let aborted: OpenTransactions = aborted
             .map(|it| (it.producer_id, it.first_offset))
             .collect();
-        let is_exact = opened.end_offset == self.end && aborted == self.open;
+        // A replica that restarts at its leader's log start knows only the records from there on.
+        let is_exact = opened.end_offset == self.end
+            && aborted.keys().all(|id| self.open.contains_key(id))
+            && self.open.iter().all(|(id, first)| match aborted.get(id) {
+                Some(reported) => reported == first || *first < source.deleted_below,
+                None => self.last_written_by(*id, source) < Some(source.deleted_below),
+            });
         ensure(is_exact, "switch-is-reported", || {
             let (end, open) = (self.end, &self.open);
             format!("the copy ends at {end} with {open:?} open, but the report is {opened:?}")
@@ -169,6 +175,13 @@ impl VisibleCopy {
             checker,
             ..violation
         })
+    }
+
+    /// The offset of a transactional producer's last record in the copy.
+    fn last_written_by(&self, producer: ProducerId, source: &SourcePartition) -> Option<Offset> {
+        let mut batches = source.ancestors(self.last).map(|id| &source.history[id]);
+        let last = batches.find(|it| it.content == Content::Transactional(producer));
+        last.map(|it| it.base)
     }
 
     /// `stops-for-a-cause`: what a stop names has happened at the source.

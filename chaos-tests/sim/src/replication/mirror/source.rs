@@ -89,6 +89,8 @@ pub(super) struct SourcePartition {
     /// The committed offset of a consumer group.
     pub(super) group_offset: Offset,
     pub(super) has_lost_records: bool,
+    /// The highest log start that it ever had, even before a recreation.
+    pub(super) deleted_below: Offset,
 }
 
 impl SourcePartition {
@@ -104,6 +106,7 @@ impl SourcePartition {
             sequences: BTreeMap::new(),
             group_offset: Offset::ZERO,
             has_lost_records: false,
+            deleted_below: Offset::ZERO,
         }
     }
 
@@ -235,6 +238,7 @@ impl SourcePartition {
         log.start = log
             .start
             .plus(random.below(span * 3 / 2 + 1).min(span) as i64);
+        self.deleted_below = self.deleted_below.max(log.start);
         log.batches.retain(|id| self.history[*id].next > log.start);
         if let Some(first) = log.epochs.iter().rposition(|(_, at)| *at <= log.start) {
             log.epochs.drain(..first);
@@ -246,6 +250,7 @@ impl SourcePartition {
     pub(super) fn recreate(&mut self) {
         *self = Self {
             history: std::mem::take(&mut self.history),
+            deleted_below: self.deleted_below,
             ..Self::new(self.producer, LeaderEpoch(0))
         };
     }
