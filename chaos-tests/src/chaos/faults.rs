@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use super::network::Network;
+use super::network::{FIRST_SITE, Network, SECOND_SITE};
 use crate::cluster::{LocalCluster, Process, Ready};
 use kuorum_checks::history::{Event, History};
 
@@ -190,7 +190,28 @@ impl Faults {
         self.hosts()?.mend(from, to)
     }
 
-    fn hosts(&self) -> Result<&Network> {
+    /// Cuts or mends every link between the two sites. Clients reach both sites throughout.
+    ///
+    /// # Errors
+    /// When there is no second site.
+    pub fn separate_sites(&self, separate: bool) -> Result<()> {
+        self.note("cut", &"first site ↔ second site", separate);
+        let network = self.hosts()?;
+        let change = if separate {
+            Network::cut
+        } else {
+            Network::mend
+        };
+        for first in FIRST_SITE {
+            for second in SECOND_SITE {
+                change(network, first, second)?;
+                change(network, second, first)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn hosts(&self) -> Result<&Network> {
         self.network
             .as_ref()
             .context("the nodes of this cluster are no hosts of their own")

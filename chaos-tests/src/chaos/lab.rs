@@ -4,14 +4,14 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use kuorum_admin_api::{BrokerState, CreateTopic, Partition};
 
 use super::faults::Faults;
-use super::network::Network;
+use super::network::{FIRST_SITE, Network, SECOND_SITE};
 use super::watch::{self, Watching};
 use crate::admin::Admin;
 use crate::cluster::{LocalCluster, Process};
@@ -58,6 +58,8 @@ pub struct Lab {
     repeating: Mutex<Vec<Arc<str>>>,
     watching: Mutex<Vec<Watching>>,
     following: Mutex<Vec<Following>>,
+    options: Options,
+    second_site: OnceLock<Box<Lab>>,
 }
 
 /// How a run ended.
@@ -79,12 +81,35 @@ impl Lab {
     /// # Errors
     /// When it does not come up.
     pub async fn begin(scenario: &str, set: &str, options: &Options) -> Result<Self> {
-        let directory = options.folder.join(scenario);
         let network = match options.hosts {
             true => Some(Network::build()?),
             false => None,
         };
-        let hosts = network.as_ref().map(Network::hosts).unwrap_or_default();
+        let hosts = network.as_ref().map(|network| network.hosts(FIRST_SITE));
+        Self::start(scenario, set, options, network, hosts.unwrap_or_default())
+    }
+
+    /// Brings up a second cluster on hosts of its own, with a history of its own. It lives as long
+    /// as this one.
+    ///
+    /// # Errors
+    /// When nodes are not hosts, or it does not come up.
+    pub fn add_second_site(&self, set: &str) -> Result<&Self> {
+        let network = self.faults.hosts()?;
+        network.add(SECOND_SITE)?;
+        let hosts = network.hosts(SECOND_SITE);
+        let site = Self::start("second-site", set, &self.options, None, hosts)?;
+        Ok(self.second_site.get_or_init(|| Box::new(site)))
+    }
+
+    fn start(
+        scenario: &str,
+        set: &str,
+        options: &Options,
+        network: Option<Network>,
+        hosts: String,
+    ) -> Result<Self> {
+        let directory = options.folder.join(scenario);
         let cluster = LocalCluster::at(&directory, options.port_base, &options.binaries)
             .on_hosts(hosts)
             .secure(options.secure)
@@ -99,9 +124,9 @@ impl Lab {
                 std::fs::create_dir_all(home.join("chaos"))?;
             }
         }
-        let allow = match network {
+        let allow = match options.hosts {
             // Hosts of the bridge can be reached by nobody but this machine.
-            Some(_) if !options.secure => "admin.allow.unauthenticated=true",
+            true if !options.secure => "admin.allow.unauthenticated=true",
             _ => "",
         };
         // Scenarios look up a leader and then act on it, so leadership must not move by itself.
@@ -113,7 +138,7 @@ impl Lab {
             scenario: scenario.to_owned(),
             seed: options.seed,
             scale: options.scale,
-            hosts: network.is_some(),
+            hosts: options.hosts,
         });
         Ok(Self {
             admin: cluster.admin_client()?,
@@ -129,6 +154,8 @@ impl Lab {
             repeating: Mutex::default(),
             watching: Mutex::default(),
             following: Mutex::default(),
+            options: options.clone(),
+            second_site: OnceLock::new(),
         })
     }
 
@@ -154,6 +181,14 @@ impl Lab {
     /// # Errors
     /// If it fails.
     pub fn kuorum(&self, arguments: &[&str]) -> Result<String> {
+        self.kuorum_exits(0, arguments)
+    }
+
+    /// The same, for a command that must end with this exit code.
+    ///
+    /// # Errors
+    /// If it ends with another.
+    pub fn kuorum_exits(&self, code: i32, arguments: &[&str]) -> Result<String> {
         let bootstrap = self.bootstrap();
         let mut command = Command::new(LocalCluster::built_binaries()?.join("kuorum"));
         command
@@ -168,9 +203,10 @@ impl Lab {
             tokio::task::block_in_place(|| command.output()).context("cannot run kuorum")?;
         let error = String::from_utf8_lossy(&output.stderr);
         ensure!(
-            output.status.success(),
-            "kuorum {}: {error}",
-            arguments.join(" ")
+            output.status.code() == Some(code),
+            "kuorum {}: {}: {error}",
+            arguments.join(" "),
+            output.status
         );
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
@@ -512,7 +548,10 @@ impl Lab {
                 std::fs::copy(home.join("log"), target)?;
             }
         }
-        Ok(())
+        match self.second_site.get() {
+            Some(site) => site.keep_logs(&folder.join("second-site")),
+            None => Ok(()),
+        }
     }
 
     /// When the history began, in milliseconds since 1970.

@@ -4,6 +4,7 @@
 //! A link is cut by giving it an unused hardware address, which drops packets silently in one
 //! direction and needs only `ip`.
 
+use std::ops::RangeInclusive;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -14,7 +15,9 @@ const NOBODY: &str = "02:00:00:00:00:99";
 pub const CLIENTS: &str = "10.77.0.254";
 
 /// One for each node, and one for a broker that a scenario may add.
-const HOSTS: i32 = 4;
+pub const FIRST_SITE: RangeInclusive<i32> = 1..=4;
+/// The nodes of a second cluster, which exist only if a scenario adds them.
+pub const SECOND_SITE: RangeInclusive<i32> = 5..=7;
 
 /// The hosts, numbered from 1.
 #[derive(Debug)]
@@ -23,7 +26,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Makes the hosts.
+    /// Makes the hosts of the first site.
     ///
     /// # Errors
     /// When this process may not, or `ip` is missing.
@@ -34,8 +37,17 @@ impl Network {
         ip(&format!("link add {BRIDGE} type bridge"))?;
         ip(&format!("addr add {CLIENTS}/24 dev {BRIDGE}"))?;
         ip(&format!("link set {BRIDGE} up"))?;
-        for id in 1..=HOSTS {
-            let (name, address) = (network.namespace(id), address(id));
+        network.add(FIRST_SITE)?;
+        Ok(network)
+    }
+
+    /// Makes the hosts of a site.
+    ///
+    /// # Errors
+    /// When `ip` refuses.
+    pub fn add(&self, site: RangeInclusive<i32>) -> Result<()> {
+        for id in site {
+            let (name, address) = (self.namespace(id), address(id));
             ip(&format!("netns add {name}"))?;
             ip(&format!(
                 "link add kuorum-v{id} type veth peer name eth0 netns {name}"
@@ -45,13 +57,13 @@ impl Network {
             ip(&format!("-n {name} link set eth0 up"))?;
             ip(&format!("-n {name} link set lo up"))?;
         }
-        Ok(network)
+        Ok(())
     }
 
-    /// What `deploy/cluster.sh` is told of the hosts.
+    /// What `deploy/cluster.sh` is told of a site's hosts.
     #[must_use]
-    pub fn hosts(&self) -> String {
-        let words: Vec<String> = (1..=HOSTS)
+    pub fn hosts(&self, site: RangeInclusive<i32>) -> String {
+        let words: Vec<String> = site
             .map(|id| format!("{}={}", address(id), self.namespace(id)))
             .collect();
         words.join(" ")
@@ -85,7 +97,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        for id in 1..=HOSTS {
+        for id in FIRST_SITE.chain(SECOND_SITE) {
             let name = self.namespace(id);
             // What is not there any more need not be deleted.
             drop(ip(&format!("link del kuorum-v{id}")));

@@ -20,6 +20,7 @@ mod leaders;
 mod power_cut;
 mod racks;
 mod recovery;
+mod second_site;
 mod security;
 mod transactions;
 mod unclean;
@@ -118,6 +119,7 @@ pub const ALL: &[Scenario] = &[
     transactions::CONSUME_TRANSFORM_PRODUCE,
     transactions::ANSWERED_AND_DEAD,
     security::OPEN_TO_SECURE,
+    second_site::SITE_FAILOVER,
 ];
 
 /// The scenario of this name.
