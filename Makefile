@@ -187,6 +187,10 @@ chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes; SECURE=
 conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster; DEV=1: against kuorum dev
 	chaos-tests/conformance/run.sh
 
+.PHONY: migration
+migration: $(PROGRAMS) ## move from a running Apache Kafka through mirrors: PARTS="records streams errors outage" chooses some
+	CLIENTS=migration PARTS="$(PARTS)" chaos-tests/conformance/run.sh
+
 .PHONY: page-test page-smoke screenshot bench-page
 page-test: $(PROGRAMS) ## the web page in headless Chromium, on an open and a secure cluster; SCREENSHOTS=directory saves every view
 	chaos-tests/page/run.sh test
@@ -207,7 +211,7 @@ parity: $(PROGRAMS) ## the same requests to Kuorum and to Apache Kafka, with the
 parity-replay: $(PROGRAMS) ## a few of those sequences against recorded answers, without a Kafka
 	chaos-tests/parity/run.sh replay
 
-bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security, the client and the web page, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer too
+bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security, the client and the web page, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
 	PEER="$(PEER)" chaos-tests/bench/run.sh $(PEER_ARGS)
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
@@ -228,6 +232,10 @@ bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error:
 
 bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.max.request.bytes, is an error: ARGS=--help
 	chaos-tests/bench/peer/limits.py $(ARGS)
+
+.PHONY: bench-mirror
+bench-mirror: build ## a mirror beside MirrorMaker 2: catching up, lag and promotion; a missed limit is an error: ARGS=--help
+	chaos-tests/bench/peer/mirroring.py $(ARGS)
 
 .PHONY: bench-dev
 bench-dev: build ## how soon kuorum dev is usable and what it takes when idle, beside one Kafka node; a missed limit is an error: ARGS=--help

@@ -50,6 +50,7 @@ for client in "$@"; do
             "$here/install.sh" {,older-}{librdkafka,java,kafkajs} || exit 1
             need go "the Go clients"
             (cd "$here/matrix/go" && go build -o "$work/go-readers" .) || exit 1 ;;
+        migration) "$here/install.sh" matrix streams || exit 1 ;;
         rust) ;; # `make build` makes it
         franz-go) go_program franz-go go.mod ;;
         older-franz-go) go_program older-franz-go older.mod ;;

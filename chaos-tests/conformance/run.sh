@@ -7,6 +7,7 @@
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
 # `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
+# `migration` moves from Apache Kafka through mirrors; it too runs only when it is chosen.
 # `CLIENT:LOGIN` runs a story on a secure cluster, with one of the logins of security/setup.py. `logins` and
 # `security-tools` try every login, and wrong ones; the latter also manages users, ACLs and quotas.
 # What kills a broker, adds one or changes settings is done to a cluster of this script's own only.
@@ -47,7 +48,7 @@ if [ -n "${DEV:-}" ]; then
 fi
 if [ -n "${KUORUM_BOOTSTRAP:-}" ]; then
     running=given
-    clients=$(tr ' ' '\n' <<<"$clients" | grep -vE ':|^(truncation|compaction|admin-api|mirror)$')
+    clients=$(tr ' ' '\n' <<<"$clients" | grep -vE ':|^(truncation|compaction|admin-api|mirror|migration)$')
 else
     running='' issuer=''
     trap 'cluster clean; [ -z "$issuer" ] || kill "$issuer"' EXIT
@@ -106,6 +107,7 @@ for story in $clients; do
             "$work/python/bin/python" -B files.py) ;;
         streams) WORK=$work java -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp "$work/programs-jars/*" "$here/java/Streams.java" ;;
         mirror) WORK=$work "$here/mirror/mirror.sh" ;;
+        migration) WORK=$work PYTHONPATH="$here/python:$here/matrix" "$work/python/bin/python" -B "$here/migration/migration.py" ;;
         compaction) (cd "$here/python" && JAVA_READER="$here/java/FromTheBeginning.java" "$work/python/bin/python" -B compaction.py) ;;
         truncation) (cd "$here/python" && JAVA_READER="$here/java/Truncation.java" "$work/python/bin/python" -B truncation.py) ;;
         matrix) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/matrix/matrix.py" ;;

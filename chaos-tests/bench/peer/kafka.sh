@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Apache Kafka as a peer to measure against: three controllers and three brokers on 127.0.0.1.
 # Clients connect to PORT to PORT+2; controllers take PORT+30 to PORT+32.
-# `single` starts one process instead, which is both broker and controller.
+# `single` starts one process instead and `combined` three, each both broker and controller.
+# LISTENER=SASL_SSL adds a listener of that protocol on PORT+10 to PORT+12.
 # SET="key=value …" adds settings. Maven brings the jars into KAFKA_LIB on first use.
 # Law: a process is ended by its pid file and by nothing else.
 set -euo pipefail
@@ -13,8 +14,9 @@ CONTROLLERS=(101 102 103)
 NODES=(1 2 3 "${CONTROLLERS[@]}")
 
 die() { echo "kafka.sh: $*" >&2; exit 1; }
-usage() { die "usage: up|single DIRECTORY PORT | pids DIRECTORY | kill DIRECTORY 1-3 | clean DIRECTORY"; }
+usage() { die "usage: up|single|combined DIRECTORY PORT | pids DIRECTORY | kill|start DIRECTORY 1-3 | clean DIRECTORY"; }
 is_single() { [ ${#NODES[@]} = 1 ]; }
+is_combined() { [ ${#NODES[@]} -le 3 ]; }
 is_broker() { [ "$1" -lt 100 ]; }
 home() { if is_broker "$1"; then echo "$dir/broker-$1"; else echo "$dir/controller-${1#10}"; fi; }
 address() { echo "127.0.0.1:$((port + ($1 < 100 ? $1 - 1 : $1 - 101 + 30)))"; }
@@ -48,15 +50,15 @@ properties() {
     listeners=CONTROLLER://$(address "$1")
     quorum=$(address 101),$(address 102),$(address 103)
     if is_broker "$1"; then role=broker listeners=PLAINTEXT://$(address "$1"); fi
-    if is_single; then
-        quorum=$(address 101) role=broker,controller replicas=1 in_sync=1
-        listeners+=,CONTROLLER://$quorum
-    fi
+    if is_broker "$1" && [ -n "${LISTENER:-}" ]; then listeners+=,$LISTENER://$(address $(($1 + 10))); fi
+    if is_combined; then role=broker,controller listeners+=,CONTROLLER://$(address $(($1 + 100))); fi
+    if is_single; then quorum=$(address 101) replicas=1 in_sync=1; fi
     cat <<TXT
 node.id=$1
 process.roles=$role
 listeners=$listeners
 controller.listener.names=CONTROLLER
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT${LISTENER:+,$LISTENER:$LISTENER}
 controller.quorum.bootstrap.servers=$quorum
 log.dirs=$(home "$1")/data
 default.replication.factor=$replicas
@@ -72,7 +74,7 @@ TXT
 format() { # node cluster-id voters
     local home how=(--initial-controllers "$3")
     home=$(home "$1")
-    if is_broker "$1"; then how=(--no-initial-controllers); fi
+    if is_broker "$1" && ! is_combined; then how=(--no-initial-controllers); fi
     if is_single; then how=(--standalone); fi
     mkdir "$home"
     properties "$1" >"$home/server.properties"
@@ -94,10 +96,12 @@ start() {
     disown $!
 }
 
-await_serving() {
+starts() { grep -c 'Kafka Server started' "$(home "$1")/log" || true; }
+
+await_serving() { # node [earlier starts]
     local log deadline=$((SECONDS + 120))
     log=$(home "$1")/log
-    until grep -q 'Kafka Server started' "$log"; do
+    until [ "$(starts "$1")" -gt "${2:-0}" ]; do
         sleep 0.2
         running "$1" >/dev/null && [ $SECONDS -lt $deadline ] ||
             die "node $1 did not start: $(grep -m 3 -E 'ERROR|Exception' "$log" || tail "$log")"
@@ -139,7 +143,9 @@ up() {
 </Configuration>
 XML
     id=$(uuid)
-    for node in "${CONTROLLERS[@]}"; do voters+=",$node@$(address "$node"):$(uuid)"; done
+    for node in "${CONTROLLERS[@]}"; do
+        voters+=",$(is_combined && echo "${node#10}" || echo "$node")@$(address "$node"):$(uuid)"
+    done
     for node in "${NODES[@]}"; do format "$node" "$id" "${voters:1}" & jobs+=($!); done
     for job in "${jobs[@]}"; do wait "$job"; done
     for node in "${NODES[@]}"; do start "$node"; done
@@ -152,13 +158,19 @@ XML
 dir=$(realpath -m "$2")
 java=(java "-Dlog4j2.configurationFile=$dir/log4j2.xml" -cp "$KAFKA_LIB/*")
 case $1 in
-    up | single)
+    up | single | combined)
         port=${3:-}
         [[ $port =~ ^[1-9][0-9]*$ ]] || usage
-        [ "$1" = up ] || NODES=(1)
+        case $1 in single) NODES=(1) ;; combined) NODES=(1 2 3) ;; esac
         up ;;
     pids) for node in "${NODES[@]}"; do running "$node" || true; done ;;
     kill) [[ ${3:-} =~ ^[1-3]$ ]] || usage; end "$3" ;;
+    start)
+        [[ ${3:-} =~ ^[1-3]$ ]] || usage
+        ! running "$3" >/dev/null || die "node $3 runs already"
+        earlier=$(starts "$3")
+        start "$3"
+        await_serving "$3" "$earlier" ;;
     clean) clean ;;
     *) usage ;;
 esac

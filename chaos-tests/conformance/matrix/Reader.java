@@ -14,17 +14,17 @@ public class Reader {
     public static void main(String[] arguments) {
         var input = new Scanner(System.in);
         while (input.hasNext())
-            System.out.println(read(input.next(), input.next(), input.next(), input.nextLong()));
+            System.out.println(read(input.next(), input.next(), input.next(), input.nextLong(), input.next()));
     }
 
-    static StringJoiner read(String mode, String topic, String group, long until) {
+    static StringJoiner read(String mode, String topic, String group, long until, String isolation) {
         Map<String, Object> config = Map.of(
             "bootstrap.servers", System.getenv("KUORUM_BOOTSTRAP"),
             "group.id", group,
             "group.protocol", mode.endsWith("consumer") ? "consumer" : "classic",
             "enable.auto.commit", false,
             "auto.offset.reset", "earliest",
-            "isolation.level", "read_committed");
+            "isolation.level", isolation);
         var partition = new TopicPartition(topic, 0);
         var read = new StringJoiner(" ");
         try (var consumer =

@@ -1,10 +1,10 @@
 """Every client reads plain, compacted and transactional topics, and commits what it has read.
 
-Each client has a reader program. It takes one request per line, `MODE TOPIC GROUP UNTIL`, reads
-partition 0 from the group's offset (or from the start) through the record at offset UNTIL, commits
-UNTIL + 1 and closes its consumer. It answers with one line of `offset:key` words. MODE is `assign`
-(no membership), `classic`, `consumer` (KIP-848) or `assign-consumer` (no membership, with
-`group.protocol=consumer`).
+Each client has a reader program. It takes one request per line, `MODE TOPIC GROUP UNTIL ISOLATION`,
+reads partition 0 from the group's offset (or from the start) through the record at offset UNTIL,
+commits UNTIL + 1 and closes its consumer. It answers with one line of `offset:key` words. MODE is
+`assign` (no membership), `classic`, `consumer` (KIP-848) or `assign-consumer` (no membership, with
+`group.protocol=consumer`). ISOLATION is the consumer's `isolation.level`.
 
 MATRIX=sample runs one topic for each client and mode, not all three. Arguments choose clients.
 """
@@ -75,14 +75,14 @@ class Reader:
         self.client = client
         self.process: subprocess.Popen[str] | None = None
 
-    def read(self, mode: str, topic: str, group: str, until: int) -> list[Record]:
+    def read(self, mode: str, topic: str, group: str, until: int, isolation: str) -> list[Record]:
         pipe = subprocess.PIPE
         process = self.process or subprocess.Popen(
             self.client.command, stdin=pipe, stdout=pipe, text=True
         )
         self.process = process
         assert process.stdin and process.stdout
-        print(mode, topic, group, until, file=process.stdin, flush=True)
+        print(mode, topic, group, until, isolation, file=process.stdin, flush=True)
         ready, _, _ = select.select([process.stdout], [], [], TIMEOUT)
         line = process.stdout.readline() if ready else ""
         if not line:
@@ -105,13 +105,14 @@ def committed_offset(group: str, topic: str) -> int:
         consumer.close()
 
 
-def run_cell(reader: Reader, mode: str, topic: Topic) -> None:
+def run_cell(reader: Reader, mode: str, topic: Topic, isolation: str = "read_committed") -> None:
     """One consumer reads part of the topic. The next must resume from the offset it committed."""
-    group = f"{topic.name}-{reader.client.name}-{mode}"
-    expected = topic.committed if reader.client.hides_aborted else topic.written
+    group = f"{topic.name}-{reader.client.name}-{mode}-{isolation}"
+    hides_aborted = reader.client.hides_aborted and isolation == "read_committed"
+    expected = topic.committed if hides_aborted else topic.written
     start = 0
     for until in (topic.resume_after, topic.committed[-1][0]):
-        read = reader.read(mode, topic.name, group, until)
+        read = reader.read(mode, topic.name, group, until, isolation)
         equal(read, [record for record in expected if start <= record[0] <= until], "records")
         start = until + 1
         equal(committed_offset(group, topic.name), start, "committed offset")

@@ -5,9 +5,10 @@ const { Kafka, logLevel } = require('kafkajs')
 const brokers = String(process.env.KUORUM_BOOTSTRAP).split(',')
 const kafka = new Kafka({ brokers, logLevel: logLevel.NOTHING })
 
-async function read(topic, groupId, until) {
+async function read(topic, groupId, until, isolation) {
+  const readUncommitted = isolation === 'read_uncommitted'
   // A consumer disconnects only after its last fetch has returned.
-  const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 100 })
+  const consumer = kafka.consumer({ groupId, readUncommitted, maxWaitTimeInMs: 100 })
   await consumer.connect()
   await consumer.subscribe({ topic, fromBeginning: true })
   const records = []
@@ -28,8 +29,8 @@ async function read(topic, groupId, until) {
 
 async function main() {
   for await (const line of readline.createInterface({ input: process.stdin })) {
-    const [, topic, group, until] = line.split(' ')
-    console.log((await read(topic, group, Number(until))).join(' '))
+    const [, topic, group, until, isolation] = line.split(' ')
+    console.log((await read(topic, group, Number(until), isolation)).join(' '))
   }
 }
 

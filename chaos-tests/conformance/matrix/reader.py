@@ -8,14 +8,17 @@ import kafka
 
 BOOTSTRAP = os.environ["KUORUM_BOOTSTRAP"]
 
+# Offsets and their keys.
+Records = list[tuple[int, bytes]]
 
-def librdkafka(mode: str, topic: str, group: str, until: int) -> list[tuple[int, bytes]]:
+
+def librdkafka(mode: str, topic: str, group: str, until: int, isolation: str) -> Records:
     config: dict[str, str | bool] = {
         "bootstrap.servers": BOOTSTRAP,
         "group.id": group,
         "enable.auto.commit": False,
         "auto.offset.reset": "earliest",
-        "isolation.level": "read_committed",
+        "isolation.level": isolation,
     }
     if mode.endswith("consumer"):
         config["group.protocol"] = "consumer"
@@ -24,7 +27,7 @@ def librdkafka(mode: str, topic: str, group: str, until: int) -> list[tuple[int,
         consumer.assign([confluent_kafka.TopicPartition(topic, 0)])
     else:
         consumer.subscribe([topic])
-    read: list[tuple[int, bytes]] = []
+    read: Records = []
     while not read or read[-1][0] < until:
         if (message := consumer.poll(1)) is not None:
             offset, key = message.offset(), message.key()
@@ -36,20 +39,20 @@ def librdkafka(mode: str, topic: str, group: str, until: int) -> list[tuple[int,
     return read
 
 
-def kafka_python(mode: str, topic: str, group: str, until: int) -> list[tuple[int, bytes]]:
+def kafka_python(mode: str, topic: str, group: str, until: int, isolation: str) -> Records:
     consumer = kafka.KafkaConsumer(
         bootstrap_servers=BOOTSTRAP.split(","),
         group_id=group,
         enable_auto_commit=False,
         auto_offset_reset="earliest",
-        isolation_level="read_committed",
+        isolation_level=isolation,
     )
     partition = kafka.TopicPartition(topic, 0)
     if mode == "assign":
         consumer.assign([partition])
     else:
         consumer.subscribe([topic])
-    read: list[tuple[int, bytes]] = []
+    read: Records = []
     for record in consumer:
         read.append((record.offset, record.key))
         if record.offset >= until:
@@ -62,6 +65,6 @@ def kafka_python(mode: str, topic: str, group: str, until: int) -> list[tuple[in
 if __name__ == "__main__":
     library = {"librdkafka": librdkafka, "kafka-python": kafka_python}[sys.argv[1]]
     for line in sys.stdin:
-        mode, topic, group, until = line.split()
-        records = library(mode, topic, group, int(until))
+        mode, topic, group, until, isolation = line.split()
+        records = library(mode, topic, group, int(until), isolation)
         print(*(f"{offset}:{key.decode()}" for offset, key in records), flush=True)

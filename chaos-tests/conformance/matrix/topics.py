@@ -41,9 +41,9 @@ def write(producer: Producer, topic: str, keys: list[str], size: int = 100) -> l
 
 
 class Topics:
-    def __init__(self, prefix: str) -> None:
-        self.prefix = prefix
-        self.admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
+    def __init__(self, prefix: str, bootstrap: str = BOOTSTRAP) -> None:
+        self.prefix, self.bootstrap = prefix, bootstrap
+        self.admin = AdminClient({"bootstrap.servers": bootstrap})
         self.names: list[str] = []
 
     def create(self, kind: str, config: dict[str, str]) -> str:
@@ -62,14 +62,14 @@ class Topics:
         name = self.create("plain", {"segment.bytes": str(1 << 20)})
         written: list[Record] = []
         for codec in ("none", "gzip", "none"):
-            producer = Producer({"bootstrap.servers": BOOTSTRAP, "compression.type": codec})
+            producer = Producer({"bootstrap.servers": self.bootstrap, "compression.type": codec})
             written += write(producer, name, [f"k{n}" for n in range(200)], 4000)
         return Topic("plain", name, written, written, written[250][0])
 
     def transactional(self) -> Topic:
         """Reading resumes at a commit marker that two aborted transactions follow."""
         name = self.create("transactional", {})
-        producer = Producer({"bootstrap.servers": BOOTSTRAP, "transactional.id": name})
+        producer = Producer({"bootstrap.servers": self.bootstrap, "transactional.id": name})
         producer.init_transactions(TIMEOUT)
         written: list[Record] = []
         committed: list[Record] = []
@@ -94,10 +94,10 @@ class Topics:
         keys = [f"k{n}" if n % 7 == 0 else "hot" for n in range(350)] + ["hot"] * 250
         # Enough other keys to push the last duplicate out of the active segment.
         keys += [f"tail{n}" for n in range(110)]
-        producer = Producer({"bootstrap.servers": BOOTSTRAP, "batch.num.messages": 3})
+        producer = Producer({"bootstrap.servers": self.bootstrap, "batch.num.messages": 3})
         written = write(producer, name, keys, 10_000)
         latest = sorted((offset, key) for key, offset in {k: o for o, k in written}.items())
-        consumer = reader(BOOTSTRAP)
+        consumer = reader(self.bootstrap)
         deadline = time.monotonic() + TIMEOUT
         while len(read_to_the_ends(consumer, name, 1)) > len(latest):
             assert time.monotonic() < deadline, f"{name} was not compacted in {TIMEOUT} s"

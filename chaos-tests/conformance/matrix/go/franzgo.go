@@ -6,7 +6,10 @@ import (
 )
 
 func readFranzGo(r *request) {
-	options := []kgo.Opt{kgo.SeedBrokers(brokers...), kgo.FetchIsolationLevel(kgo.ReadCommitted())}
+	options := []kgo.Opt{kgo.SeedBrokers(brokers...)}
+	if r.isolation == "read_committed" {
+		options = append(options, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	}
 	if r.mode != "assign" {
 		options = append(options,
 			kgo.ConsumerGroup(r.group), kgo.ConsumeTopics(r.topic), kgo.DisableAutoCommit())

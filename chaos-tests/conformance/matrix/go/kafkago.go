@@ -7,8 +7,9 @@ import (
 )
 
 func readKafkaGo(r *request) {
-	config := kafka.ReaderConfig{
-		Brokers: brokers, Topic: r.topic, IsolationLevel: kafka.ReadCommitted, MaxWait: time.Second,
+	config := kafka.ReaderConfig{Brokers: brokers, Topic: r.topic, MaxWait: time.Second}
+	if r.isolation == "read_committed" {
+		config.IsolationLevel = kafka.ReadCommitted
 	}
 	if r.mode != "assign" {
 		config.GroupID = r.group

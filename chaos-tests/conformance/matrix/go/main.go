@@ -15,9 +15,9 @@ var (
 )
 
 type request struct {
-	mode, topic, group string
-	until              int64
-	records            []string
+	mode, topic, group, isolation string
+	until                         int64
+	records                       []string
 }
 
 // add notes a record and reports whether it was the last one to read.
@@ -46,7 +46,7 @@ func main() {
 	}
 	for {
 		var r request
-		if _, err := fmt.Scan(&r.mode, &r.topic, &r.group, &r.until); err != nil {
+		if _, err := fmt.Scan(&r.mode, &r.topic, &r.group, &r.until, &r.isolation); err != nil {
 			return
 		}
 		readers[os.Args[1]](&r)

@@ -4,7 +4,9 @@ import "github.com/IBM/sarama"
 
 func readSarama(r *request) {
 	config := sarama.NewConfig()
-	config.Consumer.IsolationLevel = sarama.ReadCommitted
+	if r.isolation == "read_committed" {
+		config.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	client := must(sarama.NewClient(brokers, config))
 	defer client.Close()

@@ -11,16 +11,16 @@ pub async fn run(bootstrap: &str) -> Result<()> {
         std::io::stdin().read_line(&mut line)?;
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             [] => return Ok(()),
-            [protocol, topic, group, until] => {
+            [protocol, topic, group, until, isolation] => {
                 let config = ConsumerConfig::new(bootstrap)?
                     .with("group.id", group)?
                     .with("group.protocol", protocol)?
                     .with("enable.auto.commit", "false")?
                     .with("auto.offset.reset", "earliest")?
-                    .with("isolation.level", "read_committed")?;
+                    .with("isolation.level", isolation)?;
                 println!("{}", read(config, topic, until.parse()?).await?.join(" "));
             }
-            _ => bail!("expected MODE TOPIC GROUP UNTIL, got {line:?}"),
+            _ => bail!("expected MODE TOPIC GROUP UNTIL ISOLATION, got {line:?}"),
         }
     }
 }
