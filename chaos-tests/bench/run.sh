@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The table of `make bench`: criterion for the hot paths, then a real cluster, each figure beside what this machine can do at most.
 # Last come consumer groups, transactions, security, the client and the web page, with limits: to miss one is an error. BENCH_PEER names a program that starts another cluster to compare with.
-# PEER=kafka makes that Apache Kafka, and adds the table of peer/comparison.py with our arguments.
+# PEER=kafka makes that Apache Kafka, and adds the table of peer/comparison.py with our arguments, and those of peer/mirroring.py.
 # The driver is peer/load.c, built with Debian's librdkafka-dev (installed if this runs as root).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -46,4 +46,5 @@ else
     echo "bench: Chromium is not installed: the rows of the web page are left out" >&2
 fi
 [ -z "${PEER:-}" ] || chaos-tests/bench/peer/comparison.py --bin "$target/release" "$@" || missed=1
+[ -z "${PEER:-}" ] || chaos-tests/bench/peer/mirroring.py --bin "$target/release" || missed=1
 exit $missed

@@ -6,6 +6,8 @@
  *     burst   -s BYTES -d SECONDS -n RECORDS            as fast as it goes, into an empty topic
  *     stream  -s BYTES -d SECONDS -r RATE -g GAP_MS     at a fixed rate; SIGTERM ends it early
  *     read    -d SECONDS                                the whole topic, again and again
+ *     await   -n RECORDS                                returns when the topic holds so many
+ *     follow  -d SECONDS                                reads new records, and times their age
  *
  * The result is the last line, in JSON. Before it, a stream prints a line for each gap.
  * With -p, any verb also prints its count of records ten times a second.
@@ -131,10 +133,14 @@ static void delete(void) {
 
 static double due(long record) { return seen.start + record / asked.rate; }
 
-static void time_ack(long record) {
-    double at = now(), gap = at - seen.last_ack, latency = at - due(record);
+static void count_latency(double latency) {
     seen.latencies[(int)fmin(log(fmax(latency * 1e6, 1)) / log(BUCKET_STEP), BUCKETS - 1)]++;
     seen.latency_max = fmax(seen.latency_max, latency);
+}
+
+static void time_ack(long record) {
+    double at = now(), gap = at - seen.last_ack;
+    count_latency(at - due(record));
     seen.gap_max = fmax(seen.gap_max, gap);
     seen.last_ack = at;
     if (gap * 1e3 > asked.gap_ms)
@@ -259,6 +265,24 @@ static void read_all(void) {
     puts("}");
 }
 
+static void followed(rd_kafka_message_t *message, void *opaque) {
+    consumed(message, opaque);
+    count_latency(seconds_of(CLOCK_REALTIME) - rd_kafka_message_timestamp(message, NULL) / 1e3);
+}
+
+static void follow(void) {
+    await_committed(0);
+    rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
+    for (int i = 0; i < asked.partitions; i++)
+        if (rd_kafka_consume_start_queue(topic, i, RD_KAFKA_OFFSET_END, queue))
+            check("follow", rd_kafka_last_error());
+    for (seen.start = now(); now() < seen.start + asked.seconds;)
+        rd_kafka_consume_callback_queue(queue, 100, followed, NULL);
+    print_totals();
+    printf(", \"p50_ms\": %.3f, \"p99_ms\": %.3f, \"max_ms\": %.3f}\n", percentile_ms(0.5),
+           percentile_ms(0.99), seen.latency_max * 1e3);
+}
+
 /* --- the command line --- */
 
 static void set(rd_kafka_conf_t *conf, const char *key, const char *value) {
@@ -303,7 +327,7 @@ int main(int argc, char **argv) {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
     rd_kafka_conf_t *conf = parse(argc, argv);
     const char *verb = argv[1];
-    int reads = !strcmp(verb, "read");
+    int reads = !strcmp(verb, "read") || !strcmp(verb, "follow");
     if (!reads) rd_kafka_conf_set_dr_msg_cb(conf, delivered);
     client = rd_kafka_new(reads ? RD_KAFKA_CONSUMER : RD_KAFKA_PRODUCER, conf, why, sizeof why);
     if (!client) die("client", why);
@@ -312,7 +336,9 @@ int main(int argc, char **argv) {
     pthread_t printer;
     if (asked.prints_progress && pthread_create(&printer, NULL, print_progress, NULL))
         die("printer", "no thread");
-    if (reads) read_all();
+    if (!strcmp(verb, "read")) read_all();
+    else if (!strcmp(verb, "follow")) follow();
+    else if (!strcmp(verb, "await")) await_committed(asked.records);
     else if (!strcmp(verb, "create")) create();
     else if (!strcmp(verb, "delete")) delete();
     else if (!strcmp(verb, "burst")) burst();

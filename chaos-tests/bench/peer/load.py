@@ -1,6 +1,7 @@
 """A topic and the loads on it: the door to load.c."""
 
 import contextlib
+import copy
 import itertools
 import json
 import tempfile
@@ -60,6 +61,12 @@ class Topic:
                 raise Failure(f"{self.cluster.name} keeps the files of a deleted topic")
             time.sleep(0.02)
 
+    def copy_on(self, cluster, prefix=""):
+        """The topic that a mirror of this one creates on `cluster`."""
+        mirrored = copy.copy(self)
+        mirrored.cluster, mirrored.name = cluster, prefix + self.name
+        return mirrored
+
     def command(self, verb, client, *options):
         return [PROGRAM, verb, self.cluster.bootstrap, self.name, self.partitions, *options,
                 *flags("-X", CLIENT | client)]
@@ -71,6 +78,13 @@ class Topic:
 
     def read(self, seconds):
         command = self.command("read", CONSUMER, "-d", seconds)
+        return json.loads(output(*command, timeout=seconds + 300))
+
+    def await_records(self, records):
+        output(*self.command("await", {}, "-n", records))
+
+    def follow(self, seconds):
+        command = self.command("follow", CONSUMER, "-d", seconds)
         return json.loads(output(*command, timeout=seconds + 300))
 
     @contextlib.contextmanager
