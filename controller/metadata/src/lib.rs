@@ -18,6 +18,7 @@ pub mod events;
 pub mod image;
 pub mod log_state;
 pub mod mirror;
+pub mod mirror_offsets;
 pub mod ownership;
 pub mod parts;
 pub mod quota;

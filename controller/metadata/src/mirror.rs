@@ -4,7 +4,6 @@
 //! promotion or failover makes it *opening*, and each partition accepts producers once its leader's
 //! [`MirrorOpened`] is committed. No topic goes back to following.
 
-pub mod offsets;
 mod patterns;
 
 use std::collections::BTreeMap;
@@ -15,9 +14,6 @@ use kuorum_security::Secret;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use patterns::Patterns;
-
-use crate::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
-use crate::record::CLUSTER_METADATA;
 
 /// The topic settings that follow the source. Those for replication, durability and tiering
 /// describe a cluster's hardware rather than its data, so they are never copied.
@@ -45,9 +41,9 @@ pub const RETENTION_SETTINGS: [&str; 3] = ["cleanup.policy", "retention.bytes", 
 pub fn is_never_mirrored(topic: &str) -> bool {
     matches!(
         topic,
-        CONSUMER_OFFSETS
-            | TRANSACTION_STATE
-            | CLUSTER_METADATA
+        "__consumer_offsets"
+            | "__transaction_state"
+            | "__cluster_metadata"
             | "__share_group_state"
             | "__remote_log_metadata"
     )

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kuorum_admin_api::Group;
-use kuorum_metadata::mirror::offsets::GroupOffsets;
+use kuorum_metadata::mirror_offsets::GroupOffsets;
 use kuorum_metadata::rpc::HEADER_CLUSTER_ID;
 use kuorum_metadata::rpc::mirror_sync::{
     CopyOffsets, PATH_COPY_OFFSETS, PATH_READ_BATCHES, ReadBatches,

@@ -7,7 +7,7 @@ use kuorum_metadata::MetadataImage;
 use kuorum_metadata::command::{Command, CommandReply, CreateTopics, NewTopic};
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
 use kuorum_metadata::mirror::MirrorLink;
-use kuorum_metadata::mirror::offsets::{GroupOffsets, HeldBack, Progress, Round};
+use kuorum_metadata::mirror_offsets::{GroupOffsets, HeldBack, Progress, Round};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Offset, Timestamp};
 use kuorum_transport::Instant;
@@ -297,7 +297,7 @@ fn unfinished_groups(groups: &[SourceGroup], topics: &[String]) -> Vec<MirrorPro
 
 #[cfg(test)]
 mod tests {
-    use kuorum_metadata::mirror::offsets::GroupOffset;
+    use kuorum_metadata::mirror_offsets::GroupOffset;
 
     use super::*;
 

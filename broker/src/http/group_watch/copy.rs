@@ -4,7 +4,7 @@
 
 use futures_util::future::join_all;
 use kuorum_coordinator::{Commit, State};
-use kuorum_metadata::mirror::offsets::GroupOffsets;
+use kuorum_metadata::mirror_offsets::GroupOffsets;
 use kuorum_metadata::rpc::mirror_sync::CopyOffsets;
 use kuorum_protocol::LeaderEpoch;
 use kuorum_protocol::error_code::ErrorCode;

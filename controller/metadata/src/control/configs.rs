@@ -12,7 +12,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::command::{
     AlterConfigs, AlterConfigsResult, ConfigOp, ConfigOpKind, Outcome, ReplaceConfigs,
 };
-use super::{Decision, Refusal, brokers, mirrors};
+use super::{Decision, Refusal, brokers, mirrored_topics};
 use crate::config_def::{
     ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group, items,
     topic_key, unknown_key, why_not_dynamic,
@@ -140,7 +140,7 @@ fn record<'a>(
     for (resource, wanted) in changes {
         let changes = wanted.and_then(|wanted| {
             let changes = difference(image, resource, &wanted);
-            mirrors::check_settings(image, &changes).map(|()| changes)
+            mirrored_topics::check_settings(image, &changes).map(|()| changes)
         });
         let outcome = match changes {
             Err(refusal) => refusal.into(),

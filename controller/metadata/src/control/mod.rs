@@ -14,6 +14,7 @@ pub mod features;
 pub mod heartbeats;
 pub mod isr;
 pub mod leaders;
+mod mirrored_topics;
 pub mod mirrors;
 pub mod mutation_quota;
 pub mod partitions;

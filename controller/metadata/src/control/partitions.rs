@@ -13,7 +13,7 @@ use super::placement::Placer;
 use super::topics::{
     MAX_RECORDS_PER_COMMAND, check_assignment, check_budget, new_partition, partitions_key,
 };
-use super::{Decision, Random, Refusal, mirrors};
+use super::{Decision, Random, Refusal, mirrored_topics};
 use crate::image::{MetadataImage, TopicImage, is_internal_topic};
 
 /// Adds partitions and returns one result per requested topic.
@@ -23,7 +23,7 @@ pub fn create(
     random: &mut Random,
 ) -> Decision<Vec<CreatePartitionsResult>> {
     create_if(image, request, random, |topic| {
-        mirrors::check_not_following(image, topic, "add partitions")
+        mirrored_topics::check_not_following(image, topic, "add partitions")
     })
 }
 

@@ -74,7 +74,7 @@ pub fn reserve(
             format!("cannot replay into {}: it is an internal topic", topic.name),
         ));
     }
-    super::mirrors::check_not_following(image, topic, "write the records")?;
+    super::mirrored_topics::check_not_following(image, topic, "write the records")?;
     if topic.partition(partition).is_none() {
         return Err(Refusal::new(
             ErrorCode::InvalidPartitions,

@@ -15,7 +15,7 @@ use super::command::{
 use super::configs;
 use super::placement::Placer;
 use super::reassignment;
-use super::{Decision, Random, Refusal, mirrors};
+use super::{Decision, Random, Refusal, mirrored_topics};
 use crate::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE, replication_factor_key};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{CLUSTER_METADATA, ConfigResource, MetadataRecord, PartitionRecord};
@@ -507,7 +507,7 @@ pub fn delete(image: &MetadataImage, request: &DeleteTopics) -> Decision<Vec<Del
                 format!("the request names topic {} twice", topic.name),
             )
             .into(),
-            Some(topic) => match mirrors::check_deletion(image, topic) {
+            Some(topic) => match mirrored_topics::check_deletion(image, topic) {
                 Err(refusal) => refusal.into(),
                 Ok(()) => {
                     gone.insert(topic.id);

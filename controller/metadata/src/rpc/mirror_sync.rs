@@ -4,7 +4,7 @@
 use kuorum_protocol::{Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
-use crate::mirror::offsets::GroupOffsets;
+use crate::mirror_offsets::GroupOffsets;
 
 /// POST, [`CopyOffsets`] → an array with one Kafka error code per group, in the request's order.
 /// NON_EMPTY_GROUP means that the group has members and other offsets.

@@ -2,7 +2,7 @@
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use kuorum_metadata::mirror::offsets::GroupOffset;
+use kuorum_metadata::mirror_offsets::GroupOffset;
 use kuorum_protocol::messages::describe_groups::DescribeGroupsRequest;
 use kuorum_protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use kuorum_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};

@@ -16,10 +16,10 @@ pub use follow::{SourceTopic, follow};
 pub use links::{MirrorUpdate, check_link, check_local_topics};
 pub use reports::alter;
 
+use super::mirrored_topics::violation;
 use super::{Decision, Refusal, recovery};
-use crate::image::{MetadataImage, TopicImage};
+use crate::image::MetadataImage;
 use crate::mirror::{MirrorLink, Switch, SwitchKind};
-use crate::record::{ConfigResource, MetadataRecord};
 
 /// An operator's request about a mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,71 +86,6 @@ pub fn existing<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a MirrorLi
         Refusal::new(ErrorCode::ResourceNotFound, message)
     };
     image.mirror(name).map(|link| &**link).ok_or_else(missing)
-}
-
-/// The mirror through which a topic follows a source, if it does.
-pub fn followed_by<'a>(image: &'a MetadataImage, topic: &TopicImage) -> Option<&'a MirrorLink> {
-    let mirrored = image
-        .mirror_topic(topic.id)
-        .filter(|it| it.is_following())?;
-    image.mirror(&mirrored.mirror).map(|link| &**link)
-}
-
-/// Refuses a change that only the source may make to a topic that follows it.
-pub(super) fn check_not_following(
-    image: &MetadataImage,
-    topic: &TopicImage,
-    change: &str,
-) -> Result<(), Refusal> {
-    match followed_by(image, topic) {
-        None => Ok(()),
-        Some(link) => Err(violation(format!(
-            "topic {} follows the source of mirror {}: {change} at the source, or promote the \
-             topic first",
-            topic.name, link.name
-        ))),
-    }
-}
-
-/// Refuses changes of the settings that a mirror would overwrite in its next round.
-pub(super) fn check_settings(
-    image: &MetadataImage,
-    changes: &[MetadataRecord],
-) -> Result<(), Refusal> {
-    for change in changes {
-        if let MetadataRecord::Config {
-            resource: ConfigResource::Topic(topic),
-            name,
-            ..
-        } = change
-            && let Some(topic) = image.topic(topic)
-            && followed_by(image, topic).is_some_and(|link| link.follows_setting(name))
-        {
-            check_not_following(image, topic, &format!("change {name}"))?;
-        }
-    }
-    Ok(())
-}
-
-/// Refuses to delete a topic that its mirror would at once copy anew. That is allowed if the topic
-/// has stopped or the mirror is paused, because it is how an operator starts over.
-pub(super) fn check_deletion(image: &MetadataImage, topic: &TopicImage) -> Result<(), Refusal> {
-    let mirrored = image.mirror_topic(topic.id);
-    let has_stopped = mirrored.is_some_and(|it| it.stops().next().is_some());
-    match followed_by(image, topic) {
-        Some(link) if link.is_copying() && link.selects(&topic.name) && !has_stopped => {
-            Err(violation(format!(
-                "mirror {} would copy topic {} again: pause the mirror, or exclude the topic from \
-                 its patterns, before you delete the topic",
-                link.name, topic.name
-            )))
-        }
-        _ => Ok(()),
-    }
-}
-
-fn violation(message: String) -> Refusal {
-    Refusal::new(ErrorCode::PolicyViolation, message)
 }
 
 /// Formats the first few names, and says how many more there are.
