@@ -189,8 +189,12 @@ def lag(topic: load.Topic, copier: Copier, seconds: int) -> dict[str, float]:
     return result
 
 
-def check_lag(topic: load.Topic, copiers: list[Copier], seconds: int) -> list[str]:
-    runs = {copier.name: lag(topic, copier, seconds) for copier in copiers}
+def check_lag(topic: load.Topic, copiers: list[Copier], options: argparse.Namespace) -> list[str]:
+    # Until Java has compiled its path for small requests, the source itself is seconds behind.
+    with topic.stream(RECORDS_S, 3600, linger_ms=5):
+        topic.follow(options.warm_seconds)
+        runs = {"the source itself": topic.follow(options.seconds)}
+    runs |= {copier.name: lag(topic, copier, options.seconds) for copier in copiers}
     report.print_table(
         f"From the source's producer to the copy's consumer at {RECORDS_S:,} records/s",
         ["", "p50 ms", "p99 ms", "max ms"],
@@ -231,7 +235,7 @@ def main(options: argparse.Namespace, scratch: Path) -> list[str]:
                 copier.copy.await_records(PARTITIONS)
                 copier.pause()
             problems = check_catching_up(topic, copiers, options)
-            problems += check_lag(topic, copiers, options.seconds)
+            problems += check_lag(topic, copiers, options)
         return problems + check_promotion(source, target, options)
 
 
@@ -242,5 +246,6 @@ if __name__ == "__main__":
     add("--rounds", type=positive(int), default=3, help="backlogs that are measured")
     add("--warm", type=count, default=2, help="backlogs before those")
     add("--seconds", type=positive(int), default=15, help="of each measurement of lag")
+    add("--warm-seconds", type=positive(int), default=90, help="of steady load before those")
     add("--partitions", type=positive(int), default=1000, help="to promote")
     program.run(main, parser.parse_args())
