@@ -10,7 +10,8 @@ mod verify;
 use std::num::NonZeroU64;
 
 use clap::{ArgGroup, Args, Subcommand};
-use kuorum_admin_api::{CreateMirror, MirrorDetail, MirrorPatch};
+use kuorum_admin_api::{CreateMirror, MirrorDetail, MirrorPatch, MirrorState};
+use kuorum_metadata::mirror::Patterns;
 use reqwest::Method;
 use serde_json::json;
 
@@ -137,8 +138,8 @@ impl Create {
         let request = CreateMirror {
             name: self.name,
             source: self.source.load(&admin)?,
-            topics: self.topics,
-            groups: without_empty(self.groups),
+            topics: globs(self.topics),
+            groups: globs(self.groups),
             acls: self.acls,
             own_retention: self.own_retention,
             throttle: self.throttle.map_or(0, NonZeroU64::get),
@@ -160,9 +161,19 @@ impl Create {
 impl Update {
     async fn run(self, global: &Global) -> Result<(), Failure> {
         let admin = Admin::new(global)?;
+        if self.topics.is_some() || self.groups.is_some() {
+            let state = read(global, &self.name).await?.mirror.state;
+            if !matches!(state, MirrorState::Following | MirrorState::Paused) {
+                return Err(Failure::refused(format!(
+                    "mirror {} was promoted or failed over, and copies nothing any more: create \
+                     another one",
+                    self.name
+                )));
+            }
+        }
         let patch = MirrorPatch {
-            topics: self.topics,
-            groups: self.groups.map(without_empty),
+            topics: self.topics.map(globs),
+            groups: self.groups.map(globs),
             acls: self.acls,
             own_retention: self.own_retention,
             throttle: match self.no_throttle {
@@ -210,7 +221,37 @@ async fn read(global: &Global, name: &str) -> Result<MirrorDetail, Failure> {
     Admin::new(global)?.get(&path(name, "")).await
 }
 
-fn without_empty(mut globs: Vec<String>) -> Vec<String> {
-    globs.retain(|glob| !glob.is_empty());
+/// Cleans a list of globs as people type it, and warns of those that look like regular expressions.
+fn globs(typed: Vec<String>) -> Vec<String> {
+    let trimmed = typed.into_iter().map(|glob| glob.trim().to_owned());
+    let globs: Vec<String> = trimmed.filter(|glob| !glob.is_empty()).collect();
+    for glob in &globs {
+        if glob.starts_with(".*") || glob.contains(['|', '^', '$', '[', '\\']) {
+            note(&format!(
+                "{glob:?} is read as a glob, not as a regular expression: only * and ? are special"
+            ));
+        }
+    }
     globs
+}
+
+/// Warns of each topic glob that matches none of the mirror's topics, as after a typing error.
+fn note_unmatched(detail: &MirrorDetail) {
+    let patterns = Patterns(detail.mirror.topics.clone());
+    for glob in patterns.included().filter(|_| !detail.filtered) {
+        let alone = Patterns(vec![glob.to_owned()]);
+        let mut topics = detail.mirrored_topics.iter();
+        if !topics.any(|topic| alone.matches(&topic.name)) {
+            note(&format!("no mirrored topic matches {glob:?} so far"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn spaces_and_empty_items_in_a_list_of_globs_are_dropped() {
+        let typed = ["g1", " g2", "", " !test.* "].map(str::to_owned);
+        assert_eq!(super::globs(typed.into()), ["g1", "g2", "!test.*"]);
+    }
 }

@@ -6,7 +6,7 @@ use kuorum_admin_api::{CheckMirror, FindingSeverity, MirrorCheck};
 use reqwest::Method;
 
 use super::source::Source;
-use super::{GLOBS_HELP, without_empty};
+use super::{GLOBS_HELP, globs};
 use crate::Global;
 use crate::admin::Admin;
 use crate::failure::Failure;
@@ -38,8 +38,8 @@ impl Check {
         let source = self.source.load(&admin)?;
         let request = CheckMirror {
             source,
-            topics: self.topics,
-            groups: self.groups.map(without_empty),
+            topics: self.topics.map(globs),
+            groups: self.groups.map(globs),
             acls: self.acls,
         };
         let check: MirrorCheck = admin.send(Method::POST, "/mirror-checks", &request).await?;

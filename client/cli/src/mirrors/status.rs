@@ -8,7 +8,7 @@ use kuorum_admin_api::{
 };
 use tokio::time::Instant;
 
-use super::read;
+use super::{note_unmatched, read};
 use crate::admin::Admin;
 use crate::balancer::size;
 use crate::failure::Failure;
@@ -25,7 +25,8 @@ pub(crate) struct Status {
     /// Show each partition instead of each topic
     #[arg(long, requires = "name")]
     partitions: bool,
-    /// First wait until the mirror has topics and no lag, for --timeout at most
+    /// First wait until the mirror has topics, no lag and a first copy of the groups' offsets, for
+    /// --timeout at most. Topics that are new at the source take five seconds to count
     #[arg(long, requires = "name")]
     wait: bool,
 }
@@ -44,6 +45,12 @@ impl Status {
         match global.output {
             Output::Json => json(&detail)?,
             Output::Table => show(&detail, self.partitions)?,
+        }
+        note_unmatched(&detail);
+        if detail.mirror.state == MirrorState::FailedOver {
+            note(
+                "missing records show only while the source answers: run `kuorum mirrors verify` before deleting anything there",
+            );
         }
         if self.wait && is_catching_up(&detail) {
             return Err(Failure::unreachable(format!(
@@ -65,8 +72,12 @@ fn is_catching_up(detail: &MirrorDetail) -> bool {
         MirrorState::Paused | MirrorState::Opening => true,
         MirrorState::Stopped | MirrorState::Promoted | MirrorState::FailedOver => false,
     };
-    detail.mirror.stopped_partitions == 0
-        && (detail.mirrored_topics.is_empty() || partitions.any(is_behind))
+    let mirror = &detail.mirror;
+    let lacks_offsets = mirror.state == MirrorState::Following
+        && !mirror.groups.is_empty()
+        && mirror.offsets_copied_at_ms.is_none();
+    mirror.stopped_partitions == 0
+        && (detail.mirrored_topics.is_empty() || lacks_offsets || partitions.any(is_behind))
 }
 
 fn outcome(mirrors: &[Mirror]) -> Result<(), Failure> {

@@ -11,7 +11,7 @@ use reqwest::Method;
 use tokio::time::Instant;
 
 use super::status::{abort_lines, partition_table, problem_line, problem_lines};
-use super::{path, read};
+use super::{note_unmatched, path, read};
 use crate::admin::Admin;
 use crate::failure::Failure;
 use crate::output::{Output, confirm, counted, json, note, print_line, visible};
@@ -56,8 +56,19 @@ pub(crate) struct Failover {
 impl Promote {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
         let Self { target, dry_run } = self;
+        let detail = read(global, &target.name).await?;
+        if target.topic.is_none() {
+            note_unmatched(&detail);
+        }
+        if detail.mirror.topic_count == 0 {
+            return Err(Failure::refused(format!(
+                "mirror {0} has no topics, and a promotion would end it: wait for them with `kuorum \
+                 mirrors status {0} --wait`, or correct its globs with `kuorum mirrors update`",
+                target.name
+            )));
+        }
         if !dry_run && !target.yes {
-            let source = read(global, &target.name).await?.mirror.source_cluster_id;
+            let source = detail.mirror.source_cluster_id;
             let prompt = format!(
                 "This opens {} for writing and cannot be undone. Whatever is written to cluster \
                  {source} afterwards will not arrive here.",
