@@ -27,10 +27,9 @@ with tempfile.TemporaryDirectory() as folder:
         Path(sys.executable).with_name("schemathesis"),
         *["run", f"{follower}/api/v1/openapi.json", "--phases", "coverage,fuzzing"],
         *["--seed", os.environ.get("SEED", "1"), "--max-examples", EXAMPLES, "--generation-database", "none"],
-        # Generated requests would remove the voters, and every later request would then fail.
-        *["--exclude-path-regex", "/quorum/voters"],
-        # These would connect to whatever address the fuzzer invents.
-        *["--exclude-operation-id-regex", "^(createMirror|updateMirror|checkMirror)$"],
+        # Generated requests would remove the voters, or make a mirror connect to an invented address.
+        # This must be one expression: Schemathesis excludes only what matches all of its regex options.
+        *["--exclude-name-regex", "/quorum/voters|/mirror-checks|^POST .*/mirrors$|^PATCH .*/mirrors/"],
         # checks.py says what of it can be demanded.
         *["--exclude-checks", "positive_data_acceptance", "--warnings", "off"],
         *["--request-timeout", "35", "--no-color", "--report", "json", "--report-json-path", report],
