@@ -38,11 +38,12 @@ async fn replace_each(lab: &Lab) -> Result<()> {
         lab.faults.start(Process::Controller(id))?;
         lab.topic(&format!("without-{id}"), 1, 3, &[]).await?;
         lab.flow(&stream, 3 * RATE).await?;
-        let quorum: Quorum = lab.admin.get("/api/v1/quorum").await?;
-        let voter = quorum.voters.iter().find(|voter| voter.id == id as u64);
+        let url = format!("{}/api/v1/quorum", lab.admin.controllers()[id as usize - 1]);
+        let own: Quorum = serde_json::from_str(&lab.admin.text(&url).await?)?;
         ensure!(
-            voter.is_some_and(|voter| voter.lag != Some(0)),
-            "the empty controller {id} counts as the old voter: {voter:?}"
+            own.log_end_offset == 0,
+            "the empty controller {id} was taken for the old voter, and has received {} entries",
+            own.log_end_offset
         );
         let began = Instant::now();
         lab.kuorum(&["quorum", "replace", &id.to_string()])?;
