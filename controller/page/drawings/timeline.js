@@ -69,7 +69,7 @@ function drawLane(axis, { label, href, role = 'broker', leaders = [], inSync = [
   return h(
     'g',
     { 'data-lane': label },
-    href ? h('a', { href, 'aria-label': label }, titled(label, name)) : titled(label, name),
+    href ? h('a', { href }, titled(label, name)) : titled(label, name),
     shown(conditions).map(condition =>
       titled(
         title(condition.text, condition),
