@@ -180,8 +180,10 @@ def check_catching_up(
 def lag(topic: load.Topic, copier: Copier, seconds: int) -> dict[str, float]:
     copier.resume()
     with topic.stream(RECORDS_S, 3600, linger_ms=5):
-        # This also takes up what was written during the other copier's turn.
-        copier.copy.follow(3)
+        # First take up what was written while this copier was paused.
+        for _ in range(30):
+            if copier.copy.follow(3)["max_ms"] < 1000:
+                break
         result = dict(copier.copy.follow(seconds))
     copier.pause()
     if result["records"] < RECORDS_S * seconds / 2:
