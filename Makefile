@@ -221,10 +221,10 @@ $(error PEER=$(PEER) is unknown: the only peer is PEER=kafka)
 endif
 
 .PHONY: bench-peer bench-long bench-fencing bench-limits
-bench-peer: build ## throughput, CPU, latency and memory beside Apache Kafka: BEFORE=directory of older programs, ARGS=--help
+bench-peer: build ## bulk, small, transactional and secured loads beside Apache Kafka: BEFORE=directory of older programs, ARGS=--help
 	chaos-tests/bench/peer/comparison.py $(PEER_ARGS)
 
-bench-long: build ## writes at 60 % of the disk's speed; a gap over 100 ms or growing memory is an error: MINUTES=10, ARGS=--help
+bench-long: build ## writes at 60 % of the disk's speed; a gap over 100 ms or growing memory is an error: MINUTES=10, ARGS=--help; ARGS=--tail: the slowest small writes during retention and compaction
 	chaos-tests/bench/peer/long_run.py $(addprefix --minutes ,$(MINUTES)) $(ARGS)
 
 bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error: MINUTES=60, ARGS=--help

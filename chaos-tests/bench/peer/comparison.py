@@ -14,9 +14,10 @@ import load
 import machine
 import program
 import report
-from cells import CELLS, PARTITIONS, Meter, Write
+from cells import CELLS, PARTITIONS, SECURED, Meter, Transactions, Write, warm_up_loads
 from cluster import Kafka, Kuorum
 from program import count, positive, say
+from security import Credentials
 
 
 def some_of(known):
@@ -39,7 +40,7 @@ def parse():
     add("--rounds", type=positive(int), default=3, help="measurements of each cell")
     add("--seconds", type=positive(float), default=3, help="of one measurement")
     add("--mb", type=positive(int), default=400, help="a burst ends early after so many")
-    add("--warm", type=count, default=150, help="seconds of load before Kafka is measured")
+    add("--warm", type=count, default=150, help="seconds of load before each Kafka is measured")
     add("--idle-partitions", type=count, default=0, help="beside the load, three replicas each")
     add("--drain", action="store_true", help="count CPU until all is on the disk")
     add("--out", type=Path, default=program.WORK / "peer.jsonl", help="a line per measurement")
@@ -52,26 +53,28 @@ def parse():
     return options
 
 
-def contenders(options, scratch):
+def contenders(options, scratch, secured):
     if "kuorum" in options.clusters:
-        yield Kuorum("kuorum", scratch, options.port, options.bin, options.set)
+        yield Kuorum("kuorum", scratch, options.port, options.bin, options.set, secured)
     if options.before:
-        yield Kuorum("before", scratch, options.port + 100, options.before)
+        yield Kuorum("before", scratch, options.port + 100, options.before, secured=secured)
     if "kafka" in options.clusters:
-        yield Kafka(scratch, options.port + 200)
+        credentials = Credentials(options.bin, scratch / "kafka-security") if secured else None
+        yield Kafka(scratch, options.port + 200, credentials)
 
 
-def prepare(cluster, options):
+def prepare(cluster, cells, options):
     meter = Meter(cluster, [])
+    if any(isinstance(CELLS[name], Transactions) for name in cells):
+        # This creates __transaction_state, whose partitions are then there in every round.
+        CELLS["txn-1"].run(meter, "page.cache", 0.1, options.mb)
     if isinstance(cluster, Kafka):
         say(f"warming kafka for {options.warm} s")
         end = time.monotonic() + options.warm
-        # Java compiles what is called often, so small requests get more than their share.
-        loads = [name for name in CELLS if name != "idle"] + ["requests-16k", "latency"]
-        for name in itertools.cycle(loads):
+        for cell in itertools.cycle(warm_up_loads(cells)):
             if time.monotonic() >= end:
                 break
-            CELLS[name].run(meter, "page.cache", options.seconds, options.mb)
+            cell.run(meter, "page.cache", options.seconds, options.mb)
     for made in range(0, options.idle_partitions, 1000):
         partitions = min(1000, options.idle_partitions - made)
         durability = "flushed" if "flushed" in cluster.durabilities else "page.cache"
@@ -80,10 +83,8 @@ def prepare(cluster, options):
     CELLS["write-1k"].run(meter, "page.cache", min(1, options.seconds), options.mb)
 
 
-def one_round(clusters, options, scratch):
-    for name, cluster in itertools.product(options.cells, clusters):
-        if name == "limits":
-            continue
+def one_round(clusters, cells, options, scratch):
+    for name, cluster in itertools.product(cells, clusters):
         possible = [one for one in CELLS[name].durabilities if one in cluster.durabilities]
         meter = Meter(cluster, [other for other in clusters if other is not cluster], options.drain)
         for durability in options.durability if len(possible) > 1 else possible:
@@ -92,25 +93,43 @@ def one_round(clusters, options, scratch):
                 machine.warm_memory(options.mb)
             row = CELLS[name].run(meter, durability, options.seconds, options.mb)
             yield {"cluster": cluster.name, "cell": name, "durability": durability} | row
-    if "limits" in options.cells:
-        for name in report.LIMITS:
-            yield {"cluster": "machine", "cell": name} | machine.limit(options.bin, scratch, name)
 
 
-def sitting(clusters, options, scratch, note):
+def limits(options, scratch):
+    for names, measure in ((report.LIMITS, machine.limit),
+                           (report.SMALL_LIMITS, machine.small_write_limit)):
+        for name in names:
+            yield {"cluster": "machine", "cell": name} | measure(options.bin, scratch, name)
+
+
+def sittings(options, scratch):
+    """The clusters that run at the same time, with their cells."""
+    for secured in (False, True):
+        cells = [name for name in options.cells if name in CELLS and (name in SECURED) == secured]
+        clusters = list(contenders(options, scratch, secured))
+        # With many partitions a cluster that waits for its turn is too busy to stand by.
+        groups = [[cluster] for cluster in clusters] if options.idle_partitions else [clusters]
+        if cells or (not secured and "limits" in options.cells):
+            yield from ((group, cells) for group in groups)
+
+
+def sitting(clusters, cells, options, scratch, note):
     with contextlib.ExitStack() as running:
         for cluster in clusters:
-            say(f"starting {cluster.name}")
-            prepare(running.enter_context(cluster), options)
+            say(f"starting {cluster.name}{', secured' if cluster.credentials else ''}")
+            prepare(running.enter_context(cluster), cells, options)
         for number in range(options.rounds):
             first = number % len(clusters)
-            for row in one_round(clusters[first:] + clusters[:first], options, scratch):
+            rows = one_round(clusters[first:] + clusters[:first], cells, options, scratch)
+            if "limits" in options.cells and not clusters[0].credentials:
+                rows = itertools.chain(rows, limits(options, scratch))
+            for row in rows:
                 note({"round": number + 1, "at": time.time()} | row)
 
 
 def main(options, scratch):
     load.build()
-    clusters = list(contenders(options, scratch))
+    names = [cluster.name for cluster in contenders(options, scratch, secured=False)]
     setting = f"{machine.description(scratch)}, {options.idle_partitions:,} idle partitions"
     rows = []
     options.out.write_text("")
@@ -123,15 +142,13 @@ def main(options, scratch):
         figures = [f"{key}={report.number(row[key])}" for key in report.FIGURES if key in row]
         say(" ".join([time.strftime("%T"), *what, *figures]))
 
-    # With many partitions a cluster that waits for its turn is too busy to stand by.
-    groups = [[cluster] for cluster in clusters] if options.idle_partitions else [clusters]
     try:
-        for group in groups:
-            sitting(group, options, scratch, note)
+        for clusters, cells in sittings(options, scratch):
+            sitting(clusters, cells, options, scratch, note)
     finally:
         if rows:
             print(f"\n{setting}. Median (least–most), rounds: {rows[-1]['round']}.")
-            report.print_comparison(rows, [cluster.name for cluster in clusters])
+            report.print_comparison(rows, names)
             if picture := chart.draw(rows):
                 options.out.with_suffix(".svg").write_text(picture, encoding="utf-8")
                 say(f"chart: {options.out.with_suffix('.svg')}")

@@ -3,6 +3,8 @@
 # Clients connect to PORT to PORT+2; controllers take PORT+30 to PORT+32.
 # `single` starts one process instead and `combined` three, each both broker and controller.
 # LISTENER=SASL_SSL adds a listener of that protocol on PORT+10 to PORT+12.
+# SECURITY=DIRECTORY, written by `kuorum security init` for node-1 to node-3, makes `up` use TLS on
+# all links, SCRAM and ACLs. Brokers then replicate on PORT+10 to PORT+12.
 # SET="key=value …" adds settings. Maven brings the jars into KAFKA_LIB on first use.
 # Law: a process is ended by its pid file and by nothing else.
 set -euo pipefail
@@ -68,14 +70,40 @@ transaction.state.log.replication.factor=$replicas
 transaction.state.log.min.isr=$in_sync
 group.initial.rebalance.delay.ms=0
 TXT
+    [ -z "${SECURITY:-}" ] || secured "$1"
     tr ' ' '\n' <<<"${SET:-}"
 }
 
+# As in a secured Kuorum, clients log in with a password and nodes with their certificates.
+# Of two lines with the same key, Kafka takes the later.
+secured() {
+    if is_broker "$1"; then
+        echo "listeners=CLIENT://$(address "$1"),INTERNAL://$(address $(($1 + 10)))"
+        echo "inter.broker.listener.name=INTERNAL"
+    fi
+    cat <<TXT
+listener.security.protocol.map=CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL
+listener.name.internal.ssl.client.auth=required
+listener.name.controller.ssl.client.auth=required
+sasl.enabled.mechanisms=SCRAM-SHA-512
+listener.name.client.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
+ssl.keystore.type=PEM
+ssl.keystore.location=$SECURITY/nodes/node-${1#10}/node.pem
+ssl.truststore.type=PEM
+ssl.truststore.location=$SECURITY/ca.pem
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:admin;$(sed -n 's/^node.principals=//p' "$SECURITY/nodes/node-1/security.properties")
+TXT
+}
+
 format() { # node cluster-id voters
-    local home how=(--initial-controllers "$3")
+    local home user how=(--initial-controllers "$3")
     home=$(home "$1")
     if is_broker "$1" && ! is_combined; then how=(--no-initial-controllers); fi
     if is_single; then how=(--standalone); fi
+    if [ -n "${SECURITY:-}" ] && ! is_broker "$1"; then
+        while read -r user; do how+=(--add-scram "$user"); done <"$SECURITY/admin.scram"
+    fi
     mkdir "$home"
     properties "$1" >"$home/server.properties"
     "${java[@]}" -Xmx256m -XX:TieredStopAtLevel=1 kafka.tools.StorageTool format \
@@ -87,10 +115,11 @@ start() {
     local home heap=512m
     home=$(home "$1")
     if is_broker "$1"; then heap=1g; fi
-    # The flags of Kafka's own start scripts, but for the controllers' smaller heap.
+    # The flags of Kafka's own start scripts, but for the controllers' smaller heap. Compiler threads
+    # must not end, because their CPU time is read from /proc.
     setsid "${java[@]}" -Xmx$heap -Xms$heap -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
         -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent \
-        -XX:MaxInlineLevel=15 -Djava.awt.headless=true \
+        -XX:MaxInlineLevel=15 -XX:-UseDynamicNumberOfCompilerThreads -Djava.awt.headless=true \
         kafka.Kafka "$home/server.properties" >>"$home/log" 2>&1 </dev/null &
     echo $! >"$home/pid"
     disown $!

@@ -3,14 +3,21 @@
  *   load VERB BOOTSTRAP TOPIC PARTITIONS [option]…      -X key=value sets a key of the client
  *     create  [-C key=value]…                           three replicas; returns when all are led
  *     delete
+ *     leader                                            prints the id of partition 0's leader
+ *     allow   -u PRINCIPAL                              everything on topics that begin with TOPIC
  *     burst   -s BYTES -d SECONDS -n RECORDS            as fast as it goes, into an empty topic
  *     stream  -s BYTES -d SECONDS -r RATE -g GAP_MS     at a fixed rate; SIGTERM ends it early
+ *             [-k KEYS]                                 gives each record one of so many keys
+ *             [-q MS]                                   ends as soon as p99 is sure to exceed this
+ *             [-e]                                      prints the slowest write of each second
+ *     commit  -s BYTES -d SECONDS -n RECORDS -t COUNT   so many producers commit transactions
  *     read    -d SECONDS                                the whole topic, again and again
  *     await   -n RECORDS                                returns when the topic holds so many
  *     follow  -d SECONDS                                reads new records, and times their age
  *
  * The result is the last line, in JSON. Before it, a stream prints a line for each gap.
  * With -p, any verb also prints its count of records ten times a second.
+ * With -w, a verb that writes stops itself once it is connected, and begins on SIGCONT.
  * Law: latency counts from when a record was due, so a stall cannot hide by slowing the sender. */
 #include <librdkafka/rdkafka.h>
 #include <math.h>
@@ -28,18 +35,21 @@ enum { PATIENCE_S = 60, POOL_BYTES = 8 << 20, CONFIGS_MAX = 16, BUCKETS = 4096 }
 static const double BUCKET_STEP = 1.005;
 
 static struct {
-    const char *topic;
+    const char *topic, *principal;
     char *configs[CONFIGS_MAX];
-    int partitions, config_count, prints_progress;
-    long size, records;
-    double seconds, rate, gap_ms;
+    int partitions, producers, config_count, prints_progress, prints_slowest, waits;
+    long size, records, keys;
+    double seconds, rate, gap_ms, p99_max_ms;
 } asked;
 
 static struct {
     atomic_long records, failed;
-    long bytes, latencies[BUCKETS];
+    long bytes, late, latencies[BUCKETS];
     double start, last_ack, gap_max, latency_max;
 } seen;
+
+/* Of the writes that were due in one second of the wall clock. */
+static struct { double at, latency; } slowest;
 
 static rd_kafka_t *client;
 static rd_kafka_topic_t *topic;
@@ -71,6 +81,10 @@ static char *split(char *pair) {
     return sign + 1;
 }
 
+static void set(rd_kafka_conf_t *conf, const char *key, const char *value) {
+    if (rd_kafka_conf_set(conf, key, value, why, sizeof why)) die(key, why);
+}
+
 /* --- topics --- */
 
 /* The sum of the high watermarks, or -1 while a partition has no leader that answers. */
@@ -100,12 +114,16 @@ static long await_committed(long wanted) {
 
 typedef const rd_kafka_topic_result_t **results_of(const rd_kafka_event_t *, size_t *);
 
-static void await_answer(rd_kafka_queue_t *queue, results_of *results) {
-    size_t count;
+static rd_kafka_event_t *await_event(rd_kafka_queue_t *queue) {
     rd_kafka_event_t *event = rd_kafka_queue_poll(queue, PATIENCE_S * 1000);
     if (!event) die(asked.topic, "no answer");
     check(asked.topic, rd_kafka_event_error(event));
-    const rd_kafka_topic_result_t *result = results(event, &count)[0];
+    return event;
+}
+
+static void await_answer(rd_kafka_queue_t *queue, results_of *results) {
+    size_t count;
+    const rd_kafka_topic_result_t *result = results(await_event(queue), &count)[0];
     if (rd_kafka_topic_result_error(result))
         die(asked.topic, rd_kafka_topic_result_error_string(result));
 }
@@ -129,6 +147,30 @@ static void delete(void) {
     await_answer(queue, rd_kafka_DeleteTopics_result_topics);
 }
 
+static void print_leader(void) {
+    const struct rd_kafka_metadata *metadata;
+    await_committed(0);
+    check(asked.topic, rd_kafka_metadata(client, 0, topic, &metadata, PATIENCE_S * 1000));
+    if (!metadata->topic_cnt || !metadata->topics[0].partition_cnt) die(asked.topic, "not found");
+    printf("%d\n", metadata->topics[0].partitions[0].leader);
+}
+
+static void check_error(const char *what, const rd_kafka_error_t *error) {
+    if (error) die(what, rd_kafka_error_string(error));
+}
+
+static void allow(void) {
+    size_t count;
+    rd_kafka_queue_t *queue = rd_kafka_queue_new(client);
+    rd_kafka_AclBinding_t *acl = rd_kafka_AclBinding_new(
+        RD_KAFKA_RESOURCE_TOPIC, asked.topic, RD_KAFKA_RESOURCE_PATTERN_PREFIXED, asked.principal,
+        "*", RD_KAFKA_ACL_OPERATION_ALL, RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW, why, sizeof why);
+    if (!acl) die("allow", why);
+    rd_kafka_CreateAcls(client, &acl, 1, NULL, queue);
+    const rd_kafka_acl_result_t **all = rd_kafka_CreateAcls_result_acls(await_event(queue), &count);
+    check_error("allow", rd_kafka_acl_result_error(all[0]));
+}
+
 /* --- writing --- */
 
 static double due(long record) { return seen.start + record / asked.rate; }
@@ -138,9 +180,24 @@ static void count_latency(double latency) {
     seen.latency_max = fmax(seen.latency_max, latency);
 }
 
+static void print_slowest(void) {
+    if (slowest.at)
+        printf("{\"at\": %.6f, \"slowest_ms\": %.1f}\n", slowest.at, slowest.latency * 1e3);
+}
+
+static void keep_slowest(double latency) {
+    double at = seconds_of(CLOCK_REALTIME) - latency;
+    int is_new_second = floor(at) != floor(slowest.at);
+    if (is_new_second) print_slowest();
+    if (is_new_second || latency > slowest.latency) slowest.at = at, slowest.latency = latency;
+}
+
 static void time_ack(long record) {
-    double at = now(), gap = at - seen.last_ack;
-    count_latency(at - due(record));
+    double at = now(), gap = at - seen.last_ack, latency = at - due(record);
+    count_latency(latency);
+    if (asked.prints_slowest) keep_slowest(latency);
+    if (asked.p99_max_ms && latency * 1e3 > asked.p99_max_ms) seen.late++;
+    if (seen.late > asked.rate * asked.seconds / 100) stopped = 1;
     seen.gap_max = fmax(seen.gap_max, gap);
     seen.last_ack = at;
     if (gap * 1e3 > asked.gap_ms)
@@ -151,6 +208,11 @@ static double percentile_ms(double part) {
     long bucket = 0, below = seen.latencies[0];
     while (below < part * seen.records && bucket < BUCKETS - 1) below += seen.latencies[++bucket];
     return pow(BUCKET_STEP, bucket + 0.5) / 1e3;
+}
+
+static void print_latencies(void) {
+    printf(", \"p50_ms\": %.3f, \"p99_ms\": %.3f, \"p999_ms\": %.3f, \"max_ms\": %.3f",
+           percentile_ms(0.5), percentile_ms(0.99), percentile_ms(0.999), seen.latency_max * 1e3);
 }
 
 static void delivered(rd_kafka_t *from, const rd_kafka_message_t *message, void *opaque) {
@@ -172,11 +234,18 @@ static void *poll_for_ever(void *unused) {
 }
 
 static void send_record(int partition, char *payload, long record) {
-    while (rd_kafka_produce(topic, partition, 0, payload, asked.size, NULL, 0, (void *)record)) {
+    long key = asked.keys ? lrand48() % asked.keys : 0;
+    while (rd_kafka_produce(topic, partition, 0, payload, asked.size, asked.keys ? &key : NULL,
+                            asked.keys ? sizeof key : 0, (void *)record)) {
         rd_kafka_resp_err_t error = rd_kafka_last_error();
         if (error != RD_KAFKA_RESP_ERR__QUEUE_FULL) check("produce", error);
         usleep(1000);
     }
+}
+
+static void start_clock(void) {
+    if (asked.waits) raise(SIGSTOP);
+    seen.start = seen.last_ack = now();
 }
 
 /* Returns payloads. Each partition gets a record first, so that connecting is not timed. */
@@ -189,7 +258,7 @@ static char *begin_writing(void) {
     for (int i = 0; i < asked.partitions; i++) send_record(i, (char *)pool, 0);
     check("first write", rd_kafka_flush(client, PATIENCE_S * 1000));
     await_committed(asked.partitions);
-    seen.start = seen.last_ack = now();
+    start_clock();
     if (pthread_create(&poller, NULL, poll_for_ever, NULL)) die("poller", "no thread");
     return (char *)pool;
 }
@@ -230,9 +299,77 @@ static void stream(void) {
         send_record(RD_KAFKA_PARTITION_UA, pool + sent * asked.size % POOL_BYTES, sent);
     }
     await_acks(sent);
+    print_slowest();
     print_totals();
-    printf(", \"p50_ms\": %.3f, \"p99_ms\": %.3f, \"max_ms\": %.3f, \"gap_max_ms\": %.3f}\n",
-           percentile_ms(0.5), percentile_ms(0.99), seen.latency_max * 1e3, seen.gap_max * 1e3);
+    print_latencies();
+    printf(", \"gap_max_ms\": %.3f}\n", seen.gap_max * 1e3);
+}
+
+/* --- transactions --- */
+
+static pthread_barrier_t all_producers;
+static pthread_mutex_t counting = PTHREAD_MUTEX_INITIALIZER;
+
+/* Without a callback to wake it, a commit would poll for its records every 10 ms. */
+static void delivered_in_transaction(rd_kafka_t *from, const rd_kafka_message_t *message,
+                                     void *opaque) {
+    (void)from, (void)opaque;
+    check("write in a transaction", message->err);
+}
+
+/* Returns how long the commit took, which includes sending the records. */
+static double transact(rd_kafka_t *producer, rd_kafka_topic_t *to, int partition, char *payload) {
+    check_error("begin", rd_kafka_begin_transaction(producer));
+    for (long i = 0; i < asked.records; i++)
+        if (rd_kafka_produce(to, partition, 0, payload, asked.size, NULL, 0, NULL))
+            check("produce", rd_kafka_last_error());
+    double began = now();
+    check_error("commit", rd_kafka_commit_transaction(producer, -1));
+    return now() - began;
+}
+
+static void *run_producer(void *producer) {
+    const struct rd_kafka_metadata *metadata;
+    rd_kafka_topic_t *to = rd_kafka_topic_new(producer, asked.topic, NULL);
+    char *payload = calloc(asked.size + 1, 1);
+    if (!payload) die("payloads", "out of memory");
+    check(asked.topic, rd_kafka_metadata(producer, 0, to, &metadata, PATIENCE_S * 1000));
+    check_error("init", rd_kafka_init_transactions(producer, PATIENCE_S * 1000));
+    /* A partition's first transaction creates files, so it is not timed. */
+    for (int i = 0; i < asked.partitions; i++) transact(producer, to, i, payload);
+    if (pthread_barrier_wait(&all_producers) == PTHREAD_BARRIER_SERIAL_THREAD) start_clock();
+    pthread_barrier_wait(&all_producers);
+    while (now() < seen.start + asked.seconds) {
+        double latency = transact(producer, to, random() % asked.partitions, payload);
+        pthread_mutex_lock(&counting);
+        count_latency(latency);
+        seen.bytes += asked.records * asked.size;
+        seen.records++;
+        pthread_mutex_unlock(&counting);
+    }
+    return NULL;
+}
+
+/* In the result, `records` counts transactions. */
+static void commit(void) {
+    if (asked.producers < 1) die("-t", "at least one producer");
+    pthread_t threads[asked.producers];
+    await_committed(0);
+    pthread_barrier_init(&all_producers, NULL, asked.producers);
+    for (int i = 0; i < asked.producers; i++) {
+        char id[32];
+        snprintf(id, sizeof id, "bench-%d", i);
+        rd_kafka_conf_t *conf = rd_kafka_conf_dup(rd_kafka_conf(client));
+        set(conf, "transactional.id", id);
+        rd_kafka_conf_set_dr_msg_cb(conf, delivered_in_transaction);
+        rd_kafka_t *producer = rd_kafka_new(RD_KAFKA_PRODUCER, conf, why, sizeof why);
+        if (!producer) die("producer", why);
+        if (pthread_create(&threads[i], NULL, run_producer, producer)) die("producer", "no thread");
+    }
+    for (int i = 0; i < asked.producers; i++) pthread_join(threads[i], NULL);
+    print_totals();
+    print_latencies();
+    puts("}");
 }
 
 /* --- reading --- */
@@ -279,15 +416,11 @@ static void follow(void) {
     for (seen.start = now(); now() < seen.start + asked.seconds;)
         rd_kafka_consume_callback_queue(queue, 100, followed, NULL);
     print_totals();
-    printf(", \"p50_ms\": %.3f, \"p99_ms\": %.3f, \"max_ms\": %.3f}\n", percentile_ms(0.5),
-           percentile_ms(0.99), seen.latency_max * 1e3);
+    print_latencies();
+    puts("}");
 }
 
 /* --- the command line --- */
-
-static void set(rd_kafka_conf_t *conf, const char *key, const char *value) {
-    if (rd_kafka_conf_set(conf, key, value, why, sizeof why)) die(key, why);
-}
 
 static rd_kafka_conf_t *parse(int argc, char **argv) {
     if (argc < 5) die("usage", "load VERB BOOTSTRAP TOPIC PARTITIONS [option]…");
@@ -296,14 +429,20 @@ static rd_kafka_conf_t *parse(int argc, char **argv) {
     asked.topic = argv[3];
     asked.partitions = atoi(argv[4]);
     optind = 5;
-    for (int option; (option = getopt(argc, argv, "ps:n:d:r:g:X:C:")) != -1;) {
+    for (int option; (option = getopt(argc, argv, "pews:n:d:r:g:k:q:t:u:X:C:")) != -1;) {
         switch (option) {
         case 'p': asked.prints_progress = 1; break;
+        case 'e': asked.prints_slowest = 1; break;
+        case 'w': asked.waits = 1; break;
         case 's': asked.size = atol(optarg); break;
         case 'n': asked.records = atol(optarg); break;
         case 'd': asked.seconds = atof(optarg); break;
         case 'r': asked.rate = atof(optarg); break;
         case 'g': asked.gap_ms = atof(optarg); break;
+        case 'k': asked.keys = atol(optarg); break;
+        case 'q': asked.p99_max_ms = atof(optarg); break;
+        case 't': asked.producers = atoi(optarg); break;
+        case 'u': asked.principal = optarg; break;
         case 'X': set(conf, optarg, split(optarg)); break;
         case 'C':
             if (asked.config_count == CONFIGS_MAX) die("-C", "too many");
@@ -341,6 +480,9 @@ int main(int argc, char **argv) {
     else if (!strcmp(verb, "await")) await_committed(asked.records);
     else if (!strcmp(verb, "create")) create();
     else if (!strcmp(verb, "delete")) delete();
+    else if (!strcmp(verb, "leader")) print_leader();
+    else if (!strcmp(verb, "allow")) allow();
+    else if (!strcmp(verb, "commit")) commit();
     else if (!strcmp(verb, "burst")) burst();
     else if (!strcmp(verb, "stream")) stream();
     else die(verb, "no such verb");

@@ -4,12 +4,15 @@ import contextlib
 import copy
 import itertools
 import json
+import os
+import signal
 import tempfile
 import time
 
 from program import HERE, WORK, Failure, child, output
 
 PROGRAM = WORK / "peer-load"
+TOPIC_PREFIX = "bench"
 GAP_MS = 100
 RECORD_BYTES = 1024
 # Nagle's algorithm would add the client's own waits to latencies. Java's client disables it too.
@@ -17,6 +20,8 @@ CLIENT = {"socket.nagle.disable": "true", "enable.sparse.connections": "false", 
 # A backlog that fills every batch, and leaves little to wait for at the end.
 PRODUCER = {"acks": "all", "linger.ms": 5, "message.timeout.ms": 60_000,
             "queue.buffering.max.messages": 500_000, "queue.buffering.max.kbytes": 65_536}
+# Without this, a client that falls behind puts several records in a request.
+ONE_PER_REQUEST = {"linger.ms": 0, "batch.num.messages": 1}
 # librdkafka rests for up to a second when its queue is full, so it must never be.
 CONSUMER = {"queued.min.messages": 10_000_000, "queued.max.messages.kbytes": 2_000_000,
             "fetch.wait.max.ms": 10}
@@ -44,7 +49,7 @@ class Topic:
 
     def __init__(self, cluster, partitions, durability, configs=None):
         self.cluster, self.partitions = cluster, partitions
-        self.name = f"bench{next(self.numbers)}"
+        self.name = f"{TOPIC_PREFIX}{next(self.numbers)}"
         configs = {"min.insync.replicas": 2} | cluster.durabilities[durability] | (configs or {})
         output(*self.command("create", {}, *flags("-C", configs)))
 
@@ -69,7 +74,11 @@ class Topic:
 
     def command(self, verb, client, *options):
         return [PROGRAM, verb, self.cluster.bootstrap, self.name, self.partitions, *options,
-                *flags("-X", CLIENT | client)]
+                *flags("-X", CLIENT | self.cluster.login | client)]
+
+    def leader(self):
+        """The id of the broker that leads the first partition."""
+        return int(output(*self.command("leader", {})))
 
     def burst(self, size, seconds, mb, client):
         options = ["-s", size, "-d", seconds, "-n", int(mb * 1e6 / size)]
@@ -87,18 +96,31 @@ class Topic:
         command = self.command("follow", CONSUMER, "-d", seconds)
         return json.loads(output(*command, timeout=seconds + 300))
 
-    @contextlib.contextmanager
-    def stream(self, rate, seconds, linger_ms=0):
-        options = ["-s", RECORD_BYTES, "-d", seconds, "-r", rate, "-g", GAP_MS]
-        command = self.command("stream", PRODUCER | {"linger.ms": linger_ms}, *options)
-        # A full pipe would stall the load, and so could a file on the disk under test.
-        with tempfile.TemporaryFile(dir="/dev/shm") as lines:
-            with child(command, stdout=lines) as process:
-                yield Stream(process, lines, seconds)
+    def stream(self, rate, seconds, linger_ms=0, client=None, options=(), paused=False):
+        options = ["-s", RECORD_BYTES, "-d", seconds, "-r", rate, "-g", GAP_MS, *options]
+        client = PRODUCER | {"linger.ms": linger_ms} | (client or {})
+        return background(self.command("stream", client, *options), seconds, paused)
+
+    def transactions(self, producers, seconds):
+        """Ten records of 100 bytes in each. The load is paused."""
+        options = ["-s", 100, "-n", 10, "-t", producers, "-d", seconds]
+        return background(self.command("commit", PRODUCER, *options), seconds, paused=True)
+
+
+@contextlib.contextmanager
+def background(command, seconds, paused):
+    """A paused load has connected and logged in, and begins when its result is asked for."""
+    # A full pipe would stall the load, and so could a file on the disk under test.
+    with tempfile.TemporaryFile(dir="/dev/shm") as lines:
+        with child([*command, "-w"] if paused else command, stdout=lines) as process:
+            if paused:
+                # The load has deadlines for all that it does before it stops.
+                os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            yield Stream(process, lines, seconds)
 
 
 class Stream:
-    """Writes at a fixed rate, in the background."""
+    """A load that runs in the background."""
 
     def __init__(self, process, lines, seconds):
         self.process, self.lines, self.seconds = process, lines, seconds
@@ -110,8 +132,10 @@ class Stream:
         self.process.terminate()
 
     def result(self):
+        self.process.send_signal(signal.SIGCONT)
         if self.process.wait(self.seconds + 300):
             raise Failure(f"the load ended with {self.process.returncode}")
         self.lines.seek(0)
-        *gaps, totals = map(json.loads, self.lines)
-        return totals | {"gaps": gaps}
+        *notes, totals = map(json.loads, self.lines)
+        return totals | {"gaps": [note for note in notes if "ms" in note],
+                         "slowest": [note for note in notes if "slowest_ms" in note]}

@@ -9,6 +9,7 @@ import bare
 import load
 import machine
 import program
+import tail
 from cluster import Kuorum
 from load import GAP_MS, RECORD_BYTES, Topic
 from probe import CoreProbe, SyncProbe
@@ -28,7 +29,11 @@ def parse():
     add("--percent", type=positive(float), default=60, help="of what the disk takes")
     add("--mb-s", type=positive(float), help="this rate, and the disk is not measured")
     add("--disk-gb", type=positive(float), default=15, help="what all replicas may hold")
-    add("--bare", action="store_true", help="no cluster: does the disk stall by itself?")
+    instead = parser.add_mutually_exclusive_group().add_argument
+    instead("--bare", action="store_true", help="no cluster: does the disk stall by itself?")
+    instead("--tail", action="store_true",
+            help=f"small flushed writes during retention and compaction, beside --mb-s of other "
+                 f"topics ({tail.OTHERS_MB_S} if not given)")
     return parser.parse_args()
 
 
@@ -107,6 +112,8 @@ def without_cluster(mb_s, seconds, options, scratch):
 
 def main(options, scratch):
     load.build()
+    if options.tail:
+        return tail.run(options, scratch)
     mb_s = options.mb_s or share_of_disk(options, scratch)
     seconds = options.minutes * 60
     if options.bare:

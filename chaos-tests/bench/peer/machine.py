@@ -23,6 +23,21 @@ def cpu_seconds(pid):
         raise Failure(f"server process {pid} has ended") from None
 
 
+def compiler_threads(pid):
+    """The directories in /proc of Java's just-in-time compilers."""
+    threads = []
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if (thread / "comm").read_text().startswith(("C1 Compiler", "C2 Compiler")):
+                threads.append(thread)
+    return threads
+
+
+def thread_cpu_seconds(thread):
+    user, system = (thread / "stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+
 def children_cpu_seconds():
     """Of the children that have ended."""
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -75,6 +90,20 @@ def limit(programs, scratch, name):
     if unit == "MiB/CPU-s":
         return {"mb_per_cpu": float(mib) * MB_PER_MIB}
     return {"mb_s": float(mib) * MB_PER_MIB, "mb_per_cpu": LIMITS_STREAM_MB / cpu}
+
+
+def small_write_limit(programs, scratch, name):
+    """The figures of `bench limits` for one small write, or none if its release lacks them."""
+    flush(scratch)
+    with tempfile.TemporaryDirectory(dir=scratch) as directory:
+        try:
+            lines = output(programs / "bench", "limits", directory, name).splitlines()
+        except Failure as problem:
+            if "there is no limit called" in str(problem):
+                return {}
+            raise
+    figures = ("records_per_cpu", "p50_ms", "p99_ms", "p999_ms")
+    return {figure: float(line.split()[1]) for figure, line in zip(figures, lines, strict=True)}
 
 
 def flush(directory):

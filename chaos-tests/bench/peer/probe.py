@@ -11,12 +11,19 @@ from load import GAP_MS
 PACE_S = 0.02
 
 
+def seconds_between(start, end):
+    """The seconds of the wall clock that this time touches."""
+    return range(int(start), int(end) + 1)
+
+
 class SyncProbe:
     """A bare loop of 4 KiB and fdatasync."""
 
-    def __init__(self, directory):
-        self.path = directory / "probe"
+    def __init__(self, directory, pace_s=PACE_S):
+        self.path, self.pace_s = directory / "probe", pace_s
         self.longest_ms, self.stalls = 0, []
+        # By second of the wall clock. A sync counts in each second that it spans.
+        self.slowest_ms = {}
         self.stopped = threading.Event()
 
     def __enter__(self):
@@ -29,12 +36,14 @@ class SyncProbe:
 
     def run(self):
         with self.path.open("wb", buffering=0) as file:
-            while not self.stopped.wait(PACE_S):
+            while not self.stopped.wait(self.pace_s):
                 at, start = time.time(), time.monotonic()
                 file.write(b"x" * 4096)
                 os.fdatasync(file)
                 took_ms = (time.monotonic() - start) * 1e3
                 self.longest_ms = max(self.longest_ms, took_ms)
+                for second in seconds_between(at, at + took_ms / 1e3):
+                    self.slowest_ms[second] = max(self.slowest_ms.get(second, 0), took_ms)
                 if took_ms > GAP_MS:
                     self.stalls.append({"at": at, "ms": took_ms})
 

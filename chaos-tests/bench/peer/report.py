@@ -1,19 +1,35 @@
 """Measurements as Markdown: medians, spread, and ratios of medians."""
 
+import itertools
 import time
 from statistics import median
 
 LIMITS = {"append-hop": "bare copying", "flushed-append": "flushed append",
           "replication": "bare replication", "flushed-replication": "bare replication, flushed"}
+SMALL_LIMITS = {"small-write": "bare replication",
+                "flushed-small-write": "bare replication, flushed"}
 FIGURES = {
     "mb_s": "MB/s",
     "mb_per_cpu": "MB per CPU-second of the six servers",
     "mb_per_machine_cpu": "MB per CPU-second of the whole machine, without the load program",
     "trail_s": "Seconds that followers trail the last acknowledgement",
-    "p50_ms": "Median latency at 1,000 writes/s, ms",
-    "p99_ms": "p99 latency at 1,000 writes/s, ms",
+    "records_per_cpu": "Records per CPU-second of the six servers, at 1,000 records/s",
+    "commits_s": "Transactions/s",
+    "commits_per_cpu": "Transactions per CPU-second of the six servers",
+    "p50_ms": "Median latency of a write at 1,000 records/s, or of a commit, ms",
+    "p99_ms": "p99 latency, ms",
+    "p999_ms": "p99.9 latency, ms",
+    "highest_rate": "Highest rate with p99 under 20 ms, requests of one record per second",
+    "leader_calls": "System calls of the leader per small write",
+    "follower_calls": "System calls of a follower per small write",
+    "leader_sleeps": "Sleeps of the leader per small write",
+    "follower_sleeps": "Sleeps of a follower per small write",
     "broker_cpu_percent": "CPU of a broker, % of a core",
 }
+SMALL_FIGURES = {"records_per_cpu": "writes per CPU-second", "p50_ms": "p50, ms",
+                 "p99_ms": "p99, ms", "p999_ms": "p99.9, ms"}
+BREAKDOWNS = {"calls_by_name": "System calls per small write, by name",
+              "sleeps_by_name": "Sleeps per small write, by thread"}
 MEMORY = {"memory_mb": "six servers", "broker_memory_mb": "largest broker"}
 
 
@@ -52,8 +68,11 @@ def compared(samples):
 
 
 def limit_of(rows, figure, cell, durability):
-    if cell == "read":
+    if cell == "read" or cell.startswith("secured-"):
         return []
+    if figure in SMALL_FIGURES:
+        bare = "flushed-small-write" if durability == "flushed" else "small-write"
+        return values(rows, figure, cell=bare) if cell == "latency" else []
     if figure != "mb_s":
         bare = "flushed-replication" if durability == "flushed" else "replication"
         return values(rows, "mb_per_cpu", cell=bare)
@@ -63,27 +82,52 @@ def limit_of(rows, figure, cell, durability):
     return min(filter(None, bounds), key=median, default=[])
 
 
+def print_breakdown(title, rows, figure):
+    """A column for each contender and role. Names below 0.05 per write are left out."""
+    columns = {}
+    for row, role in itertools.product(rows, ("leader", "follower")):
+        if counts := row.get(f"{role}_{figure}"):
+            columns.setdefault(f"{row['cluster']}, {row['durability']}, {role}", []).append(counts)
+    names = {name for rounds in columns.values() for counts in rounds for name in counts}
+    medians = {name: [median(counts.get(name, 0) for counts in rounds)
+                      for rounds in columns.values()] for name in sorted(names)}
+    print_table(title, ["", *columns], [
+        [name, *(f"{count:.1f}" if count >= 0.05 else "" for count in counts)]
+        for name, counts in sorted(medians.items(), key=lambda item: -sum(item[1]))
+        if max(counts) >= 0.05])
+
+
 def print_comparison(rows, names):
     """The first of `names` is compared with the others. Kafka is always unflushed."""
     head = ["", *names, *(f"÷ {name}" for name in names[1:])]
     cells = dict.fromkeys((r["cell"], r["durability"]) for r in rows if r["cluster"] == names[0])
     for figure, title in FIGURES.items():
-        has_limit = figure.startswith("mb_")
+        has_limit = figure.startswith("mb_") or figure in SMALL_FIGURES
         lines = []
         for cell, durability in cells:
             samples = [values(rows, figure, cluster=name, cell=cell,
                               durability="page.cache" if name == "kafka" else durability)
                        for name in names]
-            if not samples[0] or (figure == "trail_s" and cell != "acks-1"):
+            # Without a tracer, the calls get a dash.
+            is_expected = cell == "syscalls" and figure.endswith("_calls")
+            if not (samples[0] or is_expected) or (figure == "trail_s" and cell != "acks-1"):
                 continue
-            label = cell if cell in ("read", "idle") else f"{cell}, {durability}"
+            label = cell if cell.endswith(("read", "idle")) else f"{cell}, {durability}"
             lines.append([label, *compared(samples)])
             if has_limit:
                 lines[-1].append(ratio(samples[0], limit_of(rows, figure, cell, durability)))
         print_table(title, head + ["÷ limit"] if has_limit else head, lines)
+    for figure, title in BREAKDOWNS.items():
+        print_breakdown(title, rows, figure)
+    print_table("Java's compilers, % of Kafka's CPU, left out above", ["", "kafka"], [
+        [cell, spread(sample)] for cell in dict.fromkeys(cell for cell, _ in cells)
+        if (sample := values(rows, "compilers_percent", cell=cell))])
     print_table("Resident memory at the end of each load, MB", head, [
         [label, *compared([values(rows, figure, cluster=name) for name in names])]
-        for figure, label in MEMORY.items()])
+        for figure, label in MEMORY.items() if values(rows, figure)])
     print_table("The machine's limits", ["", "MB/s", "MB per CPU-second"], [
         [label, *(spread(values(rows, figure, cell=cell)) for figure in ("mb_s", "mb_per_cpu"))]
         for cell, label in LIMITS.items() if values(rows, "mb_per_cpu", cell=cell)])
+    print_table("The machine's limits for one small write", ["", *SMALL_FIGURES.values()], [
+        [label, *(spread(values(rows, figure, cell=cell)) for figure in SMALL_FIGURES)]
+        for cell, label in SMALL_LIMITS.items() if values(rows, "cell", cell=cell)])

@@ -1,0 +1,47 @@
+"""The certificates, users and ACL of a secured cluster, which are alike for Kuorum and Kafka."""
+
+import secrets
+from pathlib import Path
+
+import load
+from program import Failure, output
+
+USER = "bench"
+
+
+class Credentials:
+    """The loads log in as an ordinary user, because no ACL is looked up for a super user."""
+
+    def __init__(self, programs: Path, directory: Path) -> None:
+        self.programs, self.directory = programs, directory
+        self.admin: dict[str, str] = {}
+        self.user: dict[str, str] = {}
+
+    def create(self) -> dict[str, str]:
+        """Writes the files that the nodes are formatted with. Returns the user's settings."""
+        nodes = ",".join(f"node-{n}=127.0.0.1" for n in (1, 2, 3))
+        init = [self.programs / "kuorum", "security", "init"]
+        output(*init, "--dir", self.directory, "--nodes", nodes)
+        password = secrets.token_hex()
+        with (self.directory / "admin.scram").open("a") as users:
+            print(f"SCRAM-SHA-512=[name={USER},password={password}]", file=users)
+        lines = (self.directory / "admin.librdkafka.properties").read_text().splitlines()
+        self.admin = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
+        self.user = self.admin | {"sasl.username": USER, "sasl.password": password}
+        return self.user
+
+    def grant(self, bootstrap: str) -> None:
+        """Allows the user the loads' topics, after checking that the cluster enforces ACLs."""
+
+        def run(verb: str, login: dict[str, str], *options: str) -> None:
+            client = load.flags("-X", load.CLIENT | login)
+            output(load.PROGRAM, verb, bootstrap, load.TOPIC_PREFIX, 1, *options, *client)
+
+        try:
+            run("create", self.user)
+        except Failure as problem:
+            if "authoriz" not in str(problem).lower():
+                raise
+        else:
+            raise Failure(f"the cluster at {bootstrap} lets a user without ACLs create a topic")
+        run("allow", self.admin, "-u", f"User:{USER}")
