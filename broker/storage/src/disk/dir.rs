@@ -141,7 +141,8 @@ pub trait DirFile: Send + Sync + Debug + 'static {
     fn allocate(&self, len: u64) -> io::Result<()>;
     /// Returns the modification time, or `None` if the disk does not record one.
     fn modified(&self) -> io::Result<Option<Timestamp>>;
-    /// Announces that the file will be deleted, so that its space can be freed gradually.
+    /// Announces that the file will be deleted or replaced. It stays readable through this handle,
+    /// and its space is freed gradually once the handle is dropped.
     fn retire(&self) {}
     /// Returns whether `send_at` is supported.
     fn can_send(&self) -> bool {

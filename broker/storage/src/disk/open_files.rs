@@ -8,7 +8,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI32, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -35,7 +35,7 @@ const EVICTION_BATCH: usize = 16;
 const PAUSE: Duration = Duration::from_millis(10);
 const PAUSES: usize = 100;
 
-/// The descriptor cache. It can exceed its limit while files are unsynced or in use.
+/// The descriptor cache. It can exceed its limit while files are unsynced, retired or in use.
 #[derive(Debug)]
 pub struct OpenFiles {
     limit: usize,
@@ -67,9 +67,11 @@ struct Shared {
     /// The errno of a failed sync, or 0. It is kept because the kernel reports it only once, while
     /// the unwritten data stays lost.
     lost: AtomicI32,
+    /// Whether the file is about to be deleted, after which it could not be reopened.
+    is_retired: AtomicBool,
     /// The id of the device that holds the file. It is set only when a large file is about to be
     /// deleted, so that the file's space can be freed gradually by that device's background thread.
-    retired: OnceLock<u64>,
+    reclaim_device: OnceLock<u64>,
 }
 
 #[derive(Debug)]
@@ -150,7 +152,8 @@ impl OpenFiles {
             written: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             lost: AtomicI32::new(0),
-            retired: OnceLock::new(),
+            is_retired: AtomicBool::new(false),
+            reclaim_device: OnceLock::new(),
         });
         let slot = self.ring.lock().insert(&shared);
         *shared.state.write() = State::Open { file, slot };
@@ -270,13 +273,13 @@ impl Ring {
         found
     }
 
-    /// Takes a file's descriptor, unless the file is in use or has unsynced changes.
+    /// Takes a file's descriptor, unless the file is in use, retired or has unsynced changes.
     fn close(&mut self, file: &Shared) -> Option<File> {
         let mut state = file.state.try_write()?;
         let State::Open { file: open, slot } = &*state else {
             return None;
         };
-        if !file.is_synced() {
+        if !file.is_synced() || file.is_retired.load(Ordering::SeqCst) {
             return None;
         }
         let identity = identity(open).ok()?;
@@ -392,15 +395,16 @@ impl CachedFile {
         }
     }
 
-    /// Prepares a large file for deletion, by keeping its descriptor open. Deleting a closed file
-    /// frees all its space at once, which stalls the disk. With the descriptor open, [`reclaim`]
-    /// can free the space gradually instead.
+    /// Prepares the file for deletion, by keeping its descriptor open until it is dropped. Readers
+    /// can then finish, and [`reclaim`] can free a large file's space gradually. Deleting a closed
+    /// file frees all its space at once, which stalls the disk.
     pub(crate) fn retire(&self) {
+        self.shared.is_retired.store(true, Ordering::SeqCst);
         if let Ok(metadata) = self.with(File::metadata)
             && metadata.nlink() == 1
             && metadata.len() > reclaim::STEP
         {
-            self.shared.retired.get_or_init(|| metadata.dev());
+            self.shared.reclaim_device.get_or_init(|| metadata.dev());
         }
     }
 
@@ -433,7 +437,7 @@ impl Drop for CachedFile {
         let state = std::mem::replace(&mut *self.shared.state.write(), State::Closed(None));
         if let State::Open { slot, file } = state {
             self.files.ring.lock().remove(slot);
-            if let Some(device) = self.shared.retired.get()
+            if let Some(device) = self.shared.reclaim_device.get()
                 && let Some(directory) = self.shared.path.parent()
             {
                 reclaim::enqueue(file, directory.to_owned(), *device);

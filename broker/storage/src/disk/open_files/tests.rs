@@ -64,6 +64,24 @@ fn many_files_take_few_descriptors() {
     assert!(world.files.is_empty());
 }
 
+/// Reads use the segments that compaction replaces until after their names are gone.
+#[test]
+fn a_retired_file_stays_readable_without_its_name() {
+    let world = World::new(1);
+    let (retired, other) = (world.create("retired"), world.create("other"));
+    write(&retired, "kept").unwrap();
+    retired.sync().unwrap();
+    read(&other).unwrap();
+    retired.retire();
+    std::fs::remove_file(world.path("retired")).unwrap();
+    for _ in 0..=UNUSED_ROUNDS {
+        world.files.close_unused();
+    }
+    assert_eq!(read(&retired).unwrap(), "kept");
+    drop(retired);
+    assert!(world.files.is_empty());
+}
+
 #[test]
 fn nothing_loses_its_descriptor_before_it_is_synced() {
     let world = World::new(1);
