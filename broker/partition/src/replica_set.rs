@@ -64,6 +64,26 @@ pub trait Shell: Debug + Send + Sync {
         act: impl FnOnce(&mut Partition<Self::Dir, Self::Token>, &mut Effects<Self::Token>) -> R,
     ) -> R;
 
+    /// Runs `begin` under the replica's lock, and the jobs that it plans without the lock, so that
+    /// requests do not wait for their disk I/O. Blocks until they are done. If another thread has
+    /// planned a job, that one is completed first, also without the lock.
+    fn maintain<R>(
+        &self,
+        hosted: &Arc<Self::Hosted>,
+        begin: impl FnOnce(&mut Partition<Self::Dir, Self::Token>, &mut Effects<Self::Token>) -> R,
+    ) -> R {
+        let (mut begin, mut result) = (Some(begin), None);
+        while let Some(job) = self.with(hosted, |replica, fx| {
+            replica.next_job(fx).or_else(|| {
+                result = Some(begin.take()?(replica, fx));
+                replica.next_job(fx)
+            })
+        }) {
+            job.run();
+        }
+        result.expect("`begin` runs as soon as the log has no job")
+    }
+
     /// Called after the replica has been given its partition's leader and replicas from the cluster
     /// metadata.
     fn on_assigned(&self, _: &Arc<Self::Hosted>, _: &MetadataImage, _: &PartitionImage) {}

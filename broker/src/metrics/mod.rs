@@ -95,6 +95,10 @@ metric_table! {
             "Proposed ISR changes that the controller did not accept";
         pub flush_seconds: Histogram = "kafka_log_logflushstats_logflushtime_seconds",
             "Duration of log flushes" => latency_histogram();
+        pub cleaner_yield_seconds: Counter<f64> = "kuorum_broker_log_cleaner_yield_seconds",
+            "Time for which compaction paused to keep writes fast";
+        pub cleaner_behind: Gauge = "kuorum_broker_log_cleaner_behind",
+            "1 while compaction does not yield, because its backlog keeps growing or a disk is nearly full";
         pub events_dropped: Counter = "kuorum_broker_events_dropped",
             "Events that were not reported to the controllers because the queue was full";
         pub authorization_denied: Counter = "kuorum_broker_authorization_denied",

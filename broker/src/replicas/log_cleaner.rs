@@ -1,9 +1,13 @@
 //! Log compaction for topics with `cleanup.policy=compact`, one log at a time, dirtiest first.
 //!
 //! Invariant: requests never wait for a compaction pass. The cleaner reads and writes on its own
-//! thread, and takes a partition's lock only to plan its work and to swap in a segment.
+//! thread, and does no disk I/O under a partition's lock, except to roll a segment.
+
+mod pacer;
+mod policy;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +19,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::cluster::MetadataCache;
+use crate::metrics::Metrics;
 use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
+use pacer::Pacer;
+use policy::{Backlog, Policy};
 
-/// The minimum sleep, both for I/O throttling and between passes.
+/// The minimum sleep between passes.
 const MIN_SLEEP: Duration = Duration::from_millis(10);
 
 /// The time limit for scanning old segments to learn when their tombstones expire. Once a cleaner
@@ -43,6 +50,7 @@ pub struct LogCleaner {
     pub clock: Clock,
     pub metadata: Arc<MetadataCache>,
     pub replicas: Arc<ReplicaManager>,
+    pub metrics: Arc<Metrics>,
     /// The log cleaner's settings from the broker's config file. Dynamic broker configs override
     /// them.
     pub file: Settings,
@@ -52,6 +60,7 @@ impl LogCleaner {
     /// Runs until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
         let this = Arc::new(self);
+        let mut policy = Policy::default();
         loop {
             let settings = this.settings();
             tokio::select! {
@@ -59,13 +68,29 @@ impl LogCleaner {
                 () = tokio::time::sleep(settings.backoff.max(MIN_SLEEP)) => {}
             }
             let (cleaner, stopped) = (Arc::clone(&this), stop.clone());
-            let cleaned = tokio::task::spawn_blocking(move || cleaner.clean(settings, &stopped));
-            if let Err(error) = cleaned.await
-                && error.is_panic()
-            {
-                std::panic::resume_unwind(error.into_panic());
+            let pass = move || cleaner.pass(policy, settings, &stopped);
+            match tokio::task::spawn_blocking(pass).await {
+                Ok(next) => policy = next,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down.
+                Err(_) => {}
             }
         }
+    }
+
+    /// Runs one pass, and returns the policy for the next.
+    fn pass(&self, policy: Policy, settings: Settings, stop: &CancellationToken) -> Policy {
+        let backlog = || self.backlog();
+        let mut pacer = Pacer::new(
+            policy,
+            settings.bytes_per_second,
+            &self.clock,
+            &self.metrics,
+            &backlog,
+            stop,
+        );
+        self.clean(settings, &mut pacer);
+        pacer.into_policy()
     }
 
     fn settings(&self) -> Settings {
@@ -91,7 +116,7 @@ impl LogCleaner {
     }
 
     /// Compacts whatever is due.
-    fn clean(&self, settings: Settings, stop: &CancellationToken) {
+    fn clean(&self, settings: Settings, pacer: &mut Pacer<'_>) {
         let mut due: Vec<_> = self.replicas.all();
         for hosted in due.iter().filter(|hosted| !hosted.hangs()) {
             let now = self.clock.now();
@@ -106,7 +131,7 @@ impl LogCleaner {
             let Some(round) = self.plan(&hosted) else {
                 continue;
             };
-            match self.compact(&hosted, round, settings, stop) {
+            match self.compact(&hosted, round, settings, pacer) {
                 // `compact` returns `false` if the log was truncated during compaction. That needs
                 // no handling, because the cleaner's next pass tries again.
                 Ok(_) => {}
@@ -119,20 +144,19 @@ impl LogCleaner {
                 }
             }
         }
-        self.scan_horizons(settings, stop);
+        self.scan_horizons(pacer);
     }
 
     /// Scans segments written before this process started, to find when their tombstones expire.
     /// Stops after `SCAN_TIME`, so that large logs do not delay the next compaction.
-    fn scan_horizons(&self, settings: Settings, stop: &CancellationToken) {
+    fn scan_horizons(&self, pacer: &mut Pacer<'_>) {
         let end = self.clock.now().monotonic + SCAN_TIME;
-        let mut pace = self.pace(settings, stop);
         for hosted in self.replicas.all() {
             while !hosted.hangs()
                 && self.clock.now().monotonic < end
                 && let Some(Some(scan)) = hosted.try_with(|it, _| it.plan_horizon_scan())
             {
-                let (horizon, damage) = match scan.run(&mut pace) {
+                let (horizon, damage) = match scan.run(&mut *pacer) {
                     Ok(horizon) => (horizon, None),
                     Err(CompactionError::Io(error))
                         if error.kind() == io::ErrorKind::Interrupted =>
@@ -154,29 +178,24 @@ impl LogCleaner {
         }
     }
 
-    /// Returns a callback to call with the number of bytes read. It sleeps to keep the configured
-    /// rate, and fails with `Interrupted` once `stop` is cancelled.
-    fn pace<'a>(
-        &'a self,
-        settings: Settings,
-        stop: &'a CancellationToken,
-    ) -> impl FnMut(u64) -> io::Result<()> + 'a {
-        let began = self.clock.now().monotonic;
-        let mut read = 0;
-        move |bytes| {
-            if stop.is_cancelled() {
-                return Err(io::ErrorKind::Interrupted.into());
-            }
-            read += bytes;
-            let planned = Duration::try_from_secs_f64(read as f64 / settings.bytes_per_second);
-            let ahead = planned
-                .unwrap_or_default()
-                .saturating_sub(self.clock.now().monotonic.since(began));
-            if ahead >= MIN_SLEEP {
-                std::thread::sleep(ahead);
-            }
-            Ok(())
+    /// Measures the dirty bytes of the logs that are due by their dirty ratio, and their disks.
+    fn backlog(&self) -> Backlog {
+        let mut backlog = Backlog::default();
+        let mut directories = BTreeMap::new();
+        for hosted in self.replicas.all().iter().filter(|it| !it.hangs()) {
+            let now = self.clock.now();
+            hosted.with(|partition, _| {
+                let log = partition.log();
+                let least = f64::from(log.config().min_dirty_ppm) / 1e6;
+                if let Some(dirty) = partition.dirt(now).filter(|dirty| dirty.ratio() > least) {
+                    backlog.bytes += dirty.bytes;
+                    directories.insert(hosted.directory, log.dir().clone());
+                }
+            });
         }
+        let used = directories.values().filter_map(disk_used_percent);
+        backlog.disk_used_percent = used.max().unwrap_or(0);
+        backlog
     }
 
     fn plan(&self, hosted: &Arc<Hosted>) -> Option<Compaction<AnyDir>> {
@@ -206,15 +225,17 @@ impl LogCleaner {
         hosted: &Arc<Hosted>,
         round: Compaction<AnyDir>,
         settings: Settings,
-        stop: &CancellationToken,
+        pacer: &mut Pacer<'_>,
     ) -> Result<bool, CompactionError> {
         let began = self.clock.now().monotonic;
-        let mut pace = self.pace(settings, stop);
         let size = || hosted.with(|partition, _| partition.stats().size_bytes);
         let before = size();
-        let mut rewriting = round.learn_keys(settings.keys_bytes, &mut pace)?;
-        while let Some(compacted) = rewriting.next(&mut pace)? {
-            if !hosted.with(|partition, fx| partition.install_compacted(compacted, fx)) {
+        let mut rewriting = round.learn_keys(settings.keys_bytes, &mut *pacer)?;
+        while let Some(compacted) = rewriting.next(&mut *pacer)? {
+            let is_valid = self
+                .replicas
+                .maintain(hosted, |it, fx| it.begin_install_compacted(compacted, fx));
+            if !is_valid || hosted.with(|it, _| it.log().failure().is_some()) {
                 return Ok(false);
             }
         }
@@ -233,6 +254,13 @@ impl LogCleaner {
         );
         Ok(true)
     }
+}
+
+/// Returns how full the file system of `dir` is, as `df` reports it.
+fn disk_used_percent(dir: &AnyDir) -> Option<u64> {
+    let space = rustix::fs::statvfs(dir.as_path()?).ok()?;
+    let used = space.f_blocks.saturating_sub(space.f_bfree);
+    (used * 100).checked_div(used + space.f_bavail)
 }
 
 fn warn_unscanned(hosted: &Hosted, cause: &CompactionError) {

@@ -105,13 +105,14 @@ fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecord
     let mut told = Vec::new();
     for hosted in replicas.all() {
         let now = clock.now();
-        let (deleted, is_leader) = hosted.with(|partition, effects| {
-            let deleted = partition.delete_expired(now, effects);
-            (deleted, partition.is_leader())
-        });
+        let deleted = replicas.maintain(&hosted, |it, fx| it.begin_delete_expired(now, fx));
         let Some(deleted) = deleted else {
             continue;
         };
+        let (failure, is_leader) = hosted.with(|it, _| (it.log().failure(), it.is_leader()));
+        if failure.is_some() {
+            continue;
+        }
         let (topic, partition) = (&*hosted.topic, hosted.index);
         let (first, end) = (deleted.first.0, deleted.end.0);
         let reason = match deleted.reason {

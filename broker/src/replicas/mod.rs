@@ -170,6 +170,7 @@ impl ReplicaServices {
             clock: self.clock.clone(),
             metadata: metadata(),
             replicas: manager(),
+            metrics: Arc::clone(&self.metrics),
             file: log_cleaner::Settings {
                 backoff: config.log_cleaner_backoff,
                 keys_bytes: config.log_cleaner_dedupe_buffer_bytes,

@@ -41,7 +41,7 @@ use crate::replicas::replica_fetcher::Fetchers;
 use crate::replicas::salvage::Salvage;
 use crate::replicas::throttle::Throttle;
 use kuorum_partition::replica_set::parallel::in_parallel;
-use kuorum_partition::replica_set::{Defaults, Key, Opened, ReplicaSet};
+use kuorum_partition::replica_set::{Defaults, Key, Opened, ReplicaSet, Shell};
 use kuorum_partition::{Effects, Partition};
 
 use hosts::Hosts;
@@ -242,16 +242,17 @@ impl ReplicaManager {
     /// Handles DeleteRecords: advances the log starts in parallel on blocking threads, then waits
     /// until `deadline` for the other live replicas. Returns the results in request order.
     pub async fn delete_records(
-        &self,
+        self: &Arc<Self>,
         asked: Vec<(Arc<Hosted>, Option<Offset>)>,
         deadline: Instant,
     ) -> Vec<Result<Offset, ErrorCode>> {
+        let this = Arc::clone(self);
         let here = tokio::task::spawn_blocking(move || {
             in_parallel(THREADS, &asked, |(hosted, before)| {
                 let delete = |partition: &mut Partition<_>, effects: &mut _| {
-                    partition.delete_records(*before, effects)
+                    partition.begin_delete_records(*before, effects)
                 };
-                let start = hosted.with(delete);
+                let start = this.maintain(hosted, delete);
                 (
                     Arc::clone(hosted),
                     start.map_err(|error| ErrorCode::from(&error)),
@@ -282,6 +283,16 @@ impl ReplicaManager {
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
     ) -> R {
         hosted.with(act)
+    }
+
+    /// Runs `begin` under a replica's lock, and the disk work that it plans without the lock.
+    /// Blocks. See [`Shell::maintain`].
+    pub fn maintain<R>(
+        &self,
+        hosted: &Arc<Hosted>,
+        begin: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,
+    ) -> R {
+        self.hosts.maintain(hosted, begin)
     }
 
     /// Takes failed log directories and their partitions offline, until `stop` is cancelled. A hung

@@ -28,7 +28,9 @@ mod testing;
 
 pub use checkpoint::leader_epochs::{EpochEntry, LeaderEpochs};
 pub use checkpoint::write_atomically;
-pub use compaction::{Compacted, Compaction, CompactionError, DirtyBytes, HorizonScan, Rewriting};
+pub use compaction::{
+    Compacted, Compaction, CompactionError, DirtyBytes, HorizonScan, Pace, Rewriting,
+};
 pub use config::{LogConfig, TimestampType};
 pub use disk::activity::DiskActivity;
 pub use disk::any_dir::{AnyDir, AnyFile, AnyLock};
@@ -47,7 +49,7 @@ pub use error::{AppendError, LogError, ReadError, StorageFailure};
 pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
 pub use log::read_plan::{ReadPlan, UnvalidatedRead};
 pub use log::{
-    AppendInfo, Backlog, BacklogScan, CheckpointedState, Log, RecoveryPoint, SegmentInfo,
+    AppendInfo, Backlog, BacklogScan, CheckpointedState, FileJob, Log, RecoveryPoint, SegmentInfo,
 };
 pub use log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_to_text};
 pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PendingDeletion, RestorableLog, Stray};

@@ -2,7 +2,7 @@
 //!
 //! Invariant: offsets have no gaps and leader epochs never decrease. Unflushed data is never
 //! reported as durable. After a fatal I/O error every call returns that error. The caller holds the
-//! lock, except for [`FlushJob::run`](crate::FlushJob::run).
+//! lock, except for [`FlushJob::run`](crate::FlushJob::run) and [`FileJob::run`].
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,9 +27,11 @@ use crate::segment::{Segment, SegmentError};
 
 mod append;
 mod backlog;
+mod checkpoint;
 mod compaction;
 mod epochs;
 mod flush;
+mod job;
 mod mirror;
 pub(crate) mod producers;
 mod read;
@@ -41,6 +43,7 @@ mod truncate;
 pub use append::AppendInfo;
 pub use backlog::{Backlog, BacklogScan};
 pub use flush::RecoveryPoint;
+pub use job::FileJob;
 use producers::Producers;
 
 /// Checkpointed state that is known before a log is opened.
@@ -90,6 +93,8 @@ pub struct Log<D: Dir> {
     /// The offset up to which the log is compacted. Below it, each key has at most one record.
     cleaned: Offset,
     aborted: AbortedIndex<D>,
+    /// The disk work that is planned, or running without the lock.
+    job: Option<FileJob<D>>,
     /// A counter that is incremented whenever the log is truncated or compaction replaces a
     /// segment. A flush or read that runs without the lock remembers the counter's value. If the
     /// value has changed by the time it finishes, its result is out of date.
@@ -151,6 +156,7 @@ impl<D: Dir> Log<D> {
             producers: opened.producers,
             cleaned: known.cleaned.min(cut_back_to).min(opened.flushed.end),
             aborted: opened.aborted,
+            job: None,
             history: 0,
             wall: now.wall,
             latest: latest.map(|(time, _)| time),
@@ -282,7 +288,7 @@ impl<D: Dir> Log<D> {
     /// # Errors
     /// `Storage`.
     pub fn close(mut self) -> Result<Offset, LogError> {
-        self.usable()?;
+        self.finish_jobs()?;
         self.try_close()
             .map_err(|cause| self.fail("close", cause))?;
         // Persist a start offset that was only raised in memory. After reopening there may be no
@@ -305,6 +311,7 @@ impl<D: Dir> Log<D> {
     /// # Errors
     /// `Storage`.
     pub fn delete(mut self) -> Result<(), LogError> {
+        self.abandon_job();
         self.usable()?;
         let dir = self.dir.clone();
         let delete = || -> io::Result<()> {

@@ -1,5 +1,6 @@
 //! Compacts many updates of few keys on one broker while another topic is written to, and fails if
-//! a target is missed. The speed is compared with reading the log once and writing the survivors,
+//! a target is missed. The cleaner yields to those writes, so their latency has a target and its
+//! speed has none. The speed is shown beside that of reading the log once and writing the survivors,
 //! each at the disk's sequential rate.
 
 use std::fs::File;
@@ -50,7 +51,7 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     cluster.up(set.trim())?;
     let sample = cluster.directory().join("read-me");
     let disk_writes = write_sample(&sample)?;
-    let disk = read_sample(&sample, f64::INFINITY)?;
+    let disk = read_sample(&sample)?;
     let admin = Admin::new(cluster.admin()?)?;
     let bootstrap = cluster.bootstrap()?;
     let configs = [
@@ -73,11 +74,6 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     // The disk is to be done with the updates before anything is measured.
     rustix::fs::sync();
     let quiet = latencies(&bootstrap, async |for_now| Ok(for_now > QUIET)).await?;
-    // What no compaction of that speed can do without.
-    let reads = move || (0..8).try_for_each(|_| read_sample(&sample, 0.6 * disk).map(drop));
-    let reading = tokio::task::spawn_blocking(reads);
-    let beside_reading = latencies(&bootstrap, async |_| Ok(reading.is_finished())).await?;
-    reading.await??;
     let leader = admin.partition(UPDATES, 0).await?.leader;
     let leader = leader.context("the log is led")?;
     let home = cluster.directory().join(format!("broker-{leader}"));
@@ -112,8 +108,8 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
             arguments.updates, arguments.keys
         ),
         &format!("{speed:.0} MiB/s"),
-        &format!("at least 60 % of {sequential:.0}: reading {disk:.0}, writing {disk_writes:.0}"),
-        speed >= 0.6 * sequential,
+        &format!("the disk allows {sequential:.0}: reading {disk:.0}, writing {disk_writes:.0}"),
+        true,
     );
     table.row(
         "… the log before and after",
@@ -134,8 +130,6 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         &format!("at most 1.5 times {quiet:.1} ms, without compaction"),
         busy <= 1.5 * quiet,
     );
-    let what = "… beside bare reading at 60 % of the disk's rate";
-    table.row(what, &format!("{beside_reading:.1} ms"), "", true);
     Ok(table.verdict("bench-compaction"))
 }
 
@@ -198,16 +192,14 @@ fn write_sample(path: &Path) -> Result<f64> {
     Ok(f64::from(CHUNKS) / begin.elapsed().as_secs_f64())
 }
 
-/// Reads it from the disk at no more than `most` MiB a second; returns at how many.
-fn read_sample(path: &Path, most: f64) -> Result<f64> {
+/// Reads it from the disk; returns MiB a second.
+fn read_sample(path: &Path) -> Result<f64> {
     let mut chunk = vec![0; 1 << 20];
     let mut file = File::open(path)?;
     fadvise(&file, 0, None, Advice::DontNeed)?;
     let begin = Instant::now();
-    for done in 1..=CHUNKS {
+    for _ in 0..CHUNKS {
         file.read_exact(&mut chunk)?;
-        let due = Duration::from_secs_f64(f64::from(done) / most);
-        std::thread::sleep(due.saturating_sub(begin.elapsed()));
     }
     Ok(f64::from(CHUNKS) / begin.elapsed().as_secs_f64())
 }

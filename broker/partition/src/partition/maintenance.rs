@@ -10,8 +10,8 @@ use kuorum_protocol::{Now, Offset};
 use kuorum_replication::Durability;
 use kuorum_replication::leader::{Leader, LogEnds, Step};
 use kuorum_storage::{
-    Compacted, Compaction, Deletion, Dir, DirtyBytes, FlushJob, Horizon, HorizonScan, LogError,
-    RecoveryPoint, Rewriting, StorageFailure,
+    Compacted, Compaction, Deletion, Dir, DirtyBytes, FileJob, FlushJob, Horizon, HorizonScan,
+    LogError, RecoveryPoint, Rewriting, StorageFailure,
 };
 
 use super::produce::outcome;
@@ -61,16 +61,50 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
+    /// Applies the result of the log's job that has run, and returns the job to run next, without
+    /// the lock. The `begin_*` methods below plan such jobs. See
+    /// [`Shell::maintain`](crate::replica_set::Shell::maintain).
+    pub fn next_job(&mut self, fx: &mut Effects<T>) -> Option<FileJob<D>> {
+        if matches!(self.role, Role::Failed(_)) {
+            return None;
+        }
+        let start = self.log.start_offset();
+        let next = self.log.next_job();
+        // Waiting fetches must learn the new log start, and that they are out of range if below it.
+        fx.role_changed |= self.log.start_offset() > start;
+        next.unwrap_or_else(|error| {
+            self.log_failed(error, fx);
+            None
+        })
+    }
+
+    /// Runs the log's jobs without releasing the lock.
+    pub fn finish_jobs(&mut self, fx: &mut Effects<T>) {
+        while let Some(job) = self.next_job(fx) {
+            job.run();
+        }
+    }
+
+    /// Plans a job that writes changed leader epochs, which [`Self::begin_checkpoint`] would
+    /// otherwise sync under the lock.
+    pub fn begin_writing_epochs(&mut self, fx: &mut Effects<T>) {
+        if !matches!(self.role, Role::Failed(_))
+            && let Err(error) = self.log.begin_writing_epochs()
+        {
+            self.log_failed(error, fx);
+        }
+    }
+
     /// Returns this replica's offsets for the checkpoint files. If the log's flushed end has moved
     /// since the last checkpoint, also prepares a new recovery point, the offset from which the log
-    /// is checked after a crash. The caller must write the files, then pass that point to
-    /// [`Self::finish_checkpoint`].
+    /// is checked after a crash. The caller must run the log's jobs and write the files, then pass
+    /// that point to [`Self::finish_checkpoint`].
     pub fn begin_checkpoint(&mut self, fx: &mut Effects<T>) -> Checkpoint {
         let has_moved = self.checkpointed != Some(self.log_view().flushed_end);
         let prepared = match self.role {
             Role::Failed(_) => None,
             _ if !has_moved => None,
-            _ => match self.log.prepare_checkpoint() {
+            _ => match self.log.begin_checkpoint() {
                 Ok(point) => Some(point),
                 Err(error) => {
                     self.log_failed(error, fx);
@@ -112,8 +146,16 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
-    /// Deletes segments below the high watermark that are past retention. Returns what was deleted.
+    /// Like [`Self::begin_delete_expired`], but also runs the jobs.
     pub fn delete_expired(&mut self, now: Now, fx: &mut Effects<T>) -> Option<Deletion> {
+        let deletion = self.begin_delete_expired(now, fx);
+        self.finish_jobs(fx);
+        deletion.filter(|_| self.log.failure().is_none())
+    }
+
+    /// Plans the jobs that delete the segments below the high watermark that are past retention.
+    /// Returns what they will delete.
+    pub fn begin_delete_expired(&mut self, now: Now, fx: &mut Effects<T>) -> Option<Deletion> {
         if matches!(self.role, Role::Failed(_)) {
             return None;
         }
@@ -124,7 +166,7 @@ impl<D: Dir, T> Partition<D, T> {
             true => self.high_watermark,
             false => self.log.start_offset(),
         };
-        let deleted = self.log.delete_expired(now, until);
+        let deleted = self.log.begin_delete_expired(now, until);
         deleted.unwrap_or_else(|error| {
             self.log_failed(error, fx);
             None
@@ -189,14 +231,18 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.finish_compaction(round)
     }
 
-    /// Replaces part of the log with the segment that compaction produced from it. Returns `false`
-    /// if the replica has failed, or if the log has since changed so that the new segment is no
-    /// longer valid.
-    pub fn install_compacted(&mut self, compacted: Compacted<D>, fx: &mut Effects<T>) -> bool {
+    /// Plans the jobs that replace part of the log with the segment that compaction produced from
+    /// it. Returns `false` if the replica has failed, or if the log has since changed so that the
+    /// new segment is no longer valid.
+    pub fn begin_install_compacted(
+        &mut self,
+        compacted: Compacted<D>,
+        fx: &mut Effects<T>,
+    ) -> bool {
         if matches!(self.role, Role::Failed(_)) {
             return false;
         }
-        let installed = self.log.install_compacted(compacted);
+        let installed = self.log.begin_install_compacted(compacted);
         installed.unwrap_or_else(|error| {
             self.log_failed(error, fx);
             false
@@ -249,6 +295,7 @@ impl<D: Dir, T> Partition<D, T> {
             path: format!("{}-{}", self.identity.topic, self.identity.index),
             cause: Arc::new(io::Error::other("the log is being deleted")),
         };
+        self.log.abandon_job();
         self.fail(&deleted, fx);
         // `fail` reported a storage failure, but the disk is healthy. Clear the report so that the
         // log directory stays online.

@@ -387,13 +387,28 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(self.local_epoch_end(epoch))
     }
 
-    /// Durably advances the log start to `before`, or to the high watermark if `None`, and returns
-    /// the new start. Blocks. Followers learn of it with their next fetch: see
-    /// [`Self::is_deleted_everywhere`].
+    /// Like [`Self::begin_delete_records`], but also runs the jobs.
+    ///
+    /// # Errors
+    /// As [`Self::begin_delete_records`].
+    pub fn delete_records(
+        &mut self,
+        before: Option<Offset>,
+        fx: &mut Effects<T>,
+    ) -> Result<Offset, ReadError> {
+        let start = self.begin_delete_records(before, fx)?;
+        self.finish_jobs(fx);
+        self.check_leader(None).map(|_| start)
+    }
+
+    /// Plans the [jobs](Self::next_job) that durably advance the log start to `before`, or to the
+    /// high watermark if `None`, and returns the new start. After the jobs,
+    /// [`Self::is_deleted_everywhere`] tells whether they failed, and whether the followers have
+    /// learned of the start.
     ///
     /// # Errors
     /// `OffsetOutOfRange` beyond the high watermark; `Mirrored`; `NotLeader`; `Storage`.
-    pub fn delete_records(
+    pub fn begin_delete_records(
         &mut self,
         before: Option<Offset>,
         fx: &mut Effects<T>,
@@ -409,18 +424,10 @@ impl<D: Dir, T> Partition<D, T> {
                 log_end: self.high_watermark,
             });
         }
-        // Call `advance_start` even if the log start offset does not move. While this replica was a
-        // follower, it may have raised the offset in memory only, and this call writes it to disk.
-        match self.log.advance_start(start) {
-            Ok(start) => {
-                fx.role_changed = true; // Parked fetches below the new start must learn that they are out of range.
-                Ok(start)
-            }
-            Err(error) => {
-                let failure = self.log_failed(error, fx);
-                Err(ReadError::Storage(failure))
-            }
-        }
+        // Advance the start even if it does not move. While this replica was a follower, it may
+        // have raised the offset in memory only, and this call writes it to disk.
+        let begun = self.log.begin_advance_start(start);
+        begun.map_err(|error| ReadError::Storage(self.log_failed(error, fx)))
     }
 
     /// Whether every live replica has deleted the records before `start`, so that a leader election

@@ -65,7 +65,8 @@ impl<S: Shell> ReplicaSet<S> {
             let Some(checkpoints) = directories.get_mut(&location.directory) else {
                 continue;
             };
-            let says = shell.with(&hosted, |replica, fx| replica.begin_checkpoint(fx));
+            shell.maintain(&hosted, |replica, fx| replica.begin_writing_epochs(fx));
+            let says = shell.maintain(&hosted, |replica, fx| replica.begin_checkpoint(fx));
             let line = |offset| (location.topic.to_string(), index, offset);
             checkpoints.high_watermarks.push(line(says.high_watermark));
             checkpoints.recovery_points.push(line(says.recovery_point));

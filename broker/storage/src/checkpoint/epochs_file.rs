@@ -49,14 +49,14 @@ impl EpochsFile {
     /// Notes that `epoch` starts at `start`.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) {
         if self.known.assign(epoch, start) {
-            self.accurate_below = self.accurate_below.min(start);
+            self.mark_stale(start);
         }
     }
 
     /// Removes the epochs that start at or after `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
         if self.known.truncate_from_end(end) {
-            self.accurate_below = self.accurate_below.min(end);
+            self.mark_stale(end);
         }
     }
 
@@ -77,6 +77,23 @@ impl EpochsFile {
             self.accurate_below = EVERYTHING;
         }
         Ok(())
+    }
+
+    /// Like [`Self::write_below`], but returns the text for the caller to write without the log's
+    /// lock. If that fails, pass the returned offset to [`Self::mark_stale`]. Returns `None` while
+    /// [`Self::flushed`] may write the file, since the two must not overlap.
+    pub(crate) fn begin_write(&mut self, end: Offset) -> Option<(String, Offset)> {
+        (self.trusted_below..end)
+            .contains(&self.accurate_below)
+            .then(|| {
+                let stale_from = std::mem::replace(&mut self.accurate_below, EVERYTHING);
+                (self.known.to_text(), stale_from)
+            })
+    }
+
+    /// Notes that the file is out of date from offset `from` on.
+    pub(crate) fn mark_stale(&mut self, from: Offset) {
+        self.accurate_below = self.accurate_below.min(from);
     }
 
     /// Called after the log is flushed up to `end`. Recovery trusts the epoch file below the

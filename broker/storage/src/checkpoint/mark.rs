@@ -119,11 +119,16 @@ impl Start {
     /// known to survive a power loss. If it is not, the file is rewritten even if it already holds
     /// `to`.
     pub(crate) fn settle<D: Dir>(&mut self, dir: &D, to: Offset, outlasts: bool) -> io::Result<()> {
-        if self.marked != to || !outlasts {
+        if !self.is_settled_at(to, outlasts) {
             START.write(dir, to)?;
             self.marked = to;
         }
         self.at = to;
         Ok(())
+    }
+
+    /// Returns whether the `log-start` file durably holds `to`. `outlasts` is as for `settle`.
+    pub(crate) fn is_settled_at(&self, to: Offset, outlasts: bool) -> bool {
+        self.marked == to && outlasts
     }
 }

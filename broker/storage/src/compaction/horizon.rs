@@ -1,12 +1,12 @@
 //! Finds a segment's delete horizon (the time at which its tombstones may be removed) by reading
 //! its batches. This is needed after a restart, because recovery does not read flushed batches.
 
-use std::io;
 use std::sync::Arc;
 
 use kuorum_protocol::Offset;
 
 use super::CompactionError;
+use super::pace::{Pace, step_limit};
 use crate::disk::dir::Dir;
 use crate::segment::horizon::Horizon;
 use crate::segment::scan::{Scan, Step};
@@ -22,24 +22,21 @@ pub struct HorizonScan<D: Dir> {
 }
 
 impl<D: Dir> HorizonScan<D> {
-    /// Reads the segment without the log's lock. `pace` is called with the number of bytes read,
-    /// and can abort by returning an error.
+    /// Reads the segment without the log's lock.
     ///
     /// # Errors
     /// If the segment cannot be read.
-    pub fn run(
-        &self,
-        mut pace: impl FnMut(u64) -> io::Result<()>,
-    ) -> Result<Horizon, CompactionError> {
+    pub fn run(&self, mut pace: impl Pace) -> Result<Horizon, CompactionError> {
         let mut scan = Scan::uncached(&*self.log, self.size);
         let (mut horizon, mut reached) = (Horizon::default(), self.base);
         loop {
+            scan.limit_reads(step_limit(&pace));
             let batch = match scan.next_batch()? {
                 Step::End => return Ok(horizon),
                 Step::Bad(_) => return Err(CompactionError::Damaged(reached)),
                 Step::Batch(batch) => batch,
             };
-            pace(batch.size() as u64)?;
+            pace.advance(batch.size() as u64)?;
             horizon.note(&batch);
             reached = batch.next_offset();
         }

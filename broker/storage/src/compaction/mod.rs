@@ -1,13 +1,14 @@
 //! Log compaction, which keeps the latest record of each key.
 //!
-//! Segments are read and rewritten into separate files without the log's lock. Under the lock, each
-//! new segment replaces its sources if the log still has them.
+//! Segments are read and rewritten into separate files without the log's lock. Each new segment
+//! then replaces its sources if the log still has them.
 //!
 //! Invariant: a compacted log has no offset gaps, because an empty batch stands in for removed
 //! batches.
 
 mod horizon;
 mod keys;
+mod pace;
 pub(crate) mod plan;
 pub(crate) mod transactions;
 
@@ -30,11 +31,15 @@ use crate::segment::scan::{Scan, Step};
 use crate::segment::{CLEANED, INDEX, LOG, Segment, SegmentError, TIME_INDEX, file_name};
 pub use horizon::HorizonScan;
 use keys::{Keys, Survivors};
+pub use pace::Pace;
+use pace::step_limit;
 pub use plan::DirtyBytes;
 use transactions::TransactionOutcomes;
 
 /// The number of bytes buffered before each write.
 const RUN_BYTES: usize = 1024 * 1024;
+/// The maximum number of segments that are merged into one. Their files stay open during the swap.
+const MAX_SOURCES: usize = 64;
 
 /// Why compaction failed. The log is left as it was.
 #[derive(Debug, Error)]
@@ -49,7 +54,7 @@ pub enum CompactionError {
     Io(#[from] io::Error),
 }
 
-/// An existing segment that is an input to compaction.
+/// A closed segment that can be read without the log's lock.
 #[derive(Debug)]
 pub(crate) struct Source<D: Dir> {
     pub(crate) base: Offset,
@@ -57,6 +62,18 @@ pub(crate) struct Source<D: Dir> {
     pub(crate) size: u64,
     pub(crate) written: Timestamp,
     pub(crate) log: Arc<D::File>,
+}
+
+impl<D: Dir> Source<D> {
+    pub(crate) fn of(segment: &Segment<D>) -> Self {
+        Self {
+            base: segment.base,
+            next: segment.next,
+            size: segment.size,
+            written: segment.written(),
+            log: Arc::clone(&segment.log),
+        }
+    }
 }
 
 /// One round of a log's compaction, from [`Log::plan_compaction`](crate::Log::plan_compaction).
@@ -134,14 +151,14 @@ impl<D: Dir> Compaction<D> {
     }
 
     /// Reads the dirty records and maps each key to its latest offset, using at most `memory`
-    /// bytes. `pace` is called with the number of bytes read, and can abort by returning an error.
+    /// bytes.
     ///
     /// # Errors
     /// If the log cannot be read, or not even the first dirty batch's keys fit.
     pub fn learn_keys(
         mut self,
         memory: usize,
-        mut pace: impl FnMut(u64) -> io::Result<()>,
+        mut pace: impl Pace,
     ) -> Result<Rewriting<D>, CompactionError> {
         self.load_outcomes()?;
         let end = self.sources.back().map_or(self.cleaned, |last| last.next);
@@ -154,12 +171,13 @@ impl<D: Dir> Compaction<D> {
             let (mut whole, mut is_plain) = (None::<Gap>, true);
             let mut scan = Scan::uncached(&*source.log, source.size);
             loop {
+                scan.limit_reads(step_limit(&pace));
                 let batch = match scan.next_batch()? {
                     Step::End => break,
                     Step::Bad(_) => return Err(CompactionError::Damaged(until)),
                     Step::Batch(batch) => batch,
                 };
-                pace(batch.size() as u64)?;
+                pace.advance(batch.size() as u64)?;
                 let counts = !batch.is_control() && !self.outcomes.is_aborted(&batch);
                 if batch.next_offset() > self.cleaned && counts {
                     let looked = for_each_record(&batch, |offset, record| {
@@ -250,10 +268,7 @@ impl<D: Dir> Rewriting<D> {
     /// # Errors
     ///
     /// If the log cannot be read or the write fails. Partial output is removed.
-    pub fn next(
-        &mut self,
-        mut pace: impl FnMut(u64) -> io::Result<()>,
-    ) -> Result<Option<Compacted<D>>, CompactionError> {
+    pub fn next(&mut self, mut pace: impl Pace) -> Result<Option<Compacted<D>>, CompactionError> {
         let Some(first) = self.next_source(None) else {
             return Ok(None);
         };
@@ -283,7 +298,7 @@ impl<D: Dir> Rewriting<D> {
     fn rewrite(
         &mut self,
         first: Source<D>,
-        pace: &mut impl FnMut(u64) -> io::Result<()>,
+        pace: &mut impl Pace,
     ) -> Result<Compacted<D>, CompactionError> {
         let config = LogConfig {
             preallocate: false,
@@ -293,6 +308,7 @@ impl<D: Dir> Rewriting<D> {
         let mut output = Output {
             segment,
             run: Vec::new(),
+            run_limit: RUN_BYTES,
             gap: None,
             removed_markers: Vec::new(),
             written: first.written,
@@ -304,7 +320,10 @@ impl<D: Dir> Rewriting<D> {
             bases.push(this.base);
             output.written = output.written.max(this.written);
             self.copy(&this, &mut output, pace)?;
-            source = self.next_source(Some((&output, this.next)));
+            source = match bases.len() < MAX_SOURCES {
+                true => self.next_source(Some((&output, this.next))),
+                false => None,
+            };
         }
         output.finish()?;
         let history = self.round.history;
@@ -324,23 +343,26 @@ impl<D: Dir> Rewriting<D> {
         &mut self,
         source: &Source<D>,
         output: &mut Output<D>,
-        pace: &mut impl FnMut(u64) -> io::Result<()>,
+        pace: &mut impl Pace,
     ) -> Result<(), CompactionError> {
         // When keys are updated frequently, most segments and batches contain only superseded
         // records, and can be dropped without being read a second time.
         let is_overwritten = |gap: &Gap| self.survivors.none_within(gap.base, gap.next.plus(-1));
         if let Some(gap) = self.plain.remove(&source.base).filter(is_overwritten) {
             output.skip(gap);
-            return Ok(pace(0)?);
+            return Ok(pace.advance(0)?);
         }
         let mut scan = Scan::uncached(&*source.log, source.size);
         let mut reached = source.base;
         loop {
+            let limit = step_limit(&*pace);
+            scan.limit_reads(limit);
+            output.run_limit = RUN_BYTES.min(limit);
             if let Step::Batch(header) = scan.next_header()? {
                 let batch = header.view();
                 if self.is_overwritten(&batch) {
                     reached = batch.next_offset();
-                    pace(batch.size() as u64)?;
+                    pace.advance(batch.size() as u64)?;
                     output.skip(self.round.gap_of(&batch));
                     continue;
                 }
@@ -352,7 +374,7 @@ impl<D: Dir> Rewriting<D> {
                 Step::Batch(batch) => batch,
             };
             reached = batch.next_offset();
-            pace(batch.size() as u64)?;
+            pace.advance(batch.size() as u64)?;
             let gap @ Gap { epoch, .. } = self.round.gap_of(&batch);
             let stays = match batch.is_control() {
                 true => self.retained_part_of_marker(&batch)?,
@@ -448,6 +470,8 @@ struct Output<D: Dir> {
     segment: Segment<D>,
     /// Batches that are not written yet.
     run: Vec<u8>,
+    /// The size at which `run` is written and synced.
+    run_limit: usize,
     gap: Option<Gap>,
     removed_markers: Vec<Offset>,
     written: Timestamp,
@@ -465,7 +489,7 @@ impl<D: Dir> Output<D> {
         self.run.extend_from_slice(batch);
         let mut batch = BatchMut::parse(&mut self.run[begin..]).expect("a whole batch is copied");
         batch.set_leader_epoch(epoch);
-        if self.run.len() >= RUN_BYTES {
+        if self.run.len() >= self.run_limit {
             self.write_run()?;
             // Sync as the segment grows, because a single sync of all of it would stall the
             // producers that write to this disk.

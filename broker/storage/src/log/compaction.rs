@@ -1,7 +1,5 @@
-//! The parts of compaction that run under the log's lock: choosing segments and swapping in the
-//! compacted result.
+//! The log's part in compaction: choosing segments and swapping in the compacted result.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -14,9 +12,12 @@ use crate::compaction::transactions::TransactionOutcomes;
 use crate::compaction::{Compacted, Compaction, HorizonScan, Rewriting, Source, discard};
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
+use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::horizon::Horizon;
 use crate::segment::list::remove_files;
-use crate::segment::{CLEANED, INDEX, LOG, SWAP, TIME_INDEX, file_name};
+use crate::segment::{CLEANED, INDEX, LOG, SWAP, Segment, TIME_INDEX, file_name};
+
+const COMPACT: &str = "compact";
 
 impl<D: Dir> Log<D> {
     /// Returns the offset up to which the log is compacted.
@@ -126,16 +127,7 @@ impl<D: Dir> Log<D> {
             epochs: self.epochs.known().clone(),
             outcomes: TransactionOutcomes::new(&self.producers.states),
             aborted: self.aborted.extents(self.segments.first().base, end),
-            sources: sources
-                .into_iter()
-                .map(|segment| Source {
-                    base: segment.base,
-                    next: segment.next,
-                    size: segment.size,
-                    written: segment.written(),
-                    log: Arc::clone(&segment.log),
-                })
-                .collect::<VecDeque<_>>(),
+            sources: sources.into_iter().map(Source::of).collect(),
             cleaned: self.cleaned,
             now,
             dirty: plan.dirty_bytes.ratio(),
@@ -146,25 +138,58 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Replaces the source segments with the compacted one. Returns `false` if the log has been
-    /// truncated in the meantime or a source was deleted.
+    /// Plans the [jobs](Self::next_job) that replace the source segments with the compacted one.
+    /// Returns `false` if the log has been truncated in the meantime or a source was deleted. The
+    /// job then discards the compacted segment.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn begin_install_compacted(&mut self, compacted: Compacted<D>) -> Result<bool, LogError> {
+        self.finish_jobs()?;
+        let position = self.segments.position_of(&compacted.bases);
+        let Some(position) = position.filter(|_| compacted.history == self.history) else {
+            self.defer_cleanup(COMPACT, move |dir| {
+                compacted.segment.log.retire();
+                discard(dir, compacted.segment.base);
+                Ok(())
+            });
+            return Ok(false);
+        };
+        let (count, end) = (compacted.bases.len(), compacted.segment.next);
+        let sources = self.segments.iter().skip(position).take(count);
+        let sources: Vec<_> = sources.flat_map(Segment::files).collect();
+        let mut aborted = self.aborted.share_below(end);
+        self.defer(COMPACT, move |dir| {
+            // Reads use the old files until the job is applied, after they have lost their names.
+            for file in sources {
+                file.retire();
+            }
+            let segment = compacted.swap(dir, &mut aborted)?;
+            Ok(move |log: &mut Self| {
+                let replaced = (
+                    log.segments.replace(position, count, segment),
+                    log.aborted.replace_below(end, aborted),
+                );
+                // Invalidate reads planned against the old files.
+                log.history += 1;
+                // Closing a deleted file frees its blocks, which can wait for the disk.
+                log.defer_cleanup(COMPACT, move |_| {
+                    drop(replaced);
+                    Ok(())
+                });
+            })
+        });
+        Ok(true)
+    }
+
+    /// Like [`Self::begin_install_compacted`], but also runs the jobs.
     ///
     /// # Errors
     /// `Storage`.
     pub fn install_compacted(&mut self, compacted: Compacted<D>) -> Result<bool, LogError> {
-        self.usable()?;
-        let position = self.segments.position_of(&compacted.bases);
-        match position.filter(|_| compacted.history == self.history) {
-            Some(position) => {
-                let installed = self.try_install(position, compacted);
-                installed.map_err(|cause| self.fail("compact", cause))?;
-                Ok(true)
-            }
-            None => {
-                discard(&self.dir, compacted.segment.base);
-                Ok(false)
-            }
-        }
+        let is_valid = self.begin_install_compacted(compacted)?;
+        self.finish_jobs()?;
+        Ok(is_valid)
     }
 
     /// Advances the offset up to which the log is compacted, once all the segments that a
@@ -177,62 +202,50 @@ impl<D: Dir> Log<D> {
         }
         is_whole
     }
+}
 
-    fn try_install(&mut self, position: usize, compacted: Compacted<D>) -> io::Result<()> {
-        self.forget_markers(&compacted.removed_markers)?;
-        let (base, others) = (compacted.segment.base, &compacted.bases[1..]);
+impl<D: Dir> Compacted<D> {
+    /// Durably replaces the sources' files with this segment's, and reopens those.
+    fn swap(self, dir: &D, aborted: &mut AbortedIndex<D>) -> io::Result<Segment<D>> {
+        self.forget_markers(dir, aborted)?;
+        let (base, others) = (self.segment.base, &self.bases[1..]);
         let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
-        for replaced in self
-            .segments
-            .iter()
-            .skip(position)
-            .take(compacted.bases.len())
-        {
-            replaced.log.retire();
-        }
         let mut from = CLEANED;
         if !others.is_empty() {
             // The compacted segment replaces several old ones. First rename it to the `.swap`
             // suffix, so that recovery completes the replacement after a crash. Then remove the old
             // segments in `others` before giving it its final name, or two segments would hold the
             // same offsets.
-            self.dir.rename(&name(LOG, CLEANED), &name(LOG, SWAP))?;
-            self.dir.sync()?;
+            dir.rename(&name(LOG, CLEANED), &name(LOG, SWAP))?;
+            dir.sync()?;
             for other in others {
-                remove_files(&self.dir, *other)?;
+                remove_files(dir, *other)?;
             }
-            self.dir.sync()?;
+            dir.sync()?;
             from = SWAP;
         }
         // Indexes are only hints, so a crash that leaves them mismatched with the log file is
         // harmless.
         for extension in [INDEX, TIME_INDEX] {
-            self.dir
-                .rename(&name(extension, CLEANED), &name(extension, ""))?;
+            dir.rename(&name(extension, CLEANED), &name(extension, ""))?;
         }
-        self.dir.rename(&name(LOG, from), &name(LOG, ""))?;
+        dir.rename(&name(LOG, from), &name(LOG, ""))?;
         // Make the swap durable now. If a power loss undid it but kept a later swap that dropped a
         // tombstone, the deleted key would reappear.
-        self.dir.sync()?;
-        let segment = compacted.segment.renamed(&self.dir)?;
-        self.segments
-            .replace(position, compacted.bases.len(), segment);
-        // Invalidate reads planned against the old files.
-        self.history += 1;
-        Ok(())
+        dir.sync()?;
+        self.segment.renamed(dir)
     }
 
-    /// Called before compaction removes the transaction markers at the offsets in `markers`.
-    /// Deletes their entries from the aborted transaction index, because a consumer would otherwise
-    /// wait for an abort marker that never comes. Also deletes the producer snapshots up to the
-    /// last of these markers. Replaying the log from such a snapshot would never see the markers,
-    /// and would leave their transactions open.
-    fn forget_markers(&mut self, markers: &[Offset]) -> io::Result<()> {
-        let Some(last) = markers.last() else {
+    /// Deletes the removed transaction markers from the aborted transaction index, because a
+    /// consumer would otherwise wait for an abort marker that never comes. Also deletes the
+    /// producer snapshots up to the last of these markers. Replaying the log from such a snapshot
+    /// would never see the markers, and would leave their transactions open.
+    fn forget_markers(&self, dir: &D, aborted: &mut AbortedIndex<D>) -> io::Result<()> {
+        let Some(last) = self.removed_markers.last() else {
             return Ok(());
         };
-        remove_snapshots(&self.dir, |at| at <= *last)?;
-        self.aborted.forget(&self.dir, markers)?;
-        self.dir.sync()
+        remove_snapshots(dir, |at| at <= *last)?;
+        aborted.forget(dir, &self.removed_markers)?;
+        dir.sync()
     }
 }

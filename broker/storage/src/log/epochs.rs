@@ -36,7 +36,7 @@ impl<D: Dir> Log<D> {
         let least = entries[..known]
             .last()
             .map_or(LeaderEpoch(0), |before| before.epoch);
-        self.usable()?;
+        self.finish_jobs()?;
         let found = match self.find(disowned.start) {
             Ok(found) => found.map(|(segment, batch)| (Arc::clone(&segment.log), batch)),
             Err(error) => return Err(self.fail_segment("look up a leader epoch", error)),

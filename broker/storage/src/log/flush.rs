@@ -8,7 +8,6 @@ use std::sync::Arc;
 use kuorum_protocol::Offset;
 
 use super::Log;
-use super::producers::remove_old_snapshots;
 use crate::disk::dir::Dir;
 use crate::error::{LogError, is_transient};
 use crate::flush::FlushJob;
@@ -84,32 +83,6 @@ impl<D: Dir> Log<D> {
         }
         self.unsynced.finish();
         Ok(self.flushed.end)
-    }
-
-    /// Returns the flushed end for the recovery-point checkpoint. First writes the leader epochs
-    /// and a producer snapshot, so that recovery can skip earlier records. Pass the result to
-    /// `checkpointed` once the checkpoint is written.
-    ///
-    /// # Errors
-    /// `Storage`.
-    pub fn prepare_checkpoint(&mut self) -> Result<RecoveryPoint, LogError> {
-        self.usable()?;
-        self.epochs
-            .write_below(&self.dir, self.flushed.end)
-            .map_err(|cause| {
-                self.fail_unless_transient("write the leader epoch checkpoint", cause)
-            })?;
-        self.write_hints()
-            .map_err(|cause| self.fail_unless_transient("write a snapshot", cause))?;
-        Ok(self.flushed_point())
-    }
-
-    fn write_hints(&mut self) -> io::Result<()> {
-        self.segments.active_mut().write_hints()?;
-        let end = self.end_offset();
-        self.producers
-            .write(&self.dir, end, &self.aborted, &mut self.unsynced)?;
-        remove_old_snapshots(&self.dir, &self.segments)
     }
 
     /// Returns the offset below which the log is flushed. This is for a caller that does not use

@@ -6,11 +6,13 @@
 //! of their producers.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use kuorum_protocol::{Offset, Timestamp};
 
 use crate::checkpoint::write_atomically;
+use crate::compaction::Source;
 use crate::disk::dir::{Dir, DirFile};
 use crate::flush::unsynced::Unsynced;
 use crate::producer_state::{BadSnapshot, ProducerStates};
@@ -88,13 +90,21 @@ impl Producers {
         if self.snapshot_at == Some(end) {
             return Ok(());
         }
-        let file = Arc::new(dir.create_file(&file_name(end, SNAPSHOT))?);
-        // Unlike `write_at`, `write_hint_at` lets the descriptor be closed before the next flush.
-        // Otherwise thousands of idle logs would each hold their snapshot open.
-        file.write_hint_at(&self.states.to_snapshot(&aborted.bases()), 0)?;
-        unsynced.add_files([file]);
+        let bytes = self.states.to_snapshot(&aborted.bases());
+        unsynced.add_files([create_snapshot(dir, end, &bytes)?]);
         self.snapshot_at = Some(end);
         Ok(())
+    }
+
+    /// Like [`Self::write`], but returns the contents for the caller to write without the log's
+    /// lock, or `None` if the snapshot exists.
+    pub(super) fn begin_snapshot<D: Dir>(
+        &mut self,
+        end: Offset,
+        aborted: &AbortedIndex<D>,
+    ) -> Option<Vec<u8>> {
+        let is_new = self.snapshot_at.replace(end) != Some(end);
+        is_new.then(|| self.states.to_snapshot(&aborted.bases()))
     }
 
     /// Durably writes a producer snapshot at `end`. Used when the previous snapshot lists aborted
@@ -134,17 +144,43 @@ pub(crate) fn replay<D: Dir>(
             Err(SegmentError::Corrupt(_)) => 0,
             Err(SegmentError::Io(error)) => return Err(error),
         };
-        let mut scan = Scan::new(&*segment.log, position, segment.size);
-        while let Step::Batch(header) = scan.next_header()? {
-            if header.view().base_offset() >= end {
-                break;
-            }
+        let scan = Scan::new(&*segment.log, position, segment.size);
+        read_bytes += apply_batches(scan, Offset(i64::MIN)..end, now, states)?;
+    }
+    Ok(read_bytes)
+}
+
+/// Applies to `states` the batches of `scan` that overlap `offsets`. Returns the number of bytes
+/// read.
+fn apply_batches<F: DirFile>(
+    mut scan: Scan<'_, F>,
+    offsets: Range<Offset>,
+    now: Timestamp,
+    states: &mut ProducerStates,
+) -> io::Result<u64> {
+    while let Step::Batch(header) = scan.next_header()? {
+        if header.view().base_offset() >= offsets.end {
+            break;
+        }
+        if header.view().last_offset() >= offsets.start {
             let marker = scan.marker(&header)?;
             states.apply(&marker.unwrap_or_else(|| header.view()), now);
         }
-        read_bytes += scan.read_bytes();
     }
-    Ok(read_bytes)
+    Ok(scan.read_bytes())
+}
+
+/// Writes the snapshot at offset `at` without syncing it.
+pub(super) fn create_snapshot<D: Dir>(
+    dir: &D,
+    at: Offset,
+    bytes: &[u8],
+) -> io::Result<Arc<D::File>> {
+    let file = dir.create_file(&file_name(at, SNAPSHOT))?;
+    // Unlike `write_at`, `write_hint_at` lets the descriptor be closed before the next flush.
+    // Otherwise thousands of idle logs would each hold their snapshot open.
+    file.write_hint_at(bytes, 0)?;
+    Ok(Arc::new(file))
 }
 
 /// Returns the offsets of the existing snapshots in ascending order.
@@ -170,9 +206,14 @@ pub(crate) fn remove_snapshots<D: Dir>(dir: &D, goes: impl Fn(Offset) -> bool) -
     Ok(removed)
 }
 
-/// Removes snapshots that are not at a segment boundary, except the newest two.
-pub(super) fn remove_old_snapshots<D: Dir>(dir: &D, segments: &Segments<D>) -> io::Result<()> {
-    let is_between = |at: &Offset| !segments.iter().any(|segment| segment.base == *at);
+/// Removes the snapshots up to offset `end` that are not at one of the segments' `bases`, except
+/// the newest two. A later snapshot belongs to a segment that was created since `bases` was taken.
+pub(super) fn remove_old_snapshots<D: Dir>(
+    dir: &D,
+    bases: &[Offset],
+    end: Offset,
+) -> io::Result<()> {
+    let is_between = |at: &Offset| *at <= end && bases.binary_search(at).is_err();
     let between = snapshots(dir)?.into_iter().filter(is_between);
     // Of the producer snapshots that are not at a segment boundary, keep the newest two, because
     // the newest one may not be durable yet.
@@ -182,12 +223,12 @@ pub(super) fn remove_old_snapshots<D: Dir>(dir: &D, segments: &Segments<D>) -> i
     Ok(())
 }
 
-/// Ensures that a durable producer snapshot exists at offset `first`, before the segments below it
-/// are deleted. Normally one was written when the segment at `first` was created, and only needs a
+/// Ensures that a durable producer snapshot exists at offset `first`, before the segments `below`
+/// it are deleted. Normally one was written when the segment at `first` was created, and only needs a
 /// sync. If a power loss destroyed it, it is rebuilt from the batches that are about to be deleted.
 pub(super) fn keep_snapshot<D: Dir>(
     dir: &D,
-    segments: &Segments<D>,
+    below: &[Source<D>],
     first: Offset,
     now: Timestamp,
 ) -> io::Result<()> {
@@ -197,7 +238,12 @@ pub(super) fn keep_snapshot<D: Dir>(
         dir.open(&name)?.sync_data()?;
         return dir.sync();
     }
-    let (producers, _) = Producers::load(dir, segments, first, now)?;
+    let mut producers = Producers::from_snapshots(dir, first, now)?;
+    let from = producers.snapshot_at.unwrap_or(Offset(i64::MIN));
+    for segment in below.iter().filter(|segment| segment.next > from) {
+        let scan = Scan::new(&*segment.log, 0, segment.size);
+        apply_batches(scan, from..first, now, &mut producers.states)?;
+    }
     // The snapshot lists no aborted transaction index files, since all those below `first` are
     // about to be deleted.
     write_atomically(dir, &name, &producers.states.to_snapshot(&[]))

@@ -1,7 +1,7 @@
 //! Deleting from the start of a log, for retention or because the log start offset advanced.
 //!
 //! Invariant: the new log start offset and a producer snapshot are durable before a segment is
-//! deleted.
+//! deleted. Except through [`Log::raise_start`], the start moves only once it is durable.
 
 use std::io;
 
@@ -9,10 +9,15 @@ use kuorum_protocol::{Now, Offset};
 
 use super::Log;
 use super::producers::{keep_snapshot, remove_snapshots};
-use crate::disk::dir::Dir;
+use crate::checkpoint::mark::{START, Start};
+use crate::compaction::Source;
+use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
 use crate::retention::{self, Candidate, Deletion};
 use crate::segment::Segment;
+use crate::segment::list::remove_files;
+
+const ADVANCE_START: &str = "advance the log start offset";
 
 impl<D: Dir> Log<D> {
     /// Raises the log start to `start` in memory only, so a restart may lose the change. Never
@@ -28,16 +33,28 @@ impl<D: Dir> Log<D> {
         Ok(self.start.at)
     }
 
-    /// Durably raises the log start to `start` and deletes the segments below it. Never lowers it.
-    /// Returns the new log start. `start` must not exceed the high watermark.
+    /// Plans the [jobs](Self::next_job) that durably raise the log start to `start` and delete the
+    /// segments below it. Never lowers it. Returns the log start that they will leave. `start` must
+    /// not exceed the high watermark.
+    ///
+    /// # Errors
+    /// `OutOfRange` above the end; `Storage`.
+    pub fn begin_advance_start(&mut self, start: Offset) -> Result<Offset, LogError> {
+        self.finish_jobs()?;
+        self.may_start_at(start)?;
+        let start = self.start.at.max(start);
+        self.begin_settle_start(start, self.count_below(start));
+        Ok(start)
+    }
+
+    /// Like [`Self::begin_advance_start`], but also runs the jobs.
     ///
     /// # Errors
     /// `OutOfRange` above the end; `Storage`.
     pub fn advance_start(&mut self, start: Offset) -> Result<Offset, LogError> {
-        self.may_start_at(start)?;
-        let start = self.start.at.max(start);
-        self.settle_start(start, self.count_below(start))?;
-        Ok(self.start.at)
+        let start = self.begin_advance_start(start)?;
+        self.finish_jobs()?;
+        Ok(start)
     }
 
     /// Returns how many segments can be deleted if the log starts at `start`.
@@ -59,36 +76,55 @@ impl<D: Dir> Log<D> {
         })
     }
 
-    /// Persists `start` as the log start and deletes the `count` oldest segments, which must be
-    /// below it.
-    fn settle_start(&mut self, start: Offset, count: usize) -> Result<(), LogError> {
-        let settled = self.try_settle_start(start, count);
-        settled.map_err(|cause| self.fail("advance the log start offset", cause).into())
+    /// Plans the job that persists `start` as the log start. The `count` oldest segments, which
+    /// must be below it, are deleted by the job after that.
+    fn begin_settle_start(&mut self, start: Offset, count: usize) {
+        let is_marked = self.start.is_settled_at(start, self.is_named());
+        if is_marked && count == 0 {
+            return self.apply_start(start, count);
+        }
+        let below: Vec<_> = self.segments.iter().take(count).map(Source::of).collect();
+        let (first, now) = (self.segments.get(count).base, self.wall);
+        self.defer(ADVANCE_START, move |dir| {
+            if count > 0 {
+                // Make the producer snapshot durable before persisting the new log start. Once the
+                // start is persisted, recovery may delete these segments, and their producer state
+                // could no longer be rebuilt.
+                keep_snapshot(dir, &below, first, now)?;
+            }
+            if !is_marked {
+                START.write(dir, start)?;
+            }
+            Ok(move |log: &mut Self| log.apply_start(start, count))
+        });
     }
 
-    fn try_settle_start(&mut self, start: Offset, count: usize) -> io::Result<()> {
-        let first = self.segments.get(count).base;
-        if count > 0 {
-            // Make the producer snapshot durable before persisting the new log start. Once the
-            // start is persisted, recovery may delete these segments, and their producer state
-            // could no longer be rebuilt.
-            keep_snapshot(&self.dir, &self.segments, first, self.wall)?;
-        }
-        self.start.settle(&self.dir, start, self.is_named())?;
+    /// Moves the log start to `start`, which is durable, and plans the job that deletes the `count`
+    /// oldest segments.
+    fn apply_start(&mut self, start: Offset, count: usize) {
+        // A follower may have raised its start further while the job ran.
+        self.start = Start {
+            at: self.start.at.max(start),
+            marked: start,
+        };
         self.epochs.truncate_from_start(start);
-        if count > 0 {
-            self.segments.remove_oldest(&self.dir, count)?;
-            self.aborted.forget_below(&self.dir, first)?;
-            remove_snapshots(&self.dir, |at| at < first)?;
+        if count == 0 {
+            return;
         }
-        Ok(())
+        let segments = self.segments.take_oldest(count);
+        let first = self.segments.first().base;
+        let mut aborted = self.aborted.take_below(first);
+        self.defer_cleanup(ADVANCE_START, move |dir| {
+            for segment in segments {
+                segment.log.retire();
+                remove_files(dir, segment.base)?;
+            }
+            aborted.forget_below(dir, first)?;
+            remove_snapshots(dir, |at| at < first).map(drop)
+        });
     }
 
-    /// Deletes segments that are past retention or below the log start, and persists the log start.
-    /// Never deletes the active segment or records above `high_watermark`.
-    ///
-    /// Also expires producers, and rolls a fully expired active segment so that it can be deleted.
-    /// Returns what was deleted.
+    /// Like [`Self::begin_delete_expired`], but also runs the jobs.
     ///
     /// # Errors
     /// `Storage`.
@@ -97,7 +133,26 @@ impl<D: Dir> Log<D> {
         now: Now,
         high_watermark: Offset,
     ) -> Result<Option<Deletion>, LogError> {
-        self.usable()?;
+        let deletion = self.begin_delete_expired(now, high_watermark)?;
+        self.finish_jobs()?;
+        Ok(deletion)
+    }
+
+    /// Plans the [jobs](Self::next_job) that persist the log start and delete the segments that are
+    /// past retention or below it. Never deletes the active segment or records above
+    /// `high_watermark`.
+    ///
+    /// Also expires producers, and rolls a fully expired active segment so that it can be deleted.
+    /// Returns what the jobs will delete.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn begin_delete_expired(
+        &mut self,
+        now: Now,
+        high_watermark: Offset,
+    ) -> Result<Option<Deletion>, LogError> {
+        self.finish_jobs()?;
         self.wall = now.wall;
         let expiration = self.config.producer_id_expiration_ms;
         self.producers.states.expire(now.wall, expiration);
@@ -121,7 +176,7 @@ impl<D: Dir> Log<D> {
         let (count, start) = expired.map_or((0, self.start.at), |(count, deletion)| {
             (count, self.start.at.max(deletion.end))
         });
-        self.settle_start(start, count)?;
+        self.begin_settle_start(start, count);
         Ok(expired.map(|(_, deletion)| deletion))
     }
 
@@ -144,10 +199,11 @@ impl<D: Dir> Log<D> {
     /// that removes segments newest first, such as a truncation. Otherwise a crash midway could
     /// leave only those old segments, and so a log that ends before its start.
     pub(super) fn settle_raised_start(&mut self) -> io::Result<()> {
+        self.try_finish_jobs()?;
         let start = self.start.at;
-        match self.segments.first().base < start {
-            true => self.try_settle_start(start, self.count_below(start)),
-            false => Ok(()),
+        if self.segments.first().base < start {
+            self.begin_settle_start(start, self.count_below(start));
         }
+        self.try_finish_jobs()
     }
 }

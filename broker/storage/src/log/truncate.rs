@@ -28,6 +28,7 @@ impl<D: Dir> Log<D> {
             self.epochs.truncate_from_end(end);
             return Ok(self.end_offset());
         }
+        self.finish_jobs()?;
         if end <= self.start.at {
             self.reset_to(end)?;
             return Ok(end);
@@ -65,7 +66,7 @@ impl<D: Dir> Log<D> {
         into: &D,
         bounds: Bounds<'_>,
     ) -> Result<Vec<SalvageOutcome>, LogError> {
-        self.usable()?;
+        self.finish_jobs()?;
         let end = self.end_offset();
         if from >= end || self.start.at >= end {
             return Ok(Vec::new());
@@ -167,7 +168,7 @@ impl<D: Dir> Log<D> {
     /// # Errors
     /// `Storage`.
     pub fn reset_to(&mut self, start: Offset) -> Result<(), LogError> {
-        self.usable()?;
+        self.finish_jobs()?;
         self.history += 1;
         self.try_reset_to(start)
             .map_err(|cause| self.fail("reset", cause))?;

@@ -218,11 +218,37 @@ impl<D: Dir> AbortedIndex<D> {
     /// Deletes the aborted transaction index files in which every transaction's abort marker is
     /// below offset `start`.
     pub(crate) fn forget_below(&mut self, dir: &D, start: Offset) -> io::Result<()> {
-        let gone = self.files.partition_point(|file| file.last.marker < start);
-        for file in self.files.drain(..gone) {
+        for file in self.take_below(start).files {
             dir.remove(&file_name(file.base, TXN_INDEX))?;
         }
         Ok(())
+    }
+
+    /// Splits off the files that [`Self::forget_below`] would delete. Does no I/O.
+    pub(crate) fn take_below(&mut self, start: Offset) -> Self {
+        let gone = self.files.partition_point(|file| file.last.marker < start);
+        let files = self.files.drain(..gone).collect();
+        Self { files }
+    }
+
+    /// Returns second handles to the files that are named after a segment below `end`. If the
+    /// active segment is not one of those, the files get no more entries, and so can be rewritten
+    /// without the log's lock.
+    pub(crate) fn share_below(&self, end: Offset) -> Self {
+        let below = self.files.iter().take_while(|file| file.base < end);
+        let shared = below.map(|file| IndexFile {
+            file: Arc::clone(&file.file),
+            ..*file
+        });
+        let files = shared.collect();
+        Self { files }
+    }
+
+    /// Puts back the files from [`Self::share_below`], and returns the handles that they replace.
+    pub(crate) fn replace_below(&mut self, end: Offset, rewritten: Self) -> Self {
+        let count = self.files.partition_point(|file| file.base < end);
+        let files = self.files.splice(..count, rewritten.files).collect();
+        Self { files }
     }
 
     /// Removes the aborted transactions whose abort markers are at the offsets in `markers`, which
@@ -239,6 +265,7 @@ impl<D: Dir> AbortedIndex<D> {
             entries.retain(|entry| markers.binary_search(&marker(entry)).is_err());
             let name = file_name(file.base, TXN_INDEX);
             if entries.len() < all {
+                file.file.retire();
                 let Some(last) = entries.last().and_then(read) else {
                     dir.remove(&name)?;
                     continue;

@@ -7,7 +7,7 @@ use std::io;
 
 use kuorum_protocol::Offset;
 
-use crate::disk::dir::{Dir, DirFile};
+use crate::disk::dir::Dir;
 use crate::segment::{INDEX, LOG, Segment, TIME_INDEX, file_name};
 
 #[derive(Debug)]
@@ -93,9 +93,14 @@ impl<D: Dir> Segments<D> {
         are_here.then_some(at)
     }
 
-    /// Replaces `count` segments starting at index `at` with `segment`.
-    pub(crate) fn replace(&mut self, at: usize, count: usize, segment: Segment<D>) {
-        self.list.splice(at..at + count, [segment]);
+    /// Replaces `count` segments starting at index `at` with `segment`, and returns them.
+    pub(crate) fn replace(
+        &mut self,
+        at: usize,
+        count: usize,
+        segment: Segment<D>,
+    ) -> Vec<Segment<D>> {
+        self.list.splice(at..at + count, [segment]).collect()
     }
 
     /// Puts `segment` into a list that `remove_from` has emptied.
@@ -108,13 +113,10 @@ impl<D: Dir> Segments<D> {
         self.list.is_empty()
     }
 
-    /// Removes the `count` oldest segments, oldest first; the active one always stays.
-    pub(crate) fn remove_oldest(&mut self, dir: &D, count: usize) -> io::Result<()> {
-        for segment in self.list.drain(..count.min(self.list.len() - 1)) {
-            segment.log.retire();
-            remove_files(dir, segment.base)?;
-        }
-        Ok(())
+    /// Takes the `count` oldest segments off the list, and leaves their files to the caller.
+    pub(crate) fn take_oldest(&mut self, count: usize) -> Vec<Segment<D>> {
+        assert!(count < self.list.len(), "the active segment stays");
+        self.list.drain(..count).collect()
     }
 }
 

@@ -48,6 +48,8 @@ pub(crate) struct Scan<'a, F> {
     /// The read size for the next header. Reading a whole chunk only pays off when batches are
     /// small.
     header_chunk: usize,
+    /// The read size for whole batches.
+    batch_chunk: usize,
     is_uncached: bool,
 }
 
@@ -70,6 +72,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
             buffer_at: 0,
             read_bytes: 0,
             header_chunk: HEADER_SIZE,
+            batch_chunk: BATCH_CHUNK,
             is_uncached: false,
         }
     }
@@ -78,9 +81,15 @@ impl<'a, F: DirFile> Scan<'a, F> {
     /// again soon.
     pub(crate) fn uncached(file: &'a F, size: u64) -> Self {
         Self {
+            batch_chunk: UNCACHED_CHUNK,
             is_uncached: true,
             ..Self::new(file, 0, size)
         }
+    }
+
+    /// Limits the reads of an uncached scan to `bytes`, or to one batch if that is larger.
+    pub(crate) fn limit_reads(&mut self, bytes: usize) {
+        self.batch_chunk = UNCACHED_CHUNK.min(bytes);
     }
 
     /// Returns the position of the next batch.
@@ -180,11 +189,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
             Step::End => return Ok(Step::End),
         };
         let position = self.position;
-        let chunk = match self.is_uncached {
-            true => UNCACHED_CHUNK,
-            false => BATCH_CHUNK,
-        };
-        let bytes = self.bytes(position, size, chunk)?;
+        let bytes = self.bytes(position, size, self.batch_chunk)?;
         let valid = BatchView::parse(bytes).is_ok_and(|batch| batch.crc_is_valid());
         if !valid {
             return Ok(Step::Bad("the batch's CRC does not match its bytes"));

@@ -37,7 +37,8 @@ async fn erased() -> TestBroker {
         while let Some(round) = partition.plan_compaction(later) {
             let mut rewriting = round.learn_keys(1 << 20, |_| Ok(())).expect("keys");
             while let Some(segment) = rewriting.next(|_| Ok(())).expect("a segment") {
-                assert!(partition.install_compacted(segment, fx));
+                assert!(partition.begin_install_compacted(segment, fx));
+                partition.finish_jobs(fx);
             }
             assert!(partition.finish_compaction(&rewriting));
         }

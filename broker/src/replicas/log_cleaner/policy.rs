@@ -1,0 +1,191 @@
+//! Decides how fast the log cleaner works. Does no I/O and reads no clock.
+//!
+//! The cleaner yields while records arrive: it works in short steps and pauses between them. It
+//! runs at full speed on a quiet broker, and when it is behind.
+
+use std::time::Duration;
+
+use kuorum_protocol::Monotonic;
+
+/// The broker counts as quiet once nothing was written for this long.
+const QUIET_AFTER: Duration = Duration::from_secs(5);
+/// How long a yielding cleaner works before it pauses. A write that needs the same core or disk is
+/// delayed by about this much.
+const WORK_STEP: Duration = Duration::from_micros(300);
+/// A yielding cleaner pauses this many times as long as it worked. A busy disk or CPU lengthens the
+/// steps, and so the pauses.
+const PAUSE_FACTOR: u32 = 9;
+const MAX_YIELD: Duration = Duration::from_millis(100);
+/// The shortest pause for the rate limit.
+const MIN_THROTTLE: Duration = Duration::from_millis(10);
+/// Growth of the backlog by this many bytes is not significant.
+const BACKLOG_SLACK: u64 = 64 * 1024 * 1024;
+/// The cleaner does not yield while a disk with logs to compact is this full.
+const FULL_PERCENT: u64 = 90;
+
+/// The logs that wait for compaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Backlog {
+    /// Their dirty bytes.
+    pub(super) bytes: u64,
+    /// How full the fullest of their disks is.
+    pub(super) disk_used_percent: u64,
+}
+
+/// What the cleaner has observed, across passes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Policy {
+    /// The total of bytes written to this broker, and when it last changed.
+    written: u64,
+    written_at: Option<Monotonic>,
+    /// The backlog at the start of the latest pass.
+    pass_backlog: u64,
+    /// The backlog at the start of the latest pass that the cleaner began without losing ground.
+    baseline: u64,
+    /// Set when the backlog has doubled from the baseline, and cleared when it is back there.
+    has_grown: bool,
+    is_disk_full: bool,
+}
+
+impl Policy {
+    /// Notes the backlog at the start of a pass.
+    pub(super) fn begin_pass(&mut self, backlog: Backlog) {
+        let keeps_up = match self.has_grown {
+            true => backlog.bytes <= self.baseline + BACKLOG_SLACK,
+            // A backlog that appears after an idle pass, however large, is new work and not growth.
+            false => self.pass_backlog == 0 || backlog.bytes <= self.pass_backlog,
+        };
+        if keeps_up {
+            self.baseline = backlog.bytes;
+            self.has_grown = false;
+        }
+        self.pass_backlog = backlog.bytes;
+        self.note_backlog(backlog);
+    }
+
+    /// Notes the backlog during a pass.
+    pub(super) fn note_backlog(&mut self, backlog: Backlog) {
+        self.has_grown |= backlog.bytes > 2 * self.baseline + BACKLOG_SLACK;
+        self.is_disk_full = backlog.disk_used_percent >= FULL_PERCENT;
+    }
+
+    /// Notes the total of bytes that producers and leaders have sent to this broker.
+    pub(super) fn note_written(&mut self, total: u64, now: Monotonic) {
+        if total != self.written {
+            self.written = total;
+            self.written_at = Some(now);
+        }
+    }
+
+    /// Whether compaction is too urgent to yield.
+    pub(super) fn is_behind(&self) -> bool {
+        self.has_grown || self.is_disk_full
+    }
+
+    /// Whether the cleaner yields to writes at `now`.
+    pub(super) fn yields(&self, now: Monotonic) -> bool {
+        !self.is_behind()
+            && self
+                .written_at
+                .is_some_and(|at| now.since(at) < QUIET_AFTER)
+    }
+}
+
+/// The cleaner's work since its last pause.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Step {
+    pub(super) took: Duration,
+    pub(super) bytes: u64,
+}
+
+/// A pause of the cleaner, by its reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pause {
+    Yield(Duration),
+    /// For `log.cleaner.io.max.bytes.per.second`.
+    Throttle(Duration),
+}
+
+impl Step {
+    /// Returns the pause that is due after this work, if any. The rate limit always applies.
+    pub(super) fn pause(self, yields: bool, bytes_per_second: f64) -> Option<Pause> {
+        let allowed = Duration::try_from_secs_f64(self.bytes as f64 / bytes_per_second);
+        let ahead = allowed.unwrap_or_default().saturating_sub(self.took);
+        if yields && self.took >= WORK_STEP {
+            let pause = (self.took * PAUSE_FACTOR).min(MAX_YIELD);
+            return Some(match ahead > pause {
+                true => Pause::Throttle(ahead),
+                false => Pause::Yield(pause),
+            });
+        }
+        (ahead >= MIN_THROTTLE).then_some(Pause::Throttle(ahead))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Monotonic {
+        Monotonic(Duration::from_secs(seconds))
+    }
+
+    #[test]
+    #[rustfmt::skip] // Keeps the table's layout.
+    fn the_cleaner_yields_to_writes_unless_it_is_behind() {
+        // Columns: the backlogs in MiB, one list per pass; how full the disk is; the seconds since
+        // the last write; and whether the cleaner yields at the end.
+        type Passes = &'static [&'static [u64]];
+        let rows: [(&str, Passes, u64, Option<u64>, bool); 14] = [
+            ("nothing was ever written",   &[&[1_000]],                           50, None,    false),
+            ("the writes have stopped",    &[&[1_000]],                           50, Some(5), false),
+            ("others write",               &[&[1_000]],                           50, Some(4), true),
+            ("a large log becomes due",    &[&[0], &[90_000, 90_000]],            50, Some(0), true),
+            ("a steady backlog",           &[&[900, 1_800], &[900, 1_800]],       50, Some(0), true),
+            ("a small backlog triples",    &[&[10], &[20], &[30]],                50, Some(0), true),
+            ("it doubles within a pass",   &[&[1_000, 1_500, 2_100]],             50, Some(0), false),
+            ("it grows from pass to pass", &[&[1_000], &[1_500], &[2_100]],       50, Some(0), false),
+            ("it grows, but not steadily", &[&[900], &[1_500], &[1_400], &[2_100]], 50, Some(0), true),
+            ("it is catching up",          &[&[1_000, 3_000], &[2_000], &[1_500]], 50, Some(0), false),
+            ("it has caught up",           &[&[1_000, 3_000], &[2_000], &[1_000]], 50, Some(0), true),
+            ("new work after catching up", &[&[1_000, 3_000], &[0], &[5_000]],    50, Some(0), true),
+            ("the disk has room",          &[&[1_000]],                           89, Some(0), true),
+            ("the disk is getting full",   &[&[1_000]],                           90, Some(0), false),
+        ];
+        for (name, passes, disk_used_percent, quiet_for, yields) in rows {
+            let mut policy = Policy::default();
+            let backlog = |mib: &u64| Backlog { bytes: mib << 20, disk_used_percent };
+            for pass in passes {
+                policy.begin_pass(backlog(&pass[0]));
+                pass[1..].iter().for_each(|mib| policy.note_backlog(backlog(mib)));
+            }
+            let total = u64::from(quiet_for.is_some());
+            policy.note_written(total, at(100 - quiet_for.unwrap_or(0)));
+            policy.note_written(total, at(100));
+            assert_eq!(policy.yields(at(100)), yields, "{name}");
+        }
+    }
+
+    #[test]
+    #[rustfmt::skip] // Keeps the table's layout.
+    fn a_pause_follows_the_work_and_keeps_the_rate_limit() {
+        let micros = Duration::from_micros;
+        let (yielding, throttled) = (|n| Some(Pause::Yield(micros(n))), |n| Some(Pause::Throttle(micros(n))));
+        // Columns: whether it yields, the microseconds and bytes of the step, the limit, the pause.
+        let rows = [
+            ("full speed",             false, 900_000, 1_000, f64::MAX, None),
+            ("a step is under way",    true,  299,     1_000, f64::MAX, None),
+            ("a step is over",         true,  300,     1_000, f64::MAX, yielding(2_700)),
+            ("the disk is busy",       true,  5_000,   1_000, f64::MAX, yielding(45_000)),
+            ("the disk stalled",       true,  900_000, 1_000, f64::MAX, yielding(100_000)),
+            ("above the limit",        false, 1_000,   1_000, 2e3,      throttled(499_000)),
+            ("barely above it",        false, 495_000, 1_000, 2e3,      None),
+            ("the limit is stricter",  true,  1_000,   1_000, 2e3,      throttled(499_000)),
+            ("yielding is stricter",   true,  1_000,   1_000, 1e6,      yielding(9_000)),
+            ("a limit of 0 is none",   false, 1_000,   1_000, 0.0,      None),
+        ];
+        for (name, yields, took, bytes, limit, pause) in rows {
+            assert_eq!(Step { took: micros(took), bytes }.pause(yields, limit), pause, "{name}");
+        }
+    }
+}
