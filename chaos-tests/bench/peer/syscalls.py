@@ -50,7 +50,9 @@ def perf(pid: int) -> Iterator[Counter[str]]:
         summary = Path(directory, "summary")
         # perf starts `cat` once it is counting, and ends when `cat` does.
         command = ["perf", "trace", "--summary", "-o", summary, "-p", pid, "--", "cat"]
-        with child(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as tracer:
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+        # perf warns of every event format that it cannot print, which a summary does not need.
+        with child(command, stderr=subprocess.DEVNULL, **pipes) as tracer:
             tracer.stdin.write(b"\n")
             if not tracer.stdout.readline():
                 raise Failure(f"perf cannot trace process {pid}")
