@@ -307,8 +307,6 @@ struct Queue<T> {
     /// Whether the waiting batches need new sequence numbers. They are renumbered only when no
     /// batch is in flight and none of them may already be in the log from an earlier attempt.
     renumber: bool,
-    /// Whether the partition has been added to the current transaction.
-    added: bool,
     /// No batch is sent before this time.
     retry_at: Monotonic,
     /// Since when records have been waiting for the partition to get a leader.
@@ -326,7 +324,6 @@ impl<T> Queue<T> {
             numbered: 0,
             acknowledged: None,
             renumber: false,
-            added: false,
             retry_at: Monotonic::default(),
             leaderless: None,
             topic_id: TopicId::ZERO,
@@ -488,7 +485,11 @@ impl<T> Queue<T> {
 pub(crate) struct Core<T> {
     settings: Settings,
     producer: Option<(ProducerId, ProducerEpoch)>,
+    /// The partitions that have batches, and those that have had one since the last drain.
     queues: BTreeMap<Key, Queue<T>>,
+    /// The other partitions, kept for their sequence numbers. Nothing iterates over them, so they
+    /// cost no time.
+    idle: HashMap<Key, Queue<T>>,
     next_batch_id: u64,
     next_request: u64,
     /// The broker of each in-flight request, by request id.
@@ -498,6 +499,8 @@ pub(crate) struct Core<T> {
     turn: usize,
     /// Whether partitions must be added to the transaction before their batches are sent.
     adds_first: bool,
+    /// The partitions that have been added to the current transaction.
+    added: BTreeSet<Key>,
     fenced: Option<ProduceError>,
 }
 
@@ -507,11 +510,13 @@ impl<T> Core<T> {
             settings,
             producer: None,
             queues: BTreeMap::new(),
+            idle: HashMap::new(),
             next_batch_id: SPAN,
             next_request: 0,
             requests: HashMap::new(),
             turn: 0,
             adds_first: false,
+            added: BTreeSet::new(),
             fenced: None,
         }
     }
@@ -535,7 +540,10 @@ impl<T> Core<T> {
         }
         let queue = match self.queues.get_mut(key) {
             Some(queue) => queue,
-            None => self.queues.entry(key.clone()).or_insert_with(Queue::new),
+            None => {
+                let queue = self.idle.remove(key).unwrap_or_else(Queue::new);
+                self.queues.entry(key.clone()).or_insert(queue)
+            }
         };
         let room = BatchBuilder::record_size_bound(record.key, record.value, record.headers);
         let limit = self.settings.batch_size;
@@ -583,6 +591,9 @@ impl<T> Core<T> {
     pub(crate) fn set_producer(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         if self.settings.transactional && self.producer != Some((id, epoch)) {
             self.queues.clear();
+            // `clear` would take time for the capacity that the widest transaction left behind.
+            self.idle = HashMap::new();
+            self.added.clear();
         }
         self.producer = Some((id, epoch));
     }
@@ -591,18 +602,12 @@ impl<T> Core<T> {
     /// before its batches are sent.
     pub(crate) fn begin(&mut self, adds_first: bool) {
         self.adds_first = adds_first;
-        self.queues
-            .values_mut()
-            .for_each(|queue| queue.added = false);
+        self.added.clear();
     }
 
     /// Marks these partitions as added to the transaction.
     pub(crate) fn added(&mut self, partitions: &BTreeSet<Key>) {
-        for key in partitions {
-            if let Some(queue) = self.queues.get_mut(key) {
-                queue.added = true;
-            }
-        }
+        self.added.extend(partitions.iter().cloned());
     }
 
     /// Returns whether no request is in flight.
@@ -644,6 +649,10 @@ impl<T> Core<T> {
         leader: impl Fn(&Key) -> Option<Leader>,
         connected: impl Fn(i32) -> bool,
     ) -> Drained {
+        for (key, mut queue) in self.queues.extract_if(.., |_, queue| queue.is_idle()) {
+            queue.leaderless = None;
+            self.idle.insert(key, queue);
+        }
         let mut drained = Drained::default();
         self.turn = self.turn.wrapping_add(1);
         let start = self.turn % self.queues.len().max(1);
@@ -679,10 +688,7 @@ impl<T> Core<T> {
             .partition(|(index, _)| *index < start);
         for (_, (key, queue)) in after.into_iter().chain(before) {
             let leaderless = queue.leaderless.take();
-            if queue.is_idle() {
-                continue;
-            }
-            if self.adds_first && !queue.added {
+            if self.adds_first && !self.added.contains(key) {
                 drained.to_add.insert(key.clone());
                 continue;
             }

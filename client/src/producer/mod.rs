@@ -466,13 +466,19 @@ impl Shared {
 
     /// Returns a random partition, preferring those that have a leader.
     fn any_partition(&self, topic: &TopicView) -> i32 {
+        let any = self.clock.random_below(topic.partitions.len() as u64) as usize;
+        let partition = topic.partitions.get(any);
+        // Nearly always it has one, and the other partitions need not be listed.
+        if partition.is_some_and(|it| it.leader.is_some()) {
+            return any as i32;
+        }
         let led: Vec<i32> = (0..)
             .zip(&topic.partitions)
             .filter(|(_, partition)| partition.leader.is_some())
             .map(|(index, _)| index)
             .collect();
         match led.len() {
-            0 => self.clock.random_below(topic.partitions.len() as u64) as i32,
+            0 => any as i32,
             count => led[self.clock.random_below(count as u64) as usize],
         }
     }

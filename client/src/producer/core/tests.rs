@@ -653,6 +653,39 @@ fn a_partition_waits_until_it_is_part_of_the_transaction() {
 }
 
 #[test]
+fn idle_partitions_are_not_visited_and_keep_their_sequences() {
+    let mut fixture = Fixture::new(settings());
+    let record = NewRecord {
+        timestamp: Timestamp(0),
+        key: None,
+        value: Some(b"0"),
+        headers: &[],
+    };
+    for partition in 0..10_000 {
+        let key = Key { partition, ..key() };
+        let appended = fixture.core.append(&key, record, |_| (0, ()), || at(0));
+        appended.unwrap();
+    }
+    let (core, done) = (&mut fixture.core, &mut Vec::new());
+    let drained = core.drain(at(0), u64::MAX, |_| Some(LEADER), |_| true);
+    for request in drained.requests {
+        core.request_done(request.id);
+        for batch in request.batches {
+            core.on_result(&batch.key, batch.ticket, OK, at(0), done);
+        }
+    }
+    assert_eq!(done.len(), 10_000);
+    // Draining, expiry and flushing all iterate over `queues`.
+    for sequence in 1..3 {
+        assert!(fixture.drain().is_empty());
+        assert_eq!(fixture.core.queues.len(), 0);
+        fixture.batch(&[1]);
+        assert_eq!(fixture.core.queues.len(), 1);
+        fixture.expect_acked(0, sequence, &[1]);
+    }
+}
+
+#[test]
 fn concurrent_transactions_is_retried_soon() {
     let mut fixture = Fixture::new(transactional());
     fixture.batch(&[1]);
