@@ -31,6 +31,7 @@ use self::requests::Event;
 use crate::cluster::{Cluster, Link};
 use crate::config::ConsumerConfig;
 use crate::error::{ClientError, ConsumeError};
+use crate::fetch_session::FetchSession;
 
 /// If a fetch is still unanswered this long after `fetch.max.wait.ms` has passed, the consumer
 /// refreshes its metadata.
@@ -71,6 +72,7 @@ pub struct Consumer {
     checked_view: Option<u64>,
     keeps_topic_ids: bool,
     links: HashMap<i32, Link>,
+    sessions: HashMap<i32, FetchSession>,
     /// Brokers with a fetch in flight.
     busy: BTreeSet<i32>,
     /// The tasks that run the in-flight requests. As separate tasks, they make progress between
@@ -120,6 +122,7 @@ impl Consumer {
             checked_view: None,
             keeps_topic_ids: false,
             links: HashMap::new(),
+            sessions: HashMap::new(),
             busy: BTreeSet::new(),
             tasks: JoinSet::new(),
             generation: 0,

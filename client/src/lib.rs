@@ -9,6 +9,7 @@ pub mod consumer;
 mod coordinator;
 mod effects;
 pub mod error;
+mod fetch_session;
 mod group;
 mod inline;
 pub mod ordered;
@@ -33,6 +34,7 @@ pub use effects::{SledStore, SledTransaction};
 #[cfg(feature = "sqlite")]
 pub use effects::{SqliteStore, SqliteTransaction};
 pub use error::{ClientError, ConsumeError, ProduceError, TransactionError};
+pub use fetch_session::FetchSession;
 pub use group::{GroupConsumer, GroupMetadata, PartitionChange};
 pub use inline::inline_properties;
 pub use kuorum_protocol::TopicId;

@@ -1,5 +1,7 @@
 //! Builds Fetch requests and applies their responses to each partition.
 
+use std::collections::HashMap;
+
 use kuorum_protocol::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
 };
@@ -21,6 +23,7 @@ impl Consumer {
         let requested = self.requested(partitions.iter().cloned());
         let cluster = self.cluster.clone();
         let link = self.links.remove(&leader).filter(|link| !link.is_closed());
+        let mut session = self.sessions.remove(&leader).unwrap_or_default();
         let timeout = self.config.client.request_timeout + self.config.own.fetch_max_wait;
         let deadline = Instant::now() + timeout;
         self.busy.insert(leader);
@@ -31,7 +34,7 @@ impl Consumer {
             };
             let (link, result) = match link {
                 Ok(link) => {
-                    let result = link.call(&request, deadline).await;
+                    let result = session.fetch(&link, i16::MAX, request, deadline).await;
                     (Some(link).filter(|_| result.is_ok()), result)
                 }
                 Err(error) => (None, Err(error)),
@@ -40,6 +43,7 @@ impl Consumer {
                 broker: leader,
                 requested,
                 link,
+                session,
                 result,
             }
         });
@@ -48,6 +52,7 @@ impl Consumer {
     fn fetch_request(&self, view: &View, partitions: &[TopicPartition]) -> FetchRequest {
         let own = &self.config.own;
         let mut topics: Vec<FetchTopic> = Vec::new();
+        let mut places: HashMap<&str, usize> = HashMap::new();
         for partition in partitions {
             let assigned = &self.assigned[partition];
             let FetchPosition::At(fetch_offset) = assigned.fetch_position else {
@@ -64,17 +69,15 @@ impl Consumer {
                 partition_max_bytes: own.max_partition_fetch_bytes,
                 ..FetchPartition::default()
             };
-            match topics
-                .iter_mut()
-                .find(|topic| *topic.topic == *partition.topic)
-            {
-                Some(topic) => topic.partitions.push(part),
-                None => topics.push(FetchTopic {
+            let place = *places.entry(&partition.topic).or_insert_with(|| {
+                topics.push(FetchTopic {
                     topic: partition.topic.to_string(),
                     topic_id: assigned.topic_id.0,
-                    partitions: vec![part],
-                }),
-            }
+                    partitions: Vec::new(),
+                });
+                topics.len() - 1
+            });
+            topics[place].partitions.push(part);
         }
         FetchRequest {
             max_wait_ms: i32::try_from(own.fetch_max_wait.as_millis()).unwrap_or(i32::MAX),
@@ -108,6 +111,7 @@ impl Consumer {
         };
         let lease_ends = self.cluster.deadline(self.config.client.metadata_max_age);
         let mut lost = response.is_none();
+        let results = response.as_ref().map(by_partition).unwrap_or_default();
         self.last_turn += 1;
         for (partition, generation) in requested {
             // Look the partition up in the response by the topic id from the current metadata. Data
@@ -117,9 +121,8 @@ impl Consumer {
             let Some(assigned) = self.awaited(&partition, generation) else {
                 continue;
             };
-            let data = response
-                .as_ref()
-                .and_then(|response| data_of(response, &partition, id));
+            let find = |name: &str, id| results.get(&(name, id, partition.partition)).copied();
+            let data = find("", id).or_else(|| find(&partition.topic, TopicId::ZERO));
             assigned.is_responding = data.is_some_and(|data| data.error_code == 0);
             // If a follower replica returns an error or a diverging epoch, it may just be lagging.
             // Ignore such a response, and fetch from the leader again.
@@ -161,7 +164,7 @@ impl Consumer {
         let FetchPosition::At(offset) = assigned.fetch_position else {
             return false;
         };
-        let (topic, index) = (partition.topic.to_string(), partition.partition);
+        let (topic, index) = (&partition.topic, partition.partition);
         match ErrorCode::from(data.error_code) {
             ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
                 let end_offset = data.diverging_epoch.end_offset;
@@ -169,7 +172,7 @@ impl Consumer {
                 if reset == OffsetReset::None {
                     assigned.retry_at = retry_at;
                     let error = ConsumeError::LogTruncation {
-                        topic,
+                        topic: topic.to_string(),
                         partition: index,
                         offset,
                         end_offset,
@@ -217,7 +220,7 @@ impl Consumer {
                     OffsetReset::None => {
                         assigned.retry_at = retry_at;
                         let error = ConsumeError::OffsetOutOfRange {
-                            topic,
+                            topic: topic.to_string(),
                             partition: index,
                             offset,
                         };
@@ -247,10 +250,9 @@ impl Consumer {
                 assigned.retry_at = retry_at;
                 let leader = &data.current_leader;
                 let epoch = LeaderEpoch(leader.leader_epoch);
-                let name = &partition.topic;
                 !self
                     .cluster
-                    .learn_leader(name, index, leader.leader_id, epoch)
+                    .learn_leader(topic, index, leader.leader_id, epoch)
             }
             code => {
                 assigned.retry_at = retry_at;
@@ -275,21 +277,15 @@ impl Consumer {
     }
 }
 
-/// Finds a partition in a fetch response. Topics are identified by name or id, depending on the
-/// version.
-fn data_of<'a>(
-    response: &'a FetchResponse,
-    partition: &TopicPartition,
-    id: TopicId,
-) -> Option<&'a PartitionData> {
-    response
-        .responses
-        .iter()
-        .filter(|topic| {
-            *topic.topic == *partition.topic || (topic.topic.is_empty() && topic.topic_id == id.0)
-        })
-        .flat_map(|topic| &topic.partitions)
-        .find(|data| data.partition_index == partition.partition)
+/// Indexes a fetch response by topic name, topic id and partition. Depending on the version, either
+/// the name is empty or the id is zero.
+fn by_partition(response: &FetchResponse) -> HashMap<(&str, TopicId, i32), &PartitionData> {
+    let all = response.responses.iter().flat_map(|topic| {
+        let (name, id) = (topic.topic.as_str(), TopicId(topic.topic_id));
+        let partitions = topic.partitions.iter();
+        partitions.map(move |data| ((name, id, data.partition_index), data))
+    });
+    all.collect()
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::{Consumer, STALL_TIMEOUT, StartAt, TopicPartition};
 use crate::cluster::Link;
 use crate::config::{IsolationLevel, OffsetReset};
 use crate::error::{ClientError, ConsumeError};
+use crate::fetch_session::FetchSession;
 
 /// The partitions in an in-flight request. Each comes with the value that its `generation` counter
 /// had when the request was sent, so that an obsolete response can be ignored.
@@ -27,6 +28,7 @@ pub(super) enum Event {
         broker: i32,
         requested: RequestedPartitions,
         link: Option<Link>,
+        session: FetchSession,
         result: Result<FetchResponse, ClientError>,
     },
     OffsetsListed {
@@ -221,9 +223,11 @@ impl Consumer {
                 broker,
                 requested,
                 link,
+                session,
                 result,
             } => {
                 self.busy.remove(&broker);
+                self.sessions.insert(broker, session);
                 if let Some(link) = link {
                     self.links.insert(broker, link);
                 }
