@@ -366,6 +366,8 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn isr_decided(&mut self, number: u64, reply: IsrReply, now: Now, fx: &mut Effects<T>) {
         if let Role::Leader(leader) = &mut self.role {
             let step = leader.isr_decided(number, reply, now.monotonic);
+            // Consumers that wait at a leader that is cut off must be sent elsewhere.
+            fx.replicas_changed |= leader.is_isolated();
             self.after(step, fx);
         }
     }

@@ -3,8 +3,14 @@
 //!
 //! This is pure bookkeeping: a session remembers what was requested and returned, and never reads a
 //! log.
+//!
+//! Invariant: a request reads only the partitions that it names, that have changed, or whose last
+//! result had records or an error or was cut short. The exception is a sweep, which reads them all
+//! to find what a replica does not report: see `SessionState::sweep_if_due`.
 
-use std::collections::{BTreeMap, HashMap};
+mod partitions;
+
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +18,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::NO_SESSION;
 use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
 use parking_lot::Mutex;
+
+pub use partitions::{FetchPartitions, PendingFetch};
 
 /// The epoch of a request that uses no session, or closes the session it names.
 pub(crate) const FINAL_EPOCH: i32 = -1;
@@ -24,7 +32,11 @@ const INITIAL_EPOCH: i32 = 0;
 const EVICTION_AGE: Duration = Duration::from_secs(120);
 
 /// A request for more partitions than this gets no session, which bounds a session's memory.
-pub(crate) const MAX_PARTITIONS: usize = 100_000;
+const MAX_PARTITIONS: usize = 100_000;
+
+/// How often a session reads its idle partitions although nothing reported a change. This finds a
+/// hung disk, and a follower that no longer hears from its leader.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a Fetch request identifies a topic: by name up to version 12, and by id from version 13.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,6 +82,8 @@ pub struct FetchSummary {
     pub must_include: bool,
     /// The result has records, so the partition moves to the end of the fetch order.
     pub has_records: bool,
+    /// The partition has nothing more for this reader until it changes.
+    pub is_idle: bool,
 }
 
 /// The session fields of a Fetch request.
@@ -82,12 +96,16 @@ pub struct SessionRequest {
     /// Whether the request is from a follower. If the session cache is full, a follower's new
     /// session may evict a consumer's session.
     pub privileged: bool,
+    pub read_committed: bool,
+    /// The offset of the broker's metadata image when the request arrived.
+    pub metadata_offset: i64,
 }
 
-/// The partitions to fetch for a request, in order, and the kind of response to send.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The partitions to fetch for a request, and the kind of response to send. It holds the state of
+/// the request's session until [`FetchSessions::finish`] returns that to the cache.
+#[derive(Debug)]
 pub struct FetchPlan {
-    pub wanted: Vec<Wanted>,
+    state: SessionState,
     kind: Kind,
 }
 
@@ -101,6 +119,20 @@ enum Kind {
 }
 
 impl FetchPlan {
+    fn sessionless(named: Vec<Wanted>) -> Self {
+        Self {
+            state: SessionState {
+                partitions: FetchPartitions::sessionless(named),
+                ..SessionState::default()
+            },
+            kind: Kind::Sessionless,
+        }
+    }
+
+    pub fn partitions(&self) -> &FetchPartitions {
+        &self.state.partitions
+    }
+
     /// Whether the partition order rotates between requests, as it does in an incremental session.
     pub fn rotates(&self) -> bool {
         matches!(self.kind, Kind::Incremental(_))
@@ -112,6 +144,22 @@ impl FetchPlan {
             Kind::Sessionless => NO_SESSION,
             Kind::First(id) | Kind::Incremental(id) => id,
         }
+    }
+
+    /// Notes the result of the partition at `position`, and returns whether the response must
+    /// include it. A partition that returned records moves to the end of the fetch order.
+    pub fn settle(&mut self, position: usize, summary: FetchSummary) -> bool {
+        if self.kind == Kind::Sessionless {
+            return true;
+        }
+        let state = &mut self.state;
+        if summary.has_records {
+            state.partitions.move_to_end(position);
+        }
+        if !summary.is_idle {
+            state.partitions.parked.wake(position);
+        }
+        state.sent.insert(position, summary.sent) != Some(summary.sent) || summary.must_include
     }
 }
 
@@ -135,18 +183,17 @@ struct Session {
     by_id: bool,
     privileged: bool,
     last_used: Monotonic,
-    partitions: HashMap<PartitionKey, CachedPartition>,
-    /// The order in which the session's partitions are read, lowest key first. A partition is moved
-    /// to the end by giving it `next_position` as its key.
-    order: BTreeMap<u64, PartitionKey>,
-    next_position: u64,
+    /// `None` while a request uses the session, and for good if that request was cancelled.
+    state: Option<SessionState>,
 }
 
-#[derive(Debug)]
-struct CachedPartition {
-    wanted: Wanted,
-    position: u64,
-    sent: Option<SentOffsets>,
+#[derive(Debug, Default)]
+struct SessionState {
+    partitions: FetchPartitions,
+    /// The offsets that the client has received, by the partition's position.
+    sent: HashMap<usize, SentOffsets>,
+    /// The request that last read every partition, and when it arrived.
+    swept: Option<(SessionRequest, Monotonic)>,
 }
 
 impl FetchSessions {
@@ -174,70 +221,64 @@ impl FetchSessions {
         now: Monotonic,
         random: u64,
     ) -> Result<FetchPlan, ErrorCode> {
-        let mut state = self.state.lock();
-        match ask.epoch {
-            FINAL_EPOCH => {
-                // This epoch means that the client wants no session. Close the session whose id is
-                // in the request, if it exists, and send a full response.
-                state.sessions.remove(&ask.id);
-                Ok(FetchPlan {
-                    wanted: named,
-                    kind: Kind::Sessionless,
-                })
+        let (mut state, kind) = {
+            let mut cache = self.state.lock();
+            if let FINAL_EPOCH | INITIAL_EPOCH = ask.epoch {
+                // Both epochs close the session that the request names, and get a full response.
+                cache.sessions.remove(&ask.id);
+                let may_open = ask.epoch == INITIAL_EPOCH && named.len() <= MAX_PARTITIONS;
+                if !(may_open && cache.make_room(self.slots, ask.privileged, now)) {
+                    drop(cache);
+                    return Ok(FetchPlan::sessionless(named));
+                }
+                let id = cache.open(ask, now, random);
+                (SessionState::default(), Kind::First(id))
+            } else {
+                (cache.resume(ask, now)?, Kind::Incremental(ask.id))
             }
-            INITIAL_EPOCH => {
-                state.sessions.remove(&ask.id);
-                let kind = match state.make_room(self.slots, ask.privileged, now) {
-                    true if named.len() <= MAX_PARTITIONS => {
-                        Kind::First(state.open(ask, &named, now, random))
-                    }
-                    _ => Kind::Sessionless,
-                };
-                Ok(FetchPlan {
-                    wanted: named,
-                    kind,
-                })
-            }
-            _ => state.resume(ask, named, forgotten, now),
+        };
+        state.sweep_if_due(ask, now);
+        for wanted in named {
+            state.partitions.update(wanted);
         }
+        if let Kind::Incremental(id) = kind {
+            forgotten.iter().for_each(|key| state.forget(key));
+            if state.partitions.is_empty() || state.partitions.is_too_large() {
+                self.state.lock().sessions.remove(&id);
+                return match state.partitions.is_empty() {
+                    true => Ok(FetchPlan::sessionless(Vec::new())),
+                    false => Err(ErrorCode::FetchSessionIdNotFound),
+                };
+            }
+        }
+        Ok(FetchPlan { state, kind })
     }
 
     /// Ends a fetch whose results are discarded, and returns the session id for its empty response.
-    /// An existing session is left unchanged. A session that this fetch has just created is closed,
-    /// because its client has not received the full response that a session starts with.
-    pub fn discard(&self, plan: &FetchPlan) -> i32 {
+    /// The partitions at the positions in `read` are due again. A session that this fetch has just
+    /// created is closed, because its client has not received the full response that a session
+    /// starts with.
+    pub fn discard(&self, plan: FetchPlan, read: impl IntoIterator<Item = usize>) -> i32 {
         if let Kind::First(id) = plan.kind {
             self.state.lock().sessions.remove(&id);
             return NO_SESSION;
         }
-        plan.session_id()
+        for position in read {
+            plan.partitions().parked.wake(position);
+        }
+        self.finish(plan)
     }
 
-    /// Updates the fetch session with the results of a fetch. `findings` has one result for each
-    /// partition of `plan`, in the same order. Returns, for each partition, whether the response
-    /// must include it. Partitions that returned records move to the end of the fetch order.
-    pub fn finish(&self, plan: &FetchPlan, findings: &[FetchSummary]) -> Vec<bool> {
-        assert_eq!(
-            plan.wanted.len(),
-            findings.len(),
-            "one summary per partition"
-        );
-        let (id, all) = match plan.kind {
-            Kind::Sessionless => return vec![true; findings.len()],
-            Kind::First(id) => (id, true),
-            Kind::Incremental(id) => (id, false),
-        };
-        let mut state = self.state.lock();
-        // The session was evicted meanwhile. Include every partition; the next request finds that
-        // the session is gone.
-        let Some(session) = state.sessions.get_mut(&id) else {
-            return vec![true; findings.len()];
-        };
-        plan.wanted
-            .iter()
-            .zip(findings)
-            .map(|(wanted, finding)| session.settle(&wanted.key, finding) || all)
-            .collect()
+    /// Ends a fetch whose results are settled, and returns the session id for its response. If the
+    /// session was evicted meanwhile, the client's next request finds that out.
+    pub fn finish(&self, plan: FetchPlan) -> i32 {
+        let id = plan.session_id();
+        if id != NO_SESSION
+            && let Some(session) = self.state.lock().sessions.get_mut(&id)
+        {
+            session.state = Some(plan.state);
+        }
+        id
     }
 }
 
@@ -269,34 +310,23 @@ impl State {
         }
     }
 
-    fn open(&mut self, ask: SessionRequest, named: &[Wanted], now: Monotonic, random: u64) -> i32 {
+    fn open(&mut self, ask: SessionRequest, now: Monotonic, random: u64) -> i32 {
         let mut id = ((random % (i32::MAX as u64 - 1)) + 1) as i32;
         while self.sessions.contains_key(&id) {
             id = id.checked_add(1).unwrap_or(1);
         }
-        let mut session = Session {
+        let session = Session {
             next_epoch: INITIAL_EPOCH + 1,
             by_id: ask.by_id,
             privileged: ask.privileged,
             last_used: now,
-            partitions: HashMap::with_capacity(named.len()),
-            order: BTreeMap::new(),
-            next_position: 0,
+            state: None,
         };
-        for wanted in named {
-            session.want(wanted.clone());
-        }
         self.sessions.insert(id, session);
         id
     }
 
-    fn resume(
-        &mut self,
-        ask: SessionRequest,
-        named: Vec<Wanted>,
-        forgotten: &[PartitionKey],
-        now: Monotonic,
-    ) -> Result<FetchPlan, ErrorCode> {
+    fn resume(&mut self, ask: SessionRequest, now: Monotonic) -> Result<SessionState, ErrorCode> {
         let session = self
             .sessions
             .get_mut(&ask.id)
@@ -307,82 +337,38 @@ impl State {
         if session.by_id != ask.by_id {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
+        // A client that has not received the previous response does not know the session's state.
+        // The error makes it start a new session.
+        let state = session.state.take();
+        let state = state.ok_or(ErrorCode::InvalidFetchSessionEpoch)?;
         session.next_epoch = ask.epoch.checked_add(1).unwrap_or(INITIAL_EPOCH + 1);
         session.last_used = now;
-        for wanted in named {
-            session.want(wanted);
-        }
-        for key in forgotten {
-            session.forget(key);
-        }
-        if session.partitions.is_empty() || session.partitions.len() > MAX_PARTITIONS {
-            let wanted = session.in_order();
-            self.sessions.remove(&ask.id);
-            return Ok(FetchPlan {
-                wanted,
-                kind: Kind::Sessionless,
-            });
-        }
-        Ok(FetchPlan {
-            wanted: session.in_order(),
-            kind: Kind::Incremental(ask.id),
-        })
+        Ok(state)
     }
 }
 
-impl Session {
-    fn want(&mut self, wanted: Wanted) {
-        if let Some(known) = self.partitions.get_mut(&wanted.key) {
-            known.wanted = wanted;
-            return;
+impl SessionState {
+    /// Makes every partition due if its result may have changed without a change to its replica:
+    /// after any change to the metadata, which holds the ACLs and racks, and after
+    /// [`SWEEP_INTERVAL`]. A follower's partitions are always due, because each read reports its
+    /// progress.
+    fn sweep_if_due(&mut self, ask: SessionRequest, now: Monotonic) {
+        let is_current = self.swept.is_some_and(|(then, at)| {
+            then.metadata_offset == ask.metadata_offset
+                && then.read_committed == ask.read_committed
+                && now.since(at) < SWEEP_INTERVAL
+        });
+        if ask.privileged || !is_current {
+            self.partitions.mark_all_due();
+            self.swept = Some((ask, now));
         }
-        let position = self.take_position();
-        self.order.insert(position, wanted.key.clone());
-        let key = wanted.key.clone();
-        self.partitions.insert(
-            key,
-            CachedPartition {
-                wanted,
-                position,
-                sent: None,
-            },
-        );
     }
 
     fn forget(&mut self, key: &PartitionKey) {
-        if let Some(gone) = self.partitions.remove(key) {
-            self.order.remove(&gone.position);
+        if let Some(position) = self.partitions.position(key) {
+            self.partitions.remove(position);
+            self.sent.remove(&position);
         }
-    }
-
-    fn in_order(&self) -> Vec<Wanted> {
-        self.order
-            .values()
-            .filter_map(|key| self.partitions.get(key))
-            .map(|known| known.wanted.clone())
-            .collect()
-    }
-
-    fn settle(&mut self, key: &PartitionKey, finding: &FetchSummary) -> bool {
-        let position = self.next_position;
-        let Some(known) = self.partitions.get_mut(key) else {
-            return true;
-        };
-        let news = finding.must_include || known.sent != Some(finding.sent);
-        known.sent = Some(finding.sent);
-        if finding.has_records {
-            self.order.remove(&known.position);
-            known.position = position;
-            self.order.insert(position, key.clone());
-            self.next_position += 1;
-        }
-        news
-    }
-
-    fn take_position(&mut self) -> u64 {
-        let position = self.next_position;
-        self.next_position += 1;
-        position
     }
 }
 

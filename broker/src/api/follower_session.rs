@@ -16,7 +16,7 @@ use std::sync::Arc;
 use kuorum_protocol::{BrokerEpoch, BrokerId};
 use parking_lot::Mutex;
 
-use crate::api::fetch_session::{MAX_PARTITIONS, PartitionKey, Wanted};
+use crate::api::fetch_session::{FetchPartitions, PendingFetch, Wanted};
 use crate::replicas::parked_fetch::ParkedFetch;
 use kuorum_partition::ReadOutcome;
 
@@ -40,25 +40,16 @@ impl FollowerSessions {
         {
             return (id == known.id).then(|| Arc::clone(known));
         }
+        let state = State::default();
         let session = Arc::new(FollowerSession {
             broker_epoch,
             id,
-            parked: Arc::default(),
-            state: Mutex::default(),
+            parked: Arc::clone(&state.open.parked),
+            state: Mutex::new(state),
         });
         sessions.insert(broker, Arc::clone(&session));
         Some(session)
     }
-}
-
-/// A follower's pending fetch for one partition.
-#[derive(Clone, Debug)]
-pub struct PendingFetch {
-    /// The partition's index in the session.
-    pub position: usize,
-    /// Distinguishes this fetch from later ones for the same partition.
-    serial: u64,
-    pub wanted: Wanted,
 }
 
 /// One follower's pending fetches. Two of its requests may process them concurrently.
@@ -73,20 +64,10 @@ pub struct FollowerSession {
 
 #[derive(Debug, Default)]
 struct State {
-    positions: HashMap<PartitionKey, usize>,
-    /// Pending fetches, indexed by `PendingFetch::position`.
-    open: Vec<Option<PendingFetch>>,
+    open: FetchPartitions,
     /// Fetch results that contain no records, such as a new high watermark. They do not trigger a
     /// response, but are included in the next one.
     notes: BTreeMap<usize, (PendingFetch, ReadOutcome)>,
-    asked: u64,
-}
-
-impl State {
-    fn is_open(&self, pending: &PendingFetch) -> bool {
-        let open = self.open[pending.position].as_ref();
-        open.is_some_and(|open| open.serial == pending.serial)
-    }
 }
 
 impl FollowerSession {
@@ -94,49 +75,26 @@ impl FollowerSession {
     /// partitions.
     #[must_use]
     pub fn ask(&self, named: Vec<Wanted>) -> bool {
-        let state = &mut *self.state.lock();
+        let open = &mut self.state.lock().open;
         for wanted in named {
-            if state.open.len() > MAX_PARTITIONS {
+            if open.is_too_large() {
                 return false;
             }
-            let position = *state
-                .positions
-                .entry(wanted.key.clone())
-                .or_insert_with(|| {
-                    state.open.push(None);
-                    state.open.len() - 1
-                });
-            state.asked += 1;
-            state.open[position] = Some(PendingFetch {
-                position,
-                serial: state.asked,
-                wanted,
-            });
-            self.parked.wake(position);
+            open.insert(wanted);
         }
         true
     }
 
-    /// Returns the pending fetches that are new or whose partitions have changed, oldest first. A
-    /// fetch is not returned again unless its partition is marked as changed again. So the caller
-    /// must either answer each fetch, register it to be woken by its partition's next change, or
-    /// mark it as changed.
+    /// See [`FetchPartitions::take_due`].
     pub fn take_due(&self) -> Vec<PendingFetch> {
-        let state = self.state.lock();
-        let news = self.parked.take_changed().into_iter();
-        let mut due: Vec<PendingFetch> = news
-            .filter_map(|position| state.open[position].clone())
-            .collect();
-        due.sort_unstable_by_key(|pending| pending.serial);
-        due.dedup_by_key(|pending| pending.serial);
-        due
+        self.state.lock().open.take_due()
     }
 
     /// Stores a result that has no records, such as a new high watermark. It is not worth a
     /// response of its own, so it is sent with the next one.
     pub fn note(&self, pending: PendingFetch, outcome: ReadOutcome) {
         let mut state = self.state.lock();
-        if state.is_open(&pending) {
+        if state.open.contains(&pending) {
             state.notes.insert(pending.position, (pending, outcome));
         }
     }
@@ -151,8 +109,8 @@ impl FollowerSession {
         let notes = notes.map(|(pending, outcome)| (pending, outcome.into()));
         let mut closed = Vec::new();
         for (pending, answer) in answers.into_iter().chain(notes) {
-            if state.is_open(&pending) {
-                state.open[pending.position] = None;
+            if state.open.contains(&pending) {
+                state.open.remove(pending.position);
                 closed.push((pending.wanted, answer));
             }
         }

@@ -212,16 +212,17 @@ impl Hosted {
     /// request can wait on many partitions, so a set is used to count it only once.
     pub(crate) fn note_parked(&self, fetches: &mut HashSet<*const ParkedFetch>) {
         let parked = self.parked.lock();
-        let alive = parked.iter().filter(|(fetch, _)| fetch.strong_count() > 0);
-        fetches.extend(alive.map(|(fetch, _)| fetch.as_ptr()));
+        let alive = parked.iter().filter_map(|(fetch, _)| fetch.upgrade());
+        let waiting = alive.filter(|fetch| fetch.has_request());
+        fetches.extend(waiting.map(|fetch| Arc::as_ptr(&fetch)));
     }
 
     /// Runs `act` under the partition's lock, then carries out its effects: submits a flush, queues
     /// an ISR proposal, completes waiting produces and wakes waiting fetches.
     ///
     /// Produce and fetch operations never sync the disk while holding this lock. Truncating the
-    /// log, deleting segments and durably moving the log start offset do sync it, so run those
-    /// operations only where blocking is allowed.
+    /// log does, so run that only where blocking is allowed. Retention, DeleteRecords and
+    /// compaction use `ReplicaManager::maintain`, which syncs without the lock.
     pub fn with<R>(
         self: &Arc<Self>,
         act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> R,

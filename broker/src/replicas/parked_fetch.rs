@@ -3,6 +3,8 @@
 //! It records which partitions changed, so the cost of a wakeup depends on the changes and not on
 //! the number of partitions requested.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -12,9 +14,23 @@ use tokio::sync::Notify;
 pub struct ParkedFetch {
     changed: Mutex<Vec<usize>>,
     woken: Notify,
+    /// How many requests are running. A session keeps its `ParkedFetch` between requests.
+    requests: AtomicUsize,
 }
 
 impl ParkedFetch {
+    pub fn request_began(&self) {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn request_ended(&self) {
+        self.requests.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub fn has_request(&self) -> bool {
+        self.requests.load(Ordering::Relaxed) > 0
+    }
+
     /// Marks the partition at index `place` as changed and wakes the fetch.
     pub fn wake(&self, place: usize) {
         self.changed.lock().push(place);

@@ -129,6 +129,7 @@ impl<D: Dir, T> Partition<D, T> {
         self.reconciled_epoch = Some(follower.leader_epoch());
         self.learn_high_watermark(fetched.high_watermark, fx);
         let log_start = fetched.log_start.min(self.high_watermark);
+        fx.replicas_changed |= log_start > self.log.start_offset();
         // Raise the log start offset in memory only, because an fsync here would stall the fetches
         // of other partitions. Losing the new offset in a restart is harmless, because the leader
         // sends it again. Retention writes the offset to disk before it deletes any segment.

@@ -24,6 +24,8 @@ fn ask(id: i32, epoch: i32) -> SessionRequest {
         epoch,
         by_id: true,
         privileged: false,
+        read_committed: false,
+        metadata_offset: 0,
     }
 }
 
@@ -40,14 +42,37 @@ fn finding(high_watermark: i64, has_records: bool) -> FetchSummary {
         },
         must_include: has_records,
         has_records,
+        is_idle: !has_records,
     }
 }
 
 fn offsets(plan: &FetchPlan) -> Vec<(i32, i64)> {
-    plan.wanted
-        .iter()
-        .map(|wanted| (wanted.key.1, wanted.fetch_offset))
+    let due = plan.partitions().take_due().into_iter();
+    due.map(|it| (it.wanted.key.1, it.wanted.fetch_offset))
         .collect()
+}
+
+/// Finishes a fetch with the result that `find` gives each due partition. Returns the partitions
+/// that were read, and those that the response includes.
+fn served(
+    sessions: &FetchSessions,
+    mut plan: FetchPlan,
+    find: impl Fn(i32) -> FetchSummary,
+) -> (Vec<i32>, Vec<i32>) {
+    let (mut read, mut included) = (Vec::new(), Vec::new());
+    for pending in plan.partitions().take_due() {
+        let partition = pending.wanted.key.1;
+        read.push(partition);
+        if plan.settle(pending.position, find(partition)) {
+            included.push(partition);
+        }
+    }
+    sessions.finish(plan);
+    (read, included)
+}
+
+fn empty(_partition: i32) -> FetchSummary {
+    finding(0, false)
 }
 
 /// Opens a session for partitions `0..count`, whose first response is empty.
@@ -56,37 +81,93 @@ fn opened(sessions: &FetchSessions, count: i32) -> i32 {
     let plan = sessions
         .begin(ask(0, 0), named, &[], at(0), 41)
         .expect("a session");
-    let findings = vec![finding(0, false); count as usize];
-    assert_eq!(
-        sessions.finish(&plan, &findings),
-        vec![true; count as usize],
-        "the first answer tells all"
-    );
-    plan.session_id()
+    let id = plan.session_id();
+    let (_, included) = served(sessions, plan, empty);
+    assert_eq!(included, Vec::from_iter(0..count), "a full response");
+    id
+}
+
+/// Begins a request that names no partition.
+fn resumed(sessions: &FetchSessions, ask: SessionRequest, seconds: u64) -> FetchPlan {
+    let plan = sessions.begin(ask, vec![], &[], at(seconds), 0);
+    plan.expect("resumed")
 }
 
 #[test]
-fn a_session_lists_partitions_once_and_returns_only_changes() {
+fn a_session_reads_and_returns_only_changes() {
     let sessions = FetchSessions::new(10);
-    let id = opened(&sessions, 3);
+    let id = opened(&sessions, 10_000);
     assert_ne!(id, 0);
 
     let plan = sessions
         .begin(ask(id, 1), vec![wanted(1, 5)], &[], at(1), 0)
         .expect("resumed");
-    assert_eq!(plan.session_id(), id);
-    assert_eq!(offsets(&plan), [(0, 0), (1, 5), (2, 0)]);
-    let found = [finding(0, false), finding(9, true), finding(4, false)];
-    assert_eq!(sessions.finish(&plan, &found), [false, true, true]);
+    plan.partitions().parked.wake(3);
+    plan.partitions().parked.wake(2);
+    let found = |partition| match partition {
+        1 => finding(9, true),
+        2 => finding(4, false),
+        _ => finding(0, false),
+    };
+    assert_eq!(served(&sessions, plan, found), (vec![1, 2, 3], vec![1, 2]));
 
-    // Partition 1 returned records last time, so it moves to the end of the fetch order. Nothing
-    // has changed since, so the response must include no partition.
-    let plan = sessions
-        .begin(ask(id, 2), vec![], &[], at(2), 0)
-        .expect("resumed");
-    assert_eq!(offsets(&plan), [(0, 0), (2, 0), (1, 5)]);
-    let found = [finding(0, false), finding(4, false), finding(9, false)];
-    assert_eq!(sessions.finish(&plan, &found), [false, false, false]);
+    // Partition 1 returned records, so it is read again, and after the others.
+    let plan = resumed(&sessions, ask(id, 2), 2);
+    plan.partitions().parked.wake(2);
+    let found = |partition| finding(if partition == 1 { 9 } else { 4 }, false);
+    assert_eq!(served(&sessions, plan, found), (vec![2, 1], vec![]));
+    assert_eq!(offsets(&resumed(&sessions, ask(id, 3), 3)), []);
+}
+
+#[test]
+fn when_a_session_reads_every_partition() {
+    type Row = (&'static str, fn(&mut SessionRequest), u64, [usize; 2]);
+    // (a change to the requests, their time) ⇒ how many partitions two such requests read
+    let rows: [Row; 5] = [
+        ("nothing", |_| {}, 4, [0, 0]),
+        ("time", |_| {}, 5, [3, 0]),
+        ("metadata", |it| it.metadata_offset = 1, 1, [3, 0]),
+        ("isolation", |it| it.read_committed = true, 1, [3, 0]),
+        ("a follower", |it| it.privileged = true, 1, [3, 3]),
+    ];
+    for (name, change, seconds, expected) in rows {
+        let sessions = FetchSessions::new(10);
+        let id = opened(&sessions, 3);
+        let read = [1, 2].map(|epoch| {
+            let mut request = ask(id, epoch);
+            change(&mut request);
+            let plan = resumed(&sessions, request, seconds);
+            served(&sessions, plan, empty).0.len()
+        });
+        assert_eq!(read, expected, "{name}");
+    }
+}
+
+#[test]
+fn discarded_results_are_read_again() {
+    let sessions = FetchSessions::new(10);
+    let id = opened(&sessions, 3);
+    assert_eq!(sessions.discard(resumed(&sessions, ask(id, 1), 1), [2]), id);
+    assert_eq!(offsets(&resumed(&sessions, ask(id, 2), 1)), [(2, 0)]);
+}
+
+#[test]
+fn a_session_whose_last_request_has_not_finished_cannot_be_resumed() {
+    let sessions = FetchSessions::new(10);
+    let id = opened(&sessions, 1);
+    drop(resumed(&sessions, ask(id, 1), 1));
+    let result = sessions.begin(ask(id, 2), vec![], &[], at(1), 0);
+    assert_eq!(result.err(), Some(ErrorCode::InvalidFetchSessionEpoch));
+}
+
+#[test]
+fn a_session_that_outgrows_its_limit_is_closed() {
+    let sessions = FetchSessions::new(10);
+    let id = opened(&sessions, 1);
+    let named = (1..=MAX_PARTITIONS as i32).map(|partition| wanted(partition, 0));
+    let result = sessions.begin(ask(id, 1), named.collect(), &[], at(1), 0);
+    assert_eq!(result.err(), Some(ErrorCode::FetchSessionIdNotFound));
+    assert_eq!(sessions.counts().0, 0);
 }
 
 /// KAFKA-9338: when a request lists a partition again, its new parameters apply to all later
@@ -113,14 +194,16 @@ fn a_partitions_parameters_and_leader_epoch_can_change() {
         let plan = sessions
             .begin(ask(id, epoch), named, &[], at(1), 0)
             .expect("resumed");
-        let epochs: Vec<(i32, i32)> = plan
-            .wanted
+        plan.partitions().mark_all_due();
+        let due = plan.partitions().take_due();
+        sessions.finish(plan);
+        let epochs: Vec<(i32, i32)> = due
             .iter()
-            .map(|wanted| (wanted.key.1, wanted.current_leader_epoch))
+            .map(|it| (it.wanted.key.1, it.wanted.current_leader_epoch))
             .collect();
         let now = expected.current_leader_epoch;
         assert_eq!(epochs, [(0, 3), (1, now), (2, 3)], "request {epoch}");
-        assert_eq!(plan.wanted[1], expected, "request {epoch}");
+        assert_eq!(due[1].wanted, expected, "request {epoch}");
     }
 }
 
@@ -131,11 +214,17 @@ fn forgotten_partitions_leave_and_an_empty_session_ends() {
     let plan = sessions
         .begin(ask(id, 1), vec![wanted(2, 0)], &[key(0)], at(1), 0)
         .expect("resumed");
-    assert_eq!(offsets(&plan), [(1, 0), (2, 0)]);
+    plan.partitions().mark_all_due();
+    assert_eq!(served(&sessions, plan, empty), (vec![1, 2], vec![2]));
+    // A partition that returns is sent again, although its offsets have not changed.
     let plan = sessions
-        .begin(ask(id, 2), vec![], &[key(1), key(2)], at(2), 0)
+        .begin(ask(id, 2), vec![wanted(0, 0)], &[], at(1), 0)
         .expect("resumed");
-    assert_eq!((plan.session_id(), plan.wanted.len()), (0, 0));
+    assert_eq!(served(&sessions, plan, empty), (vec![0], vec![0]));
+    let plan = sessions
+        .begin(ask(id, 3), vec![], &[key(0), key(1), key(2)], at(2), 0)
+        .expect("resumed");
+    assert_eq!((plan.session_id(), offsets(&plan)), (0, vec![]));
     assert_eq!(sessions.counts(), (0, 0));
 }
 
@@ -155,7 +244,7 @@ fn errors() {
     ];
     for (ask, expected) in rows {
         let result = sessions.begin(ask, vec![], &[], at(1), 0);
-        assert_eq!(result, Err(expected), "{ask:?}");
+        assert_eq!(result.err(), Some(expected), "{ask:?}");
     }
     assert!(
         sessions.begin(ask(id, 1), vec![], &[], at(1), 0).is_ok(),
@@ -175,9 +264,7 @@ fn the_epoch_wraps_to_one() {
         .expect("open")
         .next_epoch = i32::MAX;
     for epoch in [i32::MAX, 1, 2] {
-        sessions
-            .begin(ask(id, epoch), vec![], &[], at(1), 0)
-            .expect("in step");
+        sessions.finish(resumed(&sessions, ask(id, epoch), 1));
     }
 }
 
@@ -188,7 +275,7 @@ fn sessionless_and_closing_requests_keep_no_session() {
         .begin(ask(0, -1), vec![wanted(0, 0)], &[], at(0), 1)
         .expect("sessionless");
     assert_eq!(plan.session_id(), 0);
-    assert_eq!(sessions.finish(&plan, &[finding(0, false)]), [true]);
+    assert_eq!(served(&sessions, plan, empty), (vec![0], vec![0]));
 
     let id = opened(&sessions, 1);
     sessions
@@ -237,13 +324,12 @@ fn session_eviction_rules() {
 }
 
 #[test]
-fn a_session_evicted_during_a_parked_fetch_returns_every_partition() {
+fn a_session_evicted_during_a_parked_fetch_stays_evicted() {
     let sessions = FetchSessions::new(1);
     let id = opened(&sessions, 2);
-    let plan = sessions
-        .begin(ask(id, 1), vec![], &[], at(1), 0)
-        .expect("resumed");
+    let plan = resumed(&sessions, ask(id, 1), 1);
     sessions.state.lock().sessions.clear();
-    let found = [finding(0, false), finding(0, false)];
-    assert_eq!(sessions.finish(&plan, &found), [true, true]);
+    assert_eq!(sessions.finish(plan), id);
+    let result = sessions.begin(ask(id, 2), vec![], &[], at(1), 0);
+    assert_eq!(result.err(), Some(ErrorCode::FetchSessionIdNotFound));
 }

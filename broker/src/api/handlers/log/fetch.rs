@@ -3,10 +3,10 @@
 //! Invariant: a partition without new data is read again only after it changes. Batches are
 //! returned whole, and the first is returned even if it exceeds the size limits.
 
-mod follower;
 mod out_of_range;
 mod response;
 mod turn;
+mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,14 +16,13 @@ use kuorum_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use kuorum_protocol::{BrokerEpoch, BrokerId, TopicId};
 
 use crate::api::context::Context;
-use crate::api::fetch_memory::Reservation;
-use crate::api::fetch_session::{FINAL_EPOCH, FetchPlan, SessionRequest, TopicKey, Wanted};
+use crate::api::fetch_session::{FINAL_EPOCH, SessionRequest, TopicKey, Wanted};
 use crate::api::pending_writes::await_own_writes;
 use crate::api::reply::Reply;
 use kuorum_partition::{Isolation, ReadOutcome, Reader};
 use kuorum_protocol::messages::fetch::NO_SESSION;
 use response::{build_response, refused};
-use turn::{Read, Reading};
+use turn::Reading;
 
 /// Topics have ids on the wire from this version on.
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -58,14 +57,7 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         };
     }
     await_own_writes(cx).await;
-    let ask = SessionRequest {
-        id: request.session_id,
-        epoch: request.session_epoch,
-        by_id: version >= TOPIC_IDS_SINCE,
-        privileged: requester.is_replica(),
-    };
-    let now = cx.clock.now();
-    let random = cx.clock.random();
+    let (id, epoch) = (request.session_id, request.session_epoch);
     let forgotten = forgotten(&request, version);
     let limits = Limits::read(cx, &request);
     let named = named(request, version);
@@ -73,11 +65,11 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         broker,
         broker_epoch,
     } = requester.reader
-        && ask.id != NO_SESSION
-        && ask.epoch == FINAL_EPOCH
+        && id != NO_SESSION
+        && epoch == FINAL_EPOCH
     {
-        let Some(session) = cx.follower_sessions.find(broker, broker_epoch, ask.id) else {
-            return build_response(cx, ask.id, [], None, &requester);
+        let Some(session) = cx.follower_sessions.find(broker, broker_epoch, id) else {
+            return build_response(cx, id, [], None, &requester);
         };
         let reading = Reading::begin(cx, &requester, limits, Arc::clone(&session.parked));
         if !session.ask(named) {
@@ -87,34 +79,39 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
                 ErrorCode::None,
             );
         }
-        let sent = follower::read_until(&reading, &session).await;
-        return build_response(cx, ask.id, sent, None, &requester);
+        let sent = waiting::read_for_follower(&reading, &session).await;
+        return build_response(cx, id, sent, None, &requester);
     }
-    let plan = match cx
-        .sessions
-        .begin(ask, named, &forgotten, now.monotonic, random)
-    {
+    let ask = SessionRequest {
+        id,
+        epoch,
+        by_id: version >= TOPIC_IDS_SINCE,
+        privileged: requester.is_replica(),
+        read_committed: requester.wants_aborted(),
+        metadata_offset: cx.metadata.image().offset(),
+    };
+    let (now, random) = (cx.clock.now().monotonic, cx.clock.random());
+    let mut plan = match cx.sessions.begin(ask, named, &forgotten, now, random) {
         Ok(plan) => plan,
         Err(error) => return refused(&FetchRequest::default(), error, ErrorCode::None),
     };
-    let session_id = plan.session_id();
-    let reading = Reading::begin(cx, &requester, limits, Arc::default());
-    let Some((mut reads, share)) = read_until(&reading, &plan).await else {
-        return build_response(cx, session_id, [], None, &requester);
+    let parked = Arc::clone(&plan.partitions().parked);
+    let reading = Reading::begin(cx, &requester, limits, parked);
+    let Some((mut reads, share)) = waiting::read_planned(&reading, &plan).await else {
+        return build_response(cx, cx.sessions.finish(plan), [], None, &requester);
     };
     if let Some(meter) = &cx.meter
-        && !meter.admit_fetch(reads.iter().map(Read::size).sum())
+        && !meter.admit_fetch(reads.iter().map(|(_, read)| read.size()).sum())
     {
-        return build_response(cx, cx.sessions.discard(&plan), [], None, &requester);
+        let read = reads.iter().map(|(pending, _)| pending.position);
+        return build_response(cx, cx.sessions.discard(plan, read), [], None, &requester);
     }
     if !requester.is_replica() {
-        out_of_range::confirm(cx, &plan.wanted, &mut reads).await;
+        out_of_range::confirm(cx, &mut reads).await;
     }
-    let findings: Vec<_> = reads.iter().map(Read::finding).collect();
-    let is_news = cx.sessions.finish(&plan, &findings);
-    let all = plan.wanted.into_iter().zip(reads).zip(is_news);
-    let sent = all.filter_map(|(read, is_news)| is_news.then_some(read));
-    build_response(cx, session_id, sent, share, &requester)
+    reads.retain(|(pending, read)| plan.settle(pending.position, read.finding(&pending.wanted)));
+    let sent = reads.into_iter().map(|(it, read)| (it.wanted, read));
+    build_response(cx, cx.sessions.finish(plan), sent, share, &requester)
 }
 
 /// The consumer or follower that sent the fetch.
@@ -208,58 +205,6 @@ impl Limits {
             max_bytes: max_bytes.min(quota),
             max_wait: Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0))
                 .min(MAX_WAIT),
-        }
-    }
-}
-
-/// Reads the partitions until there is enough data, the wait expires, or a partition has a result
-/// that must be returned at once, such as an error. Returns `None` if the same follower has
-/// meanwhile sent a newer fetch, which replaces this one.
-async fn read_until(
-    reading: &Reading<'_>,
-    plan: &FetchPlan,
-) -> Option<(Vec<Read>, Option<Reservation>)> {
-    let Reading {
-        cx,
-        requester,
-        limits,
-        ..
-    } = reading;
-    if plan.wanted.is_empty() {
-        return Some((Vec::new(), None));
-    }
-    // The latest read result of each partition in the fetch. `None` means that the partition has to
-    // be read in the next pass.
-    let mut reads: Vec<Option<Read>> = plan.wanted.iter().map(|_| None).collect();
-    loop {
-        let mut share = (!requester.is_replica()).then(|| cx.fetch_memory.take(limits.max_bytes));
-        let budget = share.as_ref().map_or(limits.max_bytes, Reservation::bytes);
-        let places = plan.wanted.iter().enumerate();
-        let mut due: Vec<_> = places.filter(|(at, _)| reads[*at].is_none()).collect();
-        // When memory is short, only the first partition is sure to get records. Shuffle the
-        // partitions, so that none is starved. An incremental fetch session needs no shuffle,
-        // because it rotates their order itself.
-        if budget < limits.max_bytes && !plan.rotates() {
-            due.sort_by_cached_key(|_| cx.clock.random());
-        }
-        let turn = reading.turn(&due, budget).await?;
-        if let Some(share) = &mut share {
-            share.settle(turn.bytes);
-        }
-        for ((at, wanted), read) in due.into_iter().zip(turn.reads) {
-            // Keep the records that were read only if the response is sent now. If the fetch goes
-            // on waiting, drop them to free their memory, and read them again later.
-            if turn.wait_until.is_none() || read.is_nothing(wanted) {
-                reads[at] = Some(read);
-            }
-        }
-        let Some(until) = turn.wait_until else {
-            return Some((reads.into_iter().flatten().collect(), share));
-        };
-        drop(share);
-        reading.wait(until).await?;
-        for at in reading.parked.take_changed() {
-            reads[at] = None;
         }
     }
 }

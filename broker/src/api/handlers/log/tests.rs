@@ -1,5 +1,6 @@
 //! Tests of Produce, Fetch and the offset APIs, against real partitions of one broker.
 
+mod consumer_sessions;
 mod follower_sessions;
 mod gaps;
 mod transactions;

@@ -11,7 +11,7 @@ use tokio::time::timeout_at;
 
 use super::turn::{FetchError, Read, find};
 use crate::api::context::Context;
-use crate::api::fetch_session::Wanted;
+use crate::api::fetch_session::PendingFetch;
 use kuorum_partition::{LeaderHint, ReadError};
 
 /// How long to wait for the controllers to confirm this broker's leadership. The timeout is short
@@ -21,9 +21,9 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// Before a fetch beyond the log end fails with OFFSET_OUT_OF_RANGE, asks the controllers to
 /// confirm that this broker is still the leader. Without that confirmation, the error is replaced
 /// with NOT_LEADER_OR_FOLLOWER.
-pub(super) async fn confirm(cx: &Context, wanted: &[Wanted], reads: &mut [Read]) {
+pub(super) async fn confirm(cx: &Context, reads: &mut [(PendingFetch, Read)]) {
     let mut doubted = Vec::new();
-    for (wanted, read) in wanted.iter().zip(reads) {
+    for (PendingFetch { wanted, .. }, read) in reads {
         let Read::Failed(FetchError::Partition(ReadError::OffsetOutOfRange { log_start, .. })) =
             read
         else {

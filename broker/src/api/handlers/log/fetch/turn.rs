@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Limits, Requester};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
-use crate::api::fetch_session::{FetchSummary, SentOffsets, TopicKey, Wanted};
+use crate::api::fetch_session::{FetchSummary, PendingFetch, SentOffsets, TopicKey, Wanted};
 use crate::api::handlers::log::leaders::{self, NotServed};
 use crate::replicas::hosted::Hosted;
 use crate::replicas::parked_fetch::ParkedFetch;
@@ -112,6 +112,7 @@ impl<'a> Reading<'a> {
             Reader::Replica { broker, .. } => Some(cx.follower_fetch_begins(broker)),
             Reader::Consumer { .. } => None,
         };
+        parked.request_began();
         Self {
             cx,
             requester,
@@ -125,7 +126,7 @@ impl<'a> Reading<'a> {
     /// Makes one pass over the partitions in `due`: reads up to `budget` bytes from them in order,
     /// and registers to be woken when any of them changes. Returns `None` if a newer fetch from the
     /// same follower has superseded this one.
-    pub(super) async fn turn(&self, due: &[(usize, &Wanted)], budget: usize) -> Option<Pass> {
+    pub(super) async fn turn(&self, due: &[PendingFetch], budget: usize) -> Option<Pass> {
         let Self { cx, requester, .. } = self;
         let now = Instant::now();
         let image = cx.metadata.image();
@@ -133,10 +134,10 @@ impl<'a> Reading<'a> {
         // How long until a throttled follower may read more.
         let mut withheld = None;
         let (mut reads, mut on_disk) = (Vec::with_capacity(due.len()), Vec::new());
-        for (at, (place, wanted)) in due.iter().enumerate() {
+        for (at, pending) in due.iter().enumerate() {
             let budget = budget.saturating_sub(bytes + expected);
             let is_first = bytes + expected == 0;
-            let interest = (&self.parked, *place);
+            let (wanted, interest) = (&pending.wanted, (&self.parked, pending.position));
             let read = match read_one(cx, &image, wanted, requester, budget, is_first, interest) {
                 Ok(FirstRead::Now(outcome, wait)) => {
                     bytes += requester.counted_bytes(&outcome);
@@ -161,7 +162,7 @@ impl<'a> Reading<'a> {
                 () = self.superseded() => return None,
             }
         }
-        let all = || reads.iter().zip(due.iter().map(|(_, wanted)| *wanted));
+        let all = || reads.iter().zip(due.iter().map(|pending| &pending.wanted));
         let is_early = |read: &Read| {
             requester.is_replica() && now < self.began + METADATA_LAG_WAIT && read.is_early()
         };
@@ -212,6 +213,12 @@ impl<'a> Reading<'a> {
             Some(newer) => newer.notified().await,
             None => std::future::pending().await,
         }
+    }
+}
+
+impl Drop for Reading<'_> {
+    fn drop(&mut self) {
+        self.parked.request_ended();
     }
 }
 
@@ -436,7 +443,7 @@ impl Read {
         )
     }
 
-    pub(super) fn finding(&self) -> FetchSummary {
+    pub(super) fn finding(&self, wanted: &Wanted) -> FetchSummary {
         match self {
             Self::Found(outcome) => FetchSummary {
                 sent: SentOffsets {
@@ -446,6 +453,7 @@ impl Read {
                 },
                 must_include: outcome.size() > 0 || self.is_urgent(),
                 has_records: outcome.size() > 0,
+                is_idle: self.is_nothing(wanted) && !self.is_urgent(),
             },
             Self::Failed(_) => FetchSummary {
                 sent: SentOffsets {
@@ -455,6 +463,7 @@ impl Read {
                 },
                 must_include: true,
                 has_records: false,
+                is_idle: false,
             },
         }
     }
