@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_client::{ClientError, Link};
+use kuorum_client::{ClientError, FetchSession, Link};
 use kuorum_metadata::rpc::mirror::{AlterMirror, MirrorChange};
 use kuorum_partition::SourceFetched;
 use kuorum_partition::replica_set::Key;
@@ -42,10 +42,12 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct Fetcher {
     source: Arc<Source>,
     broker: i32,
+    session: FetchSession,
     /// The partitions whose last request failed, and when to try again.
     failing: HashMap<Key, (Backoff, Instant)>,
     /// When each partition last got records. A fetch lists those first that have waited longest,
     /// because the source fills a response in order, and exceeds its limits only for the first batch.
+    /// Within a fetch session, the source rotates the partitions itself.
     served: HashMap<Key, Instant>,
 }
 
@@ -65,6 +67,7 @@ impl Fetcher {
         Self {
             source: Arc::clone(source),
             broker,
+            session: FetchSession::default(),
             failing: HashMap::new(),
             served: HashMap::new(),
         }
@@ -223,7 +226,7 @@ impl Fetcher {
         asked.sort_by_cached_key(|asked| self.served.get(&asked.led.hosted.key()).copied());
         let rate = source.link.throttle.and_then(|it| i32::try_from(it).ok());
         let max_bytes = rate.map_or(RESPONSE_MAX_BYTES, |it| it.min(RESPONSE_MAX_BYTES));
-        let answers = requests::fetch(link, &asked, wait, max_bytes).await?;
+        let answers = requests::fetch(link, &mut self.session, &asked, wait, max_bytes).await?;
 
         let (mut fetched, mut bytes) = (Vec::with_capacity(asked.len()), 0);
         for (asked @ Asked { led, ticket }, answer) in asked.into_iter().zip(answers) {

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
-use kuorum_client::{ClientError, Link};
+use kuorum_client::{ClientError, FetchSession, Link};
 use kuorum_partition::SourceFetched;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
@@ -39,9 +39,10 @@ pub(super) struct Asked<'a> {
 
 type Answers<T> = Result<Vec<Result<T, ErrorCode>>, ClientError>;
 
-/// Fetches without a session, so that every answer carries every partition's start and end.
+/// Fetches records. Every answer carries its partition's start and end, even if they are unchanged.
 pub(super) async fn fetch(
     link: &Link,
+    session: &mut FetchSession,
     asked: &[Asked<'_>],
     max_wait: Duration,
     max_bytes: i32,
@@ -71,7 +72,7 @@ pub(super) async fn fetch(
     let by_id = has_ids && link.version(ApiKey::Fetch)? > FETCH_BY_NAME;
     let newest = if by_id { i16::MAX } else { FETCH_BY_NAME };
     let deadline = Instant::now() + max_wait + REQUEST_TIMEOUT;
-    let response = link.call_up_to(newest, &request, deadline).await?;
+    let response = session.fetch(link, newest, request, deadline).await?;
     if let Err(error) = outcome(response.error_code) {
         return Ok(vec![Err(error); asked.len()]);
     }

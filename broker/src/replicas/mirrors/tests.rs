@@ -86,7 +86,19 @@ fn write(broker: &TestBroker, values: &[&str]) -> Result<Offset, ProduceError> {
 impl Sites {
     /// Mirrors `orders`, believing that the source has this cluster id and topic id.
     async fn new(source_cluster_id: &str, source_topic_id: TopicId) -> Self {
-        let source = TestBroker::with(&[Topic::default()]).await;
+        Self::with_partitions(source_cluster_id, source_topic_id, 1).await
+    }
+
+    async fn with_partitions(
+        source_cluster_id: &str,
+        source_topic_id: TopicId,
+        count: i32,
+    ) -> Self {
+        let topic = || Topic {
+            partitions: count,
+            ..Topic::default()
+        };
+        let source = TestBroker::with(&[topic()]).await;
         let address = source.listen(CLIENT).await;
         let (_, port) = address.rsplit_once(':').unwrap();
         let mut brokers: Vec<_> = (1..=3).map(registration).collect();
@@ -103,7 +115,7 @@ impl Sites {
             source_cluster_id: source_cluster_id.to_owned(),
             ..mirror_link()
         };
-        let mut records = records_of(&Topic::default());
+        let mut records = records_of(&topic());
         records.push(MetadataRecord::MirrorLink(link.clone()));
         records.push(MetadataRecord::MirrorTopic(MirrorTopic {
             source_topic_id,
@@ -189,6 +201,23 @@ async fn a_mirror_copies_across_elections_and_opens_after_a_switch() {
         let topic = image.mirror_topic(topic_id("orders")).unwrap();
         assert_eq!(topic.opened(0).unwrap().end_offset, Offset(4));
         assert_eq!(write(mirror, &["d"]).unwrap(), Offset(5));
+    }
+}
+
+#[tokio::test]
+async fn many_partitions_are_copied_in_a_fetch_session() {
+    for source_topic_id in [topic_id("orders"), TopicId::ZERO] {
+        let sites = Sites::with_partitions(CLUSTER, source_topic_id, 10).await;
+        for end in 1..=3 {
+            write(&sites.source, &["a"]).unwrap();
+            sites.until(|it| it.high_watermark == Offset(end)).await;
+        }
+        let elected = leader_change("orders", Some(1), 50);
+        sites.source.apply_metadata(vec![elected]).await;
+        write(&sites.source, &["b"]).unwrap();
+        let report = sites.until(|it| it.high_watermark == Offset(4)).await;
+        assert_eq!((report.error, report.lag_ms), (None, 0));
+        assert_eq!(sites.source.services.sessions.counts(), (1, 0));
     }
 }
 
