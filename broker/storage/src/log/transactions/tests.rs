@@ -125,13 +125,20 @@ fn a_marker_counts_once() {
     type Row = (&'static str, Option<End>, bool, End, &'static str);
     // The previous transaction's marker, if any; whether a transaction is open in the producer's
     // epoch; the new marker; the expected result.
-    let rows: [Row; 13] = [
+    let rows: [Row; 14] = [
         ("nothing is open", None, false, (0, 3, 1), "marker"),
         ("it is open", None, true, (0, 3, 1), "marker"),
         ("of a later epoch", None, true, (1, 3, 1), "marker"),
         ("it is open, version 2", None, true, (1, 3, 2), "marker"),
         ("its own epoch is missing", None, true, (0, 3, 2), "47"),
         ("again", Some((0, 3, 1)), false, (0, 3, 1), "here"),
+        (
+            "again, by the next coordinator, version 1",
+            Some((0, 3, 1)),
+            false,
+            (0, 4, 1),
+            "marker",
+        ),
         (
             "again, version 2",
             Some((1, 3, 2)),
@@ -201,6 +208,29 @@ fn a_marker_counts_once() {
         let producer = log.producers().get(ID).unwrap();
         assert_eq!(producer.open_transaction.is_some(), is_still_open, "{name}");
     }
+}
+
+/// Coordinator 3 writes a marker, and 4 and 5 resend it. The copy from 4 arrives last.
+#[test]
+fn a_replaced_coordinators_late_marker_does_not_end_the_next_transaction() {
+    let dir = SimDir::new(1);
+    let mut log = open(&dir, CheckpointedState::default()).0;
+    let end = |coordinator_epoch| TransactionEnd {
+        producer_id: ProducerId(1),
+        producer_epoch: ProducerEpoch(0),
+        committed: true,
+        coordinator_epoch,
+        transaction_version: 1,
+    };
+    write(&mut log, Some(1)).unwrap();
+    log.end_transaction(&end(3), EPOCH, now()).unwrap();
+    log.end_transaction(&end(5), EPOCH, now()).unwrap();
+    write(&mut log, Some(1)).unwrap();
+    let late = log.end_transaction(&end(4), EPOCH, now());
+    assert!(
+        matches!(late, Err(AppendError::CoordinatorFenced { .. })),
+        "{late:?}"
+    );
 }
 
 /// The index has Kafka's format. If it is damaged or deleted, recovery scans more of the log, and
