@@ -102,6 +102,7 @@ kuorum_checks::tally! {
     aborted: "aborted",
     fenced: "producers fenced",
     elections: "coordinators",
+    completed_again: "transactions completed again by a new coordinator",
 }
 
 /// Runs one seed from beginning to end.
@@ -210,6 +211,7 @@ impl World {
             self.happens(event);
         }
         self.tally.elections = self.coordinators.elections();
+        self.tally.completed_again = self.coordinators.completed_again();
         Outcome {
             tally: self.tally,
             digest: self.digest(),

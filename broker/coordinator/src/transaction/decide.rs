@@ -1,7 +1,7 @@
 //! Decides how each producer request changes the state of a transaction.
 //!
-//! Invariant: the result depends only on state that is committed in the log, so a new coordinator
-//! handles a request in the same way after a failover.
+//! Invariant: the result depends only on state that follows from the committed log, so a new
+//! coordinator handles a request in the same way after a failover.
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};

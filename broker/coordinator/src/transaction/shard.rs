@@ -1,9 +1,13 @@
 //! The coordinator state of the transactional ids that belong to one partition of
 //! `__transaction_state`.
 //!
-//! Invariant: requests are handled using only state that is committed in the log. While a state
+//! Invariant: requests are handled using only state that a new coordinator would reach too. That is
+//! the state committed in the log, or its completion once all markers are written. While a state
 //! change or transaction markers are still being written for a transactional id, further requests
 //! for that id wait briefly.
+//!
+//! Invariant: a transaction's completion is in the log before the id's next state, so markers are
+//! never resent once the next transaction is open (docs/adr/0031-completion-is-recorded-later.md).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,8 +29,12 @@ use crate::machine::{self, Machine, Write};
 /// CONCURRENT_TRANSACTIONS. A short wait here is faster than the client's backoff and retry.
 const MAX_WAIT: Duration = Duration::from_millis(100);
 
-/// Maximum tombstones per batch when ids expire.
-const EXPIRY_BATCH_SIZE: usize = 1000;
+/// How long a `CompleteCommit` or `CompleteAbort` record waits to share a write with the id's next
+/// state. If the coordinator moves meanwhile, its successor sends the markers again.
+pub(super) const COMPLETION_DELAY: Duration = Duration::from_millis(500);
+
+/// Maximum number of ids in a batch that a timer writes.
+const MAX_BATCH_IDS: usize = 1000;
 
 /// The responses, log writes and events that the transaction coordinator produces for its caller to
 /// act on.
@@ -67,7 +75,8 @@ struct Pending<T> {
 #[derive(Clone, Debug)]
 struct IdState<T> {
     /// The state of this transactional id according to the committed records in
-    /// `__transaction_state`. `None` before its first record and after its tombstone.
+    /// `__transaction_state`, or its completion if the id is in `Shard::unrecorded`. `None` before
+    /// its first record and after its tombstone.
     known: Option<Transaction>,
     is_being_written: bool,
     waiting: Vec<Waiting<T>>,
@@ -99,9 +108,9 @@ pub struct Shard<T> {
     next_write: u64,
     /// Ids with waiting requests.
     with_waiters: BTreeSet<String>,
-    /// Transactional ids whose markers are all written, but for which writing the `CompleteCommit`
-    /// or `CompleteAbort` record failed.
-    unfinished: BTreeSet<String>,
+    /// Ids whose transaction is complete, but whose `CompleteCommit` or `CompleteAbort` record is
+    /// not committed yet. Each has the time from which that record is written on its own.
+    unrecorded: BTreeMap<String, Monotonic>,
     next_abort: Monotonic,
     next_expiry: Monotonic,
 }
@@ -117,7 +126,7 @@ impl<T> Shard<T> {
             pending: VecDeque::new(),
             next_write: 0,
             with_waiters: BTreeSet::new(),
-            unfinished: BTreeSet::new(),
+            unrecorded: BTreeMap::new(),
         }
     }
 
@@ -194,9 +203,13 @@ impl<T> Shard<T> {
         then: Then<T>,
         fx: &mut Effects<T>,
     ) {
-        let records = changes
-            .iter()
-            .map(|(id, next)| records::encode(id, next.as_ref()));
+        let records = changes.iter().flat_map(|(id, next)| {
+            // A completion that is not in the log yet goes first, unless it is the change itself.
+            let completion = self.unrecorded.get(id).and_then(|_| self.get(id));
+            let completion = completion.filter(|complete| Some(*complete) != next.as_ref());
+            let states = completion.map(Some).into_iter().chain([next.as_ref()]);
+            states.map(move |state| records::encode(id, state))
+        });
         let Ok(records) = records.collect() else {
             // Not expected: strings decoded from a request always fit.
             return refuse(then, ErrorCode::InvalidRequest, fx);
@@ -280,25 +293,23 @@ impl<T> Shard<T> {
     /// Called after a state change of the transactional id `id` was committed to the log or
     /// rejected. Requests transaction markers if the change decided a transaction's outcome, then
     /// processes the requests that were waiting.
-    fn settle(&mut self, id: &str, is_written: bool, now: Now, fx: &mut Effects<T>) {
+    fn settle(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
         let Some(entry) = self.ids.get_mut(id) else {
             return;
         };
         entry.is_being_written = false;
-        let is_prepared = entry
-            .known
-            .as_ref()
-            .is_some_and(|known| known.state.is_prepared());
-        if is_prepared && is_written {
+        if self.get(id).is_some_and(|known| known.state.is_prepared()) {
             self.request_markers(id, now, fx);
-        } else if is_prepared {
-            self.unfinished.insert(id.to_owned());
         }
+        self.process_waiting(id, now, fx);
+        self.forget_if_unknown(id);
+    }
+
+    fn process_waiting(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
         let entry = self.ids.get_mut(id);
         for waiting in entry.map_or_else(Vec::new, |entry| std::mem::take(&mut entry.waiting)) {
             self.process(id, waiting, now, fx);
         }
-        self.forget_if_unknown(id);
     }
 
     fn forget_if_unknown(&mut self, id: &str) {
@@ -359,31 +370,30 @@ impl<T> Shard<T> {
         self.finish(id, now, fx);
     }
 
-    /// Writes the `CompleteCommit` or `CompleteAbort` state once all of the transaction's markers
-    /// are written.
+    /// Completes the transaction once all of its markers are written. The record of that is left
+    /// to the id's next write, which saves a replication round for each transaction.
     fn finish(&mut self, id: &str, now: Now, fx: &mut Effects<T>) {
-        let Some(entry) = self.ids.get_mut(id) else {
+        let entry = self.ids.get_mut(id);
+        let entry = entry.filter(|entry| entry.awaiting_marker.is_empty());
+        let Some(known) = entry.and_then(|entry| entry.known.as_mut()) else {
             return;
         };
-        let known = entry.known.as_ref().filter(|known| {
-            known.state.is_prepared() && entry.awaiting_marker.is_empty() && !entry.is_being_written
+        *known = known.complete(now.wall);
+        let due = now.monotonic + COMPLETION_DELAY;
+        self.unrecorded.insert(id.to_owned(), due);
+        self.process_waiting(id, now, fx);
+    }
+
+    /// Writes the completions that no other write has taken along within [`COMPLETION_DELAY`].
+    fn record_completions(&mut self, now: Monotonic, fx: &mut Effects<T>) {
+        let overdue = self.unrecorded.iter().filter_map(|(id, due)| {
+            let entry = self.ids.get(id)?;
+            (*due <= now && !entry.is_being_written).then(|| (id.clone(), entry.known.clone()))
         });
-        let Some(complete) = known.map(|known| known.complete(now.wall)) else {
-            return;
-        };
-        // The next transaction's AddPartitionsToTxn is often waiting already. If so, open that
-        // transaction in the same write that completes this one, which saves a replication round
-        // trip.
-        let first = entry.waiting.first().map(|waiting| &waiting.request);
-        let add = first.filter(|request| matches!(request, Request::Add(_)));
-        let opening = add.map(|add| decide(Some(&complete), add, now.wall));
-        let mut changes = vec![(id.to_owned(), Some(complete))];
-        let mut then = Then::Nothing;
-        if let Some(Decision::Record(next, response)) = opening {
-            changes.push((id.to_owned(), Some(next)));
-            then = Then::Response(entry.waiting.remove(0).tokens, response);
+        let overdue: Vec<_> = overdue.collect();
+        for changes in overdue.chunks(MAX_BATCH_IDS) {
+            self.write(changes.to_vec(), Then::Nothing, fx);
         }
-        self.write(changes, then, fx);
     }
 
     /// Fails requests that have waited too long with CONCURRENT_TRANSACTIONS.
@@ -429,7 +439,7 @@ impl<T> Shard<T> {
             .into_iter()
             .map(|(id, _)| id)
             .collect();
-        for ids in ids.chunks(EXPIRY_BATCH_SIZE) {
+        for ids in ids.chunks(MAX_BATCH_IDS) {
             let changes = ids.iter().map(|id| (id.clone(), None));
             self.write(changes.collect(), Then::Nothing, fx);
         }
@@ -468,12 +478,12 @@ impl<T> Shard<T> {
         }
     }
 
-    /// Returns the committed state of an id.
+    /// Returns the state of an id, without a change that is still being written.
     pub fn get(&self, id: &str) -> Option<&Transaction> {
         self.ids.get(id)?.known.as_ref()
     }
 
-    /// Iterates over all ids and their committed states.
+    /// Iterates over all ids and their states, as [`Self::get`] returns them.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Transaction)> {
         let ids = self.ids.iter();
         ids.filter_map(|(id, entry)| Some((id.as_str(), entry.known.as_ref()?)))
@@ -525,22 +535,16 @@ impl<T> Machine for Shard<T> {
             Ok(()) => self.follow(&changes, then, now.wall, fx),
             Err(error) => refuse(then, error, fx),
         }
-        // One write can change a transactional id twice, by completing a transaction and opening
-        // the next. Keep only the last change for each id.
-        let mut latest = BTreeMap::new();
-        latest.extend(changes);
-        for (id, next) in latest {
+        for (id, next) in changes {
             if result.is_ok() {
+                self.unrecorded.remove(&id);
                 self.ids.entry(id.clone()).or_default().known = next;
             }
-            self.settle(&id, result.is_ok(), now, fx);
+            self.settle(&id, now, fx);
         }
     }
 
     fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
-        for id in std::mem::take(&mut self.unfinished) {
-            self.finish(&id, now, fx);
-        }
         self.expire_waiters(now.monotonic, fx);
         if self.next_abort <= now.monotonic {
             self.next_abort = now.monotonic + self.settings.abort_interval;
@@ -550,6 +554,7 @@ impl<T> Machine for Shard<T> {
             self.next_expiry = now.monotonic + self.settings.expiry_interval;
             self.expire(now.wall, fx);
         }
+        self.record_completions(now.monotonic, fx);
     }
 
     fn resign(self, fx: &mut Effects<T>) {

@@ -1,6 +1,7 @@
 //! Scenario tests of transactional ids: producers send requests, time passes, and writes commit or
 //! fail.
 
+mod completion;
 mod records;
 mod rules;
 mod stories;

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kuorum_coordinator::transaction::{Effects, Event as Told, Markers, Response, Settings, Shard};
+use kuorum_coordinator::transaction::{
+    Effects, Event as Told, Markers, Producer, Response, Settings, Shard, State,
+};
 use kuorum_coordinator::{Machine, Write};
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
@@ -61,6 +63,10 @@ pub(super) struct Coordinators {
     log: Vec<Batch>,
     /// So many batches are committed.
     committed: usize,
+    /// The ids whose transaction was complete when the last coordinator was replaced.
+    completed: Vec<(String, Producer)>,
+    /// How many of those a new coordinator found still prepared in the log.
+    completed_again: u64,
 }
 
 type Plan = Queue<super::Event>;
@@ -76,6 +82,8 @@ impl Coordinators {
             epoch: 0,
             log: Vec::new(),
             committed: 0,
+            completed: Vec::new(),
+            completed_again: 0,
         };
         queue.plan(TICK, super::Event::Coordinator(Event::Tick));
         this.elect(queue, random);
@@ -84,6 +92,10 @@ impl Coordinators {
 
     pub(super) fn elections(&self) -> u64 {
         u64::from(self.epoch)
+    }
+
+    pub(super) fn completed_again(&self) -> u64 {
+        self.completed_again
     }
 
     /// Whether somebody still coordinates in that epoch.
@@ -97,6 +109,13 @@ impl Coordinators {
         self.log
             .truncate(self.committed + random.below(pending + 1));
         if let Some(last) = self.led.last() {
+            let ids = last.shard.iter().flat_map(Shard::iter);
+            self.completed = ids
+                .filter(|(_, known)| {
+                    matches!(known.state, State::CompleteCommit | State::CompleteAbort)
+                })
+                .map(|(id, known)| (id.to_owned(), known.producer))
+                .collect();
             let epoch = last.epoch;
             let deposed = super::Event::Coordinator(Event::Deposed { epoch });
             queue.plan(millis(random, 1, 3_000), deposed);
@@ -164,6 +183,10 @@ impl Coordinators {
         for (key, value) in self.log.iter().flat_map(|batch| &batch.records) {
             let replayed = shard.replay(key, value.as_ref(), now);
             replayed.expect("what a shard has written can be read");
+        }
+        for (id, producer) in &self.completed {
+            let known = shard.get(id).filter(|known| known.producer == *producer);
+            self.completed_again += u64::from(known.is_some_and(|known| known.state.is_prepared()));
         }
         if let Some(led) = self.led.last_mut() {
             led.shard = Some(shard);

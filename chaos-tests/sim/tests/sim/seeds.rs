@@ -130,6 +130,7 @@ fn nothing_is_found_in_transactions() {
     assert!(total.committed > 1_000, "{total}");
     assert!(total.aborted > 300, "{total}");
     assert!(total.fenced > 100, "{total}");
+    assert!(total.completed_again > 20, "{total}");
     assert!(total.elections > 100, "{total}");
 }
 

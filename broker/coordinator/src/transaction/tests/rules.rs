@@ -246,6 +246,8 @@ fn when_its_epochs_are_used_up_a_producer_gets_another_id_and_may_ask_twice() {
         assert_eq!(world.known().producer, producer(99, 0));
         if request != init(None) {
             world.fail_over();
+            // A completion that was not recorded yet is repeated, and leads to the same new id.
+            world.mark(marked, "t", 0);
             assert_eq!(
                 world.request(request),
                 goes_on(99, 0),

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::machine::Machine;
 use crate::transaction::LAST_EPOCH;
+use crate::transaction::shard::COMPLETION_DELAY;
 
 const ADDED: Option<Result<Response, ErrorCode>> = Some(Ok(Response::Added));
 
@@ -50,6 +51,7 @@ fn an_outcome_is_answered_when_it_is_committed_and_told_until_every_partition_kn
     assert_eq!(world.known().state, State::PrepareCommit);
     world.mark(next, "b", 1);
     assert_eq!(world.known().state, State::CompleteCommit);
+    world.pass(COMPLETION_DELAY);
     world.fail_over();
     assert_eq!(world.markers(), []);
     assert_eq!(world.known().state, State::CompleteCommit);
@@ -72,32 +74,6 @@ fn who_begins_again_at_once_waits_a_moment_for_the_transaction_before() {
         world.mark(next, "b", 1);
         assert_eq!(world.known().state == State::Ongoing, is_soon);
         assert_eq!(world.response(adds) == ADDED, is_soon);
-    }
-}
-
-#[test]
-fn one_write_completes_a_transaction_and_opens_the_next() {
-    let refused = Err(ErrorCode::CoordinatorNotAvailable);
-    for (written, state) in [(Ok(()), State::Ongoing), (refused, State::PrepareCommit)] {
-        let mut world = ongoing();
-        world.request(end(producer(99, 0), true, 2));
-        let next = producer(99, 1);
-        let adds = world.ask_later(add(next, partitions(&[("c", &[0])])));
-        world.held = Some(Vec::new());
-        world.mark(next, "a", 0);
-        world.mark(next, "b", 1);
-        assert_eq!(world.response(adds), None);
-        world.settle(written);
-        assert_eq!(
-            world.response(adds),
-            Some(written.map(|()| Response::Added))
-        );
-        let known = world.known().clone();
-        assert_eq!(known.state, state);
-        assert_eq!(known.has("c", 0), written.is_ok());
-        assert_eq!(known.has("a", 0), written.is_err());
-        world.fail_over();
-        assert_eq!(world.known(), &known, "the log says the same");
     }
 }
 
@@ -168,20 +144,6 @@ fn what_was_not_written_has_not_happened() {
 }
 
 #[test]
-fn the_last_record_of_a_transaction_is_tried_again_until_it_is_written() {
-    let mut world = ongoing();
-    world.request(end(producer(99, 0), false, 1));
-    world.held = Some(Vec::new());
-    world.mark(producer(99, 0), "a", 0);
-    world.mark(producer(99, 0), "b", 1);
-    world.settle(Err(ErrorCode::CoordinatorNotAvailable));
-    assert_eq!(world.known().state, State::PrepareAbort);
-    world.pass(Duration::from_millis(100));
-    world.settle(Ok(()));
-    assert_eq!(world.known().state, State::CompleteAbort);
-}
-
-#[test]
 fn a_new_producer_waits_until_what_the_old_one_began_is_aborted() {
     let mut world = ongoing();
     let takes_over = world.ask_later(init(None));
@@ -225,6 +187,7 @@ fn time_out(world: &mut World) {
     world.pass(2 * MINUTE);
     complete(world);
     assert_eq!(world.known().state, State::CompleteAbort);
+    world.pass(COMPLETION_DELAY);
 }
 
 fn complete(world: &mut World) {
