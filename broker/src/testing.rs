@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kuorum_metadata::config_def::{self, parse_properties};
@@ -26,7 +26,7 @@ use kuorum_security::Principal;
 use kuorum_storage::{AnyDir, Flusher, LogDirs, RealDir};
 use kuorum_transport::tcp::{self, Dialed, Dialing};
 use kuorum_transport::{
-    CallError, Clock, Connection, Instant, Server, ServerConfig, Supervisor, SystemNetwork,
+    CallError, Clock, Instant, Server, ServerConfig, Supervisor, SystemNetwork,
 };
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -63,35 +63,21 @@ pub(crate) struct TestBroker {
     image: Mutex<MetadataImage>,
     stop: CancellationToken,
     dir: Arc<TempDir>,
-    network: Arc<TestNetwork>,
     /// The commit and abort decisions of the transaction coordinator. They queue up here until the
     /// test starts the task that writes transaction markers.
     decided: Mutex<Option<mpsc::UnboundedReceiver<Decided>>>,
     markers: Arc<MarkerSender>,
 }
 
-/// A network on which the broker reaches only itself, once it listens. Other connections time out.
-#[derive(Debug, Default)]
-struct TestNetwork {
-    me: OnceLock<String>,
-}
+/// A network on which every connection times out.
+#[derive(Debug)]
+struct TestNetwork;
 
 impl Dialing for TestNetwork {
-    fn dial<'a>(
-        &'a self,
-        address: &'a str,
-        client_id: Option<&'a str>,
-        deadline: Instant,
-    ) -> Dialed<'a> {
-        let me = self.me.get().filter(|_| address == "127.0.0.1:9102");
+    fn dial<'a>(&'a self, _: &'a str, _: Option<&'a str>, deadline: Instant) -> Dialed<'a> {
         Box::pin(async move {
-            match me {
-                Some(me) => Connection::connect(me, client_id, deadline).await,
-                None => {
-                    tokio::time::sleep_until(deadline).await;
-                    Err(CallError::TimedOut)
-                }
-            }
+            tokio::time::sleep_until(deadline).await;
+            Err(CallError::TimedOut)
         })
     }
 }
@@ -176,12 +162,11 @@ impl TestBroker {
         let clock = Clock::system();
         let stop = CancellationToken::new();
         let metrics = Arc::new(Metrics::default());
-        let network = Arc::new(TestNetwork::default());
         let cluster = ClusterServices::new(
             &config,
             IncarnationId(Uuid::from_u128(1)),
             http_client(None),
-            Arc::clone(&network) as Arc<dyn Dialing>,
+            Arc::new(TestNetwork),
             &metrics,
         );
         let replicas = ReplicaServices::new(
@@ -210,7 +195,6 @@ impl TestBroker {
             image: Mutex::default(),
             stop,
             dir,
-            network,
             decided: Mutex::new(Some(coordinators.decided)),
             markers: coordinators.markers,
         }
@@ -243,9 +227,7 @@ impl TestBroker {
     }
 
     /// Starts sending transaction markers to partitions.
-    pub(crate) async fn start_marker_sender(&self) {
-        let me = self.listen(INTERNAL).await;
-        self.network.me.set(me).expect("it is asked for once");
+    pub(crate) fn start_marker_sender(&self) {
         let decided = self.decided.lock().take().expect("it is asked for once");
         tokio::spawn(Arc::clone(&self.markers).run(decided, self.stop.clone()));
     }

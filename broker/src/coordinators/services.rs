@@ -40,6 +40,7 @@ impl CoordinatorServices {
             settings: config.groups(),
         };
         let groups = Coordinators::new(me, clock.clone(), groups, metadata(), Arc::clone(replicas));
+        let groups = Arc::new(groups);
         let (transactions, decided) = Transactions::new(config.transactions());
         let transactions = Arc::new(Coordinators::new(
             me,
@@ -49,7 +50,6 @@ impl CoordinatorServices {
             Arc::clone(replicas),
         ));
         Self {
-            groups: Arc::new(groups),
             verifier: Arc::new(Verifier {
                 me,
                 metadata: metadata(),
@@ -60,9 +60,13 @@ impl CoordinatorServices {
             markers: Arc::new(MarkerSender {
                 me,
                 metadata: metadata(),
+                clock: clock.clone(),
                 coordinators: Arc::clone(&transactions),
+                groups: Arc::clone(&groups),
+                replicas: Arc::clone(replicas),
                 peers: Arc::clone(&cluster.peers),
             }),
+            groups,
             transactions,
             decided,
         }

@@ -4,6 +4,7 @@
 //! The coordinator's state machine decides whether each transaction commits or aborts. This module
 //! passes those transactions on to the task that writes their markers.
 
+pub mod marker_writer;
 pub mod markers;
 pub mod verifier;
 

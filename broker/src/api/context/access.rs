@@ -14,6 +14,7 @@ use kuorum_metadata::control::command::{Command, CommandReply, MeteredCommand};
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::activity::TrafficCounts;
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::record::TransactionEnd;
 use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, TopicId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -25,6 +26,7 @@ use crate::api::services::BrokerServices;
 use crate::cluster::ControllerError;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinators::Token;
+use crate::coordinators::transactions::marker_writer::{PendingMarker, write_marker};
 use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode};
 use crate::replicas::hosted::Hosted;
 
@@ -121,16 +123,13 @@ impl Context {
         allowed.map(|_| &*self.services.producer_ids)
     }
 
-    /// Ends a transaction in a partition of `__consumer_offsets`.
-    pub async fn end_offsets_transaction(
+    /// Writes a transaction marker to a partition.
+    pub fn write_marker(
         &self,
-        index: Allowed<PartitionIndex>,
-        end: &kuorum_protocol::record::TransactionEnd,
-    ) -> Result<(), ErrorCode> {
-        self.services
-            .coordinators
-            .end_transaction(*index, end)
-            .await
+        hosted: Allowed<&Arc<Hosted>>,
+        end: &TransactionEnd,
+    ) -> PendingMarker {
+        write_marker(*hosted, end, &self.services.coordinators, &self.clock)
     }
 
     /// Visits the groups on this broker that the caller may describe. A caller with the Describe

@@ -1,4 +1,5 @@
-//! Sends transaction markers to partition leaders (WriteTxnMarkers).
+//! Sends transaction markers to partition leaders (WriteTxnMarkers), or writes them directly if the
+//! leader is this broker.
 //!
 //! Invariant: a marker is retried until it is written, its partition is deleted, or the coordinator
 //! moves. A slow broker or partition does not block the others.
@@ -7,9 +8,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
+use futures_util::future::{FutureExt, join_all};
 use kuorum_coordinator::transaction::{Markers, Partitions};
 use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::image::configs::TRANSACTION_STATE;
@@ -17,16 +16,22 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use kuorum_protocol::record::TransactionEnd;
 use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionIndex};
+use kuorum_transport::Clock;
 use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::Transactions;
+use super::marker_writer::write_marker;
 use crate::cluster::MetadataCache;
 use crate::cluster::peers::Peers;
 use crate::coordinators::Coordinators;
+use crate::coordinators::groups::Groups;
+use crate::replicas::replica_manager::ReplicaManager;
 
 const VERSION: i16 = 2;
 /// Maximum number of requests in flight to one broker, so that one waiting on a slow partition does
@@ -64,20 +69,31 @@ impl Part {
         }
     }
 
-    fn marker(&self) -> WritableTxnMarker {
+    fn end(&self) -> TransactionEnd {
         let markers = &self.of.markers;
+        TransactionEnd {
+            producer_id: markers.producer.id,
+            producer_epoch: markers.producer.epoch,
+            committed: markers.is_commit,
+            coordinator_epoch: self.of.coordinator.1.0,
+            transaction_version: i8::try_from(markers.version).unwrap_or(0),
+        }
+    }
+
+    fn marker(&self) -> WritableTxnMarker {
+        let end = self.end();
         let topics = self.partitions.iter();
         let topics = topics.map(|(name, partitions)| WritableTxnMarkerTopic {
             name: name.clone(),
             partition_indexes: partitions.iter().copied().collect(),
         });
         WritableTxnMarker {
-            producer_id: markers.producer.id.0,
-            producer_epoch: markers.producer.epoch.0,
-            transaction_result: markers.is_commit,
+            producer_id: end.producer_id.0,
+            producer_epoch: end.producer_epoch.0,
+            transaction_result: end.committed,
             topics: topics.collect(),
-            coordinator_epoch: self.of.coordinator.1.0,
-            transaction_version: i8::try_from(markers.version).unwrap_or(0),
+            coordinator_epoch: end.coordinator_epoch,
+            transaction_version: end.transaction_version,
         }
     }
 }
@@ -103,35 +119,39 @@ impl Destination {
 }
 
 fn sorted<K: Ord>(
-    partitions: Partitions,
+    partitions: &Partitions,
     key: impl Fn(&str, PartitionIndex) -> K,
 ) -> BTreeMap<K, Partitions> {
     let mut sorted = BTreeMap::<K, Partitions>::new();
     for (topic, partitions) in partitions {
-        for index in partitions {
-            let same = sorted.entry(key(&topic, index)).or_default();
+        for &index in partitions {
+            let same = sorted.entry(key(topic, index)).or_default();
             same.entry(topic.clone()).or_default().insert(index);
         }
     }
     sorted
 }
 
-/// Returns the partitions in a WriteTxnMarkers response whose marker does not have to be sent
-/// again, as (producer id, topic, partition).
-fn taken(answer: &WriteTxnMarkersResponse) -> HashSet<(i64, &str, PartitionIndex)> {
+/// The partitions whose marker does not have to be sent again, as (producer id, topic, partition).
+type Taken<'a> = HashSet<(i64, &'a str, PartitionIndex)>;
+
+/// Whether a marker with this result does not have to be sent again.
+fn is_taken(result: ErrorCode) -> bool {
+    // INVALID_PRODUCER_EPOCH needs no retry, because the partition has already seen a later epoch
+    // of this producer. Nor does POLICY_VIOLATION: the topic was deleted with the transaction's
+    // records, and a mirror has taken its name.
+    matches!(
+        result,
+        ErrorCode::None | ErrorCode::InvalidProducerEpoch | ErrorCode::PolicyViolation
+    )
+}
+
+fn taken(answer: &WriteTxnMarkersResponse) -> Taken<'_> {
     let mut taken = HashSet::new();
     for marker in &answer.markers {
         for topic in &marker.topics {
-            let partitions = topic.partitions.iter().filter(|partition| {
-                let error = ErrorCode::from(partition.error_code);
-                // INVALID_PRODUCER_EPOCH needs no retry either, because the partition has already
-                // seen a later epoch of this producer. Nor does POLICY_VIOLATION: the topic was
-                // deleted with the transaction's records, and a mirror has taken its name.
-                matches!(
-                    error,
-                    ErrorCode::None | ErrorCode::InvalidProducerEpoch | ErrorCode::PolicyViolation
-                )
-            });
+            let partitions = topic.partitions.iter();
+            let partitions = partitions.filter(|partition| is_taken(partition.error_code.into()));
             taken
                 .extend(partitions.map(|partition| {
                     (marker.producer_id, &*topic.name, partition.partition_index)
@@ -146,7 +166,10 @@ fn taken(answer: &WriteTxnMarkersResponse) -> HashSet<(i64, &str, PartitionIndex
 pub struct MarkerSender {
     pub me: BrokerId,
     pub metadata: Arc<MetadataCache>,
+    pub clock: Clock,
     pub coordinators: Arc<Coordinators<Transactions>>,
+    pub groups: Arc<Coordinators<Groups>>,
+    pub replicas: Arc<ReplicaManager>,
     pub peers: Arc<Peers>,
 }
 
@@ -157,7 +180,9 @@ struct Outbox {
     /// Markers to retry, because their partitions have no leader or the write failed.
     later: Vec<Part>,
     busy: HashMap<BrokerId, usize>,
-    in_flight: FuturesUnordered<BoxFuture<'static, (BrokerId, Vec<Part>)>>,
+    /// One task for each request, because an append on this broker may block on its disk. A task
+    /// returns its broker and the markers to retry.
+    in_flight: JoinSet<(BrokerId, Vec<Part>)>,
 }
 
 impl MarkerSender {
@@ -178,7 +203,13 @@ impl MarkerSender {
                     let Some(next) = next else { return };
                     self.sort(&mut outbox, vec![Part::whole(next)]);
                 }
-                Some((to, left)) = outbox.in_flight.next() => {
+                Some(sent) = outbox.in_flight.join_next() => {
+                    let (to, left) = match sent.map_err(JoinError::try_into_panic) {
+                        Ok(sent) => sent,
+                        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                        // The task was cancelled, so the runtime is shutting down.
+                        Err(Err(_)) => return,
+                    };
                     outbox.busy.entry(to).and_modify(|busy| *busy -= 1);
                     outbox.later.extend(left);
                 }
@@ -220,7 +251,7 @@ impl MarkerSender {
                 // markers, which the new coordinator will send.
                 continue;
             }
-            let by_place = sorted(part.partitions, |topic, index| {
+            let by_place = sorted(&part.partitions, |topic, index| {
                 Destination::of(&image, topic, index)
             });
             for (place, partitions) in by_place {
@@ -241,19 +272,49 @@ impl MarkerSender {
         for (to, waiting) in &mut outbox.waiting {
             let busy = outbox.busy.entry(*to).or_default();
             while !waiting.is_empty() && *busy < MAX_IN_FLIGHT {
-                let parts = waiting
+                let parts: Vec<_> = waiting
                     .drain(..waiting.len().min(MAX_TRANSACTIONS))
                     .collect();
                 let (this, to) = (Arc::clone(self), *to);
                 *busy += 1;
-                let mark_written = async move { (to, this.send_to(to, parts).await) };
-                outbox.in_flight.push(Box::pin(mark_written));
+                outbox.in_flight.spawn(async move {
+                    match to == this.me {
+                        true => (to, this.write_here(&parts).await),
+                        false => (to, this.send_to(to, parts).await),
+                    }
+                });
             }
         }
         outbox.waiting.retain(|_, waiting| !waiting.is_empty());
     }
 
-    /// Sends markers to one broker and returns those that must be retried.
+    /// Writes markers to this broker's partitions and returns those that must be retried.
+    async fn write_here(&self, parts: &[Part]) -> Vec<Part> {
+        let image = self.metadata.image();
+        let mut pending = Vec::new();
+        for part in parts {
+            let end = part.end();
+            for (name, indexes) in &part.partitions {
+                for &index in indexes {
+                    let topic = image.topic(name);
+                    let hosted = topic.and_then(|topic| self.replicas.get(topic.id, index));
+                    // A replica on a hung disk could block, and is about to lose its leadership.
+                    if let Some(hosted) = hosted.filter(|hosted| !hosted.hangs()) {
+                        let written = write_marker(&hosted, &end, &self.groups, &self.clock);
+                        let place = (end.producer_id.0, name.as_str(), index);
+                        pending.push(written.map(move |result| (place, result)));
+                    }
+                }
+            }
+        }
+        drop(image);
+        let results = join_all(pending).await.into_iter();
+        let taken = results.filter(|(_, result)| result.err().is_none_or(is_taken));
+        let taken = taken.map(|(place, _)| place).collect();
+        self.settle(parts, &taken)
+    }
+
+    /// Sends markers to another broker and returns those that must be retried.
     async fn send_to(&self, to: BrokerId, parts: Vec<Part>) -> Vec<Part> {
         let request = WriteTxnMarkersRequest {
             markers: parts.iter().map(Part::marker).collect(),
@@ -272,7 +333,11 @@ impl MarkerSender {
                 return parts;
             }
         };
-        let taken = taken(&answer);
+        self.settle(&parts, &taken(&answer))
+    }
+
+    /// Reports the markers in `taken` to the coordinator, and returns the others.
+    fn settle(&self, parts: &[Part], taken: &Taken<'_>) -> Vec<Part> {
         let mut left = Vec::new();
         for Part { of, partitions } in parts {
             let producer = of.markers.producer.id.0;
@@ -283,6 +348,7 @@ impl MarkerSender {
                 self.mark_written(&of.markers, &mark_written);
             }
             if let Some(partitions) = sorted.remove(&false) {
+                let of = Arc::clone(of);
                 left.push(Part { of, partitions });
             }
         }

@@ -310,7 +310,7 @@ async fn end_txn_responds_before_the_markers_are_written_and_the_next_transactio
     assert_eq!(fixture.state().await, "PrepareCommit");
     let busy = ErrorCode::ConcurrentTransactions.code();
     assert_eq!(fixture.add(next(me), &[0], 3).await, [busy]);
-    fixture.broker.start_marker_sender().await;
+    fixture.broker.start_marker_sender();
     fixture.until("CompleteCommit").await;
     assert_eq!(fixture.add(next(me), &[0], 3).await, [0]);
 }

@@ -43,7 +43,7 @@ async fn markers_are_retried_until_every_remaining_partition_has_one() {
         0,
         "the outcome is decided"
     );
-    fixture.broker.start_marker_sender().await;
+    fixture.broker.start_marker_sender();
 
     let led = leader_change("orders", Some(1), 2);
     fixture.broker.apply_metadata(vec![led]).await;

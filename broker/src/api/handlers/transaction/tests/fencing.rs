@@ -125,7 +125,7 @@ async fn an_invalid_request_is_rejected_even_by_a_broker_that_is_not_the_coordin
 #[tokio::test]
 async fn a_second_producer_aborts_what_the_first_began_and_fences_it() {
     let fixture = Fixture::open().await;
-    fixture.broker.start_marker_sender().await;
+    fixture.broker.start_marker_sender();
     let first = fixture.producer().await;
     let written = fixture.write(Some(ID), fixture.batch(first, 0), 12).await;
     assert_eq!(written, ErrorCode::None);
