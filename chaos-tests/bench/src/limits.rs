@@ -10,6 +10,9 @@
 //! - `replication` and `flushed-replication`: the least that three brokers must do. A leader
 //!   receives, checksums and appends a stream, and sends it from its file to two followers that do
 //!   the same. All sync every 4 MiB, or every chunk. The figure is per CPU-second of these three.
+//! - `small-write` and `flushed-small-write`: the same three for one record of 1 KiB at a time, up to
+//!   1,000 a second. The leader acknowledges it once both followers have. Only the second case
+//!   syncs. Prints the writes per CPU-second of the three, then the p50, p99 and p99.9 of the wait.
 //! - `fdatasync` and `round-trip`: the median of one small append made durable, and of one byte
 //!   there and back, at 50 a second like the load they stand beside: a processor or disk that has
 //!   gone to sleep in between takes its time to wake.
@@ -33,6 +36,9 @@ const COPIES: usize = 3;
 /// Between two measurements of what one request costs at low load.
 const PACE: Duration = Duration::from_millis(20);
 const ROUNDS: u64 = 250;
+const SMALL_RECORD: usize = 1024;
+const SMALL_WRITES: u32 = 3_000;
+const SMALL_PACE: Duration = Duration::from_millis(1);
 
 pub fn run(directory: &Path, names: &[String]) -> Result<()> {
     std::fs::create_dir_all(directory)?;
@@ -45,6 +51,15 @@ pub fn run(directory: &Path, names: &[String]) -> Result<()> {
             "replication" => println!("{name} {:.0} MiB/CPU-s", rate(replicate(directory, 4)?)),
             "flushed-replication" => {
                 println!("{name} {:.0} MiB/CPU-s", rate(replicate(directory, 1)?));
+            }
+            "small-write" | "flushed-small-write" => {
+                let (cpu, waits) = small_writes(directory, name.starts_with("flushed"))?;
+                let per_cpu = f64::from(SMALL_WRITES) / cpu.as_secs_f64();
+                println!("{name} {per_cpu:.0} writes/CPU-s");
+                for (label, per_mille) in [("p50", 500), ("p99", 990), ("p99.9", 999)] {
+                    let wait = waits[waits.len() * per_mille / 1000];
+                    println!("{name}-{label} {:.3} ms", millis(wait));
+                }
             }
             "fdatasync" => println!("{name} {:.3} ms", millis(fdatasync(directory)?)),
             "round-trip" => println!("{name} {:.3} ms", millis(round_trip()?)),
@@ -103,12 +118,18 @@ fn append(mut stream: TcpStream, file: &File) -> Result<()> {
     Ok(())
 }
 
-/// The CPU time of a leader and its followers, which sync after so many chunks.
-fn replicate(directory: &Path, sync_after: u64) -> Result<Duration> {
+/// The connection that a replica receives on, and those to its followers.
+type Links = (TcpStream, Vec<TcpStream>);
+
+/// Connects a producer to a leader, and the leader to two followers.
+fn connect_replicas(nodelay: bool) -> Result<(TcpStream, [Links; COPIES])> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let connect = || -> Result<_> {
         let sender = TcpStream::connect(listener.local_addr()?)?;
-        Ok((sender, listener.accept()?.0))
+        let (receiver, _) = listener.accept()?;
+        sender.set_nodelay(nodelay)?;
+        receiver.set_nodelay(nodelay)?;
+        Ok((sender, receiver))
     };
     let (producer, leader) = connect()?;
     let ((to_one, one), (to_other, other)) = (connect()?, connect()?);
@@ -117,6 +138,12 @@ fn replicate(directory: &Path, sync_after: u64) -> Result<Duration> {
         (one, vec![]),
         (other, vec![]),
     ];
+    Ok((producer, replicas))
+}
+
+/// The CPU time of a leader and its followers, which sync after so many chunks.
+fn replicate(directory: &Path, sync_after: u64) -> Result<Duration> {
+    let (producer, replicas) = connect_replicas(false)?;
     thread::scope(|scope| {
         let mut ends = Vec::new();
         for (i, (from, followers)) in replicas.into_iter().enumerate() {
@@ -153,6 +180,60 @@ fn replica(
         if (i + 1).is_multiple_of(sync_after) {
             file.sync_data()?;
         }
+    }
+    Ok(clock_gettime(ClockId::ThreadCPUTime).try_into()?)
+}
+
+/// The CPU time of a leader and its followers, and the producer's waits in ascending order.
+fn small_writes(directory: &Path, flushed: bool) -> Result<(Duration, Vec<Duration>)> {
+    let (producer, replicas) = connect_replicas(true)?;
+    let size = u64::from(SMALL_WRITES) * SMALL_RECORD as u64;
+    let files = (0..COPIES).map(|i| scratch(directory, &format!("small-{flushed}-{i}"), size));
+    let files = files.collect::<Result<Vec<_>>>()?;
+    thread::scope(|scope| {
+        let mut ends = Vec::new();
+        for (links, file) in replicas.into_iter().zip(&files) {
+            ends.push(scope.spawn(move || small_replica(links, file, flushed)));
+        }
+        let waits = send_small(producer);
+        let cpu = ends
+            .into_iter()
+            .map(|end| end.join().expect("a thread that panicked is a bug"))
+            .sum::<Result<Duration>>()?;
+        Ok((cpu, waits?))
+    })
+}
+
+fn send_small(mut leader: TcpStream) -> Result<Vec<Duration>> {
+    let mut waits = Vec::new();
+    for _ in 0..SMALL_WRITES {
+        let sent = Instant::now();
+        leader.write_all(&[7; SMALL_RECORD])?;
+        leader.read_exact(&mut [0])?;
+        waits.push(sent.elapsed());
+        thread::sleep(SMALL_PACE.saturating_sub(sent.elapsed()));
+    }
+    waits.sort_unstable();
+    Ok(waits)
+}
+
+/// Returns its thread's CPU time.
+fn small_replica((mut from, mut followers): Links, file: &File, flushed: bool) -> Result<Duration> {
+    let mut record = [0; SMALL_RECORD];
+    for i in 0..u64::from(SMALL_WRITES) {
+        from.read_exact(&mut record)?;
+        black_box(crc32c(&record));
+        file.write_all_at(&record, i * SMALL_RECORD as u64)?;
+        for follower in &mut followers {
+            follower.write_all(&record)?;
+        }
+        if flushed {
+            file.sync_data()?;
+        }
+        for follower in &mut followers {
+            follower.read_exact(&mut [0])?;
+        }
+        from.write_all(&[1])?;
     }
     Ok(clock_gettime(ClockId::ThreadCPUTime).try_into()?)
 }

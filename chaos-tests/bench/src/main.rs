@@ -58,7 +58,8 @@ enum Command {
     Limits {
         /// Where scratch files are written. The caller removes them.
         directory: PathBuf,
-        /// append-hop, flushed-append, replication, flushed-replication, fdatasync or round-trip.
+        /// append-hop, flushed-append, replication, flushed-replication, small-write,
+        /// flushed-small-write, fdatasync or round-trip.
         names: Vec<String>,
     },
 }
