@@ -26,6 +26,8 @@ class Cluster:
         socket.create_server(("127.0.0.1", self.port)).close()
         if self.credentials:
             self.login = self.credentials.create()
+            if isinstance(self, Kafka):
+                self.credentials.adapt_to_kafka()
         self.owner = subprocess.Popen(
             ["bash", "-c", OWNER, *self.command], env=os.environ | self.environment,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)

@@ -4,7 +4,8 @@
 # `single` starts one process instead and `combined` three, each both broker and controller.
 # LISTENER=SASL_SSL adds a listener of that protocol on PORT+10 to PORT+12.
 # SECURITY=DIRECTORY, written by `kuorum security init` for node-1 to node-3, makes `up` use TLS on
-# all links, SCRAM and ACLs. Brokers then replicate on PORT+10 to PORT+12.
+# all links, SCRAM and ACLs. Brokers then replicate on PORT+10 to PORT+12. If it has a file
+# plain.users, with user_NAME="PASSWORD" for each user, those may log in with PLAIN too.
 # SET="key=value …" adds settings. Maven brings the jars into KAFKA_LIB on first use.
 # Law: a process is ended by its pid file and by nothing else.
 set -euo pipefail
@@ -93,6 +94,10 @@ ssl.truststore.type=PEM
 ssl.truststore.location=$SECURITY/ca.pem
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
 super.users=User:admin;$(sed -n 's/^node.principals=//p' "$SECURITY/nodes/node-1/security.properties")
+TXT
+    [ ! -f "$SECURITY/plain.users" ] || cat <<TXT
+sasl.enabled.mechanisms=SCRAM-SHA-512,PLAIN
+listener.name.client.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required $(<"$SECURITY/plain.users");
 TXT
 }
 

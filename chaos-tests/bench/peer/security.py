@@ -1,12 +1,15 @@
 """The certificates, users and ACL of a secured cluster, which are alike for Kuorum and Kafka."""
 
+import ctypes
 import secrets
 from pathlib import Path
 
 import load
-from program import Failure, output
+from program import Failure, output, say
 
 USER = "bench"
+# Before 2.6.1, librdkafka repeats its SCRAM nonce, which Kafka 4 refuses.
+SCRAM_FIXED_IN = 0x02060100
 
 
 class Credentials:
@@ -29,6 +32,17 @@ class Credentials:
         self.admin = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
         self.user = self.admin | {"sasl.username": USER, "sasl.password": password}
         return self.user
+
+    def adapt_to_kafka(self) -> None:
+        """Falls back to PLAIN if need be. Only the login differs, and it costs Kafka less."""
+        if ctypes.CDLL("librdkafka.so.1").rd_kafka_version() >= SCRAM_FIXED_IN:
+            return
+        say("logging in to kafka with PLAIN: its SCRAM needs librdkafka 2.6.1")
+        users = []
+        for login in (self.admin, self.user):
+            login["sasl.mechanism"] = "PLAIN"
+            users.append(f'user_{login["sasl.username"]}="{login["sasl.password"]}"')
+        (self.directory / "plain.users").write_text(" ".join(users))
 
     def grant(self, bootstrap: str) -> None:
         """Allows the user the loads' topics, after checking that the cluster enforces ACLs."""

@@ -19,7 +19,8 @@ from report import clock, number, print_table
 
 RATE = 1000
 EXCESS_MAX_MS = 50
-OTHERS_MB_S = 15
+# More would saturate two cores, and the run would measure the wait for one.
+OTHERS_MB_S = 9
 # The bare program can miss this much of a stall.
 PROBE_PACE_S = 0.005
 WORST_LISTED = 20
@@ -43,7 +44,7 @@ class Load:
             "cleanup.policy": self.policy,
             "segment.bytes": min(segment, 1 << 30),
             "retention.bytes": 2 * segment,
-            "min.cleanable.dirty.ratio": 0.2,
+            "min.cleanable.dirty.ratio": 0.2 if "delete" in self.policy else 0.5,
         }
 
     def options(self) -> list[object]:
@@ -56,8 +57,8 @@ def loads(others_mb_s: float) -> list[Load]:
     others = others_mb_s * 1e6 / RECORD_BYTES
     return [
         Load("small writes", "flushed", "compact,delete", RATE, segment_s=4, linger_ms=0),
-        Load("large segments", "page.cache", "delete", others * 2 / 3, segment_s=12, linger_ms=5),
-        Load("keyed", "page.cache", "compact", others / 3, segment_s=6, linger_ms=5),
+        Load("large segments", "page.cache", "delete", others * 2 / 3, segment_s=12, linger_ms=50),
+        Load("keyed", "page.cache", "compact", others / 3, segment_s=6, linger_ms=50),
     ]
 
 
@@ -173,6 +174,7 @@ def run(options: argparse.Namespace, scratch: Path) -> list[str]:
                 stream.stop()
             results = {load: stream.result() for load, stream in streams.items()}
     problems = list(check_loads(results, replicas))
-    print(f"\n{probe.summary()}")
+    idle, stolen = cores.percent(0, time.time())
+    print(f"\n{probe.summary()} The cores were {idle} % idle, and the host took {stolen} %.")
     judged = next(iter(results.values()))
     return [*problems, *check_tail(compare(judged["slowest"], probe.slowest_ms), cores)]
