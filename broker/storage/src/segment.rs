@@ -10,6 +10,7 @@ pub(crate) mod extent;
 pub(crate) mod horizon;
 pub(crate) mod list;
 pub(crate) mod offset_index;
+mod recent;
 pub(crate) mod scan;
 mod time_index;
 
@@ -27,6 +28,7 @@ use crate::segment::time_index::TimeIndex;
 pub(crate) use extent::Extent;
 use extent::header_at;
 use horizon::Horizon;
+use recent::RecentBatches;
 
 /// The buffer size for copying a segment.
 const COPY_CHUNK: usize = 1024 * 1024;
@@ -115,6 +117,7 @@ pub(crate) struct Segment<D: Dir> {
     /// Zero-copy sends may still reference the file's pages before this byte position. A truncation
     /// below it must therefore switch to a copy of the file instead of changing it in place.
     pub(crate) protected: u64,
+    pub(crate) recent: RecentBatches,
     bytes_since_entry: u64,
 }
 
@@ -175,6 +178,7 @@ impl<D: Dir> Segment<D> {
             step: FIRST_STEP,
             trusted_from: allocated,
             protected: 0,
+            recent: RecentBatches::default(),
             bytes_since_entry: 0,
         })
     }
@@ -354,6 +358,7 @@ impl<D: Dir> Segment<D> {
 
     /// Finishes a segment that takes no more appends: trims the file and writes out the indexes.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
+        self.recent.clear();
         if let Some((timestamp, offset)) = self.max_timestamp {
             self.times.push(timestamp, offset)?;
         }
@@ -392,6 +397,7 @@ impl<D: Dir> Segment<D> {
 
     /// Durably removes the batch that contains `end` and all later ones.
     pub(crate) fn truncate(&mut self, dir: &D, end: Offset) -> Result<(), SegmentError> {
+        self.recent.clear();
         let Some(first_cut) = self.find(end)? else {
             return Ok(());
         };

@@ -100,6 +100,7 @@ impl<D: Dir, T> Partition<D, T> {
     /// is checked after a crash. The caller must run the log's jobs and write the files, then pass
     /// that point to [`Self::finish_checkpoint`].
     pub fn begin_checkpoint(&mut self, fx: &mut Effects<T>) -> Checkpoint {
+        self.log.release_recent();
         let has_moved = self.checkpointed != Some(self.log_view().flushed_end);
         let prepared = match self.role {
             Role::Failed(_) => None,

@@ -86,6 +86,7 @@ impl<D: Dir> Log<D> {
         let view = patched.view();
         self.wall = now.wall;
         self.write_run(view.as_bytes())?;
+        self.segments.active_mut().recent.push(&view);
         Ok(AppendInfo {
             log_append_time: self.append_time(now.wall),
             ..AppendInfo::new(end, view.next_offset(), view.size())

@@ -96,8 +96,10 @@ impl<D: Dir> Log<D> {
         let segments = self
             .segments_for(&wanted)
             .map_err(|cause| self.read_error("read", cause.into()))?;
+        let active = self.segments.active();
         Ok(Some(ReadPlan {
             wanted,
+            recent: active.recent.read(&wanted, active.next),
             epochs: match segments.iter().all(|it| it.extent.trusted_from == 0) {
                 true => LeaderEpochs::new(),
                 false => self.epochs.known().clone(),
@@ -107,6 +109,14 @@ impl<D: Dir> Log<D> {
             aborted: Vec::new(),
             allows_file_range: false,
         }))
+    }
+
+    /// Frees the copy of the newest batches that a leader keeps in memory. Call this regularly, so
+    /// that idle logs leave that memory to busy ones.
+    pub fn release_recent(&mut self) {
+        if self.usable().is_ok() {
+            self.segments.active_mut().recent.clear();
+        }
     }
 
     /// Returns the segments that a read may need, starting with the one that contains

@@ -43,6 +43,8 @@ impl<D: Dir> PlannedSegment<D> {
 #[derive(Debug)]
 pub struct ReadPlan<D: Dir> {
     pub(crate) wanted: Wanted,
+    /// The batches, if the log still had them in memory.
+    pub(crate) recent: Option<Bytes>,
     /// The segment that contains `wanted.from`, followed by later segments in case compaction has
     /// removed all the remaining records from it. The records that are returned all come from a
     /// single segment.
@@ -121,6 +123,12 @@ impl<D: Dir> ReadPlan<D> {
         access: impl Fn(&Arc<D::File>) -> Arc<F>,
         allows_file_range: bool,
     ) -> Result<FoundRecords, SegmentError> {
+        if let Some(batches) = self.recent.clone() {
+            return Ok(FoundRecords {
+                batches,
+                ..FoundRecords::default()
+            });
+        }
         let wanted = &self.wanted;
         let mut skipped = None;
         for segment in &self.segments {
