@@ -4,18 +4,22 @@
 //! holds no buffer, unless [`FrameReader::reusing`] made it keep the last frame's buffer for the
 //! next frame.
 
+use std::future::poll_fn;
 use std::io;
+use std::mem::MaybeUninit;
+use std::pin::Pin;
+use std::task::{Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 /// The most buffer space that is reserved for a frame at first, whatever length the frame declares.
 /// The buffer grows further only as the frame's bytes arrive.
 const FIRST_READ: usize = 64 * 1024;
 
-/// The number of bytes that one read asks for when no partial frame is buffered. Most requests
-/// other than Produce fit in that size.
-const SMALL: usize = 256;
+/// The number of bytes that one read asks for when no partial frame is buffered. A small frame
+/// then takes one system call, whose short result also shows that the socket is drained.
+const SMALL: usize = 8 * 1024;
 
 /// The size of the length prefix of each frame.
 const LENGTH_SIZE: usize = 4;
@@ -99,12 +103,16 @@ impl FrameReader {
         from: &mut R,
     ) -> Result<bool, FrameError> {
         if self.buffer.is_empty() {
-            // While no frame is in progress, read into a small array inside the future, so that an
-            // idle connection needs no heap buffer. Small requests fit in the array entirely.
-            let mut first = [0_u8; SMALL];
-            let read = from.read(&mut first).await?;
-            self.buffer.extend_from_slice(&first[..read]);
-            return Ok(read > 0);
+            // While no frame is in progress, read into the thread's stack, so that an idle
+            // connection needs no buffer.
+            return poll_fn(|context| {
+                let mut first = [MaybeUninit::uninit(); SMALL];
+                let mut first = ReadBuf::uninit(&mut first);
+                ready!(Pin::new(&mut *from).poll_read(context, &mut first))?;
+                self.buffer.extend_from_slice(first.filled());
+                Poll::Ready(Ok(!self.buffer.is_empty()))
+            })
+            .await;
         }
         if self.buffer.len() == self.buffer.capacity() {
             self.grow();
