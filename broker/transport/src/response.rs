@@ -16,6 +16,11 @@ use crate::tls::Stream;
 /// The size of the buffer through which file ranges are copied when `sendfile` cannot be used.
 const COPY_BUFFER: usize = 64 * 1024;
 
+/// The copy buffer starts in the middle of a page. rustls copies each record to five bytes past the
+/// start of a page, and on AMD processors `memcpy` is twenty times slower if its destination is only
+/// a few bytes further into a page than its source.
+const PAGE: usize = 4096;
+
 /// A file range. On plaintext connections, the kernel sends it without copying.
 pub trait FilePart: Debug + Send + Sync {
     /// Returns the size of the range, in bytes.
@@ -93,8 +98,11 @@ impl Response {
     /// Sends the response by copying all its parts, including file ranges, through one buffer.
     /// Small parts thus share one write and one TLS record.
     async fn copy(self, to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        let size = self.size().min(COPY_BUFFER);
+        let mut buffer = vec![0; size + PAGE];
+        let start = (PAGE / 2).wrapping_sub(buffer.as_ptr().addr()) % PAGE;
         let mut copier = Copier {
-            buffer: vec![0; self.size().min(COPY_BUFFER)],
+            buffer: &mut buffer[start..start + size],
             filled: 0,
             to,
         };
@@ -111,13 +119,13 @@ impl Response {
 }
 
 /// A write buffer that is filled in place.
-struct Copier<W> {
-    buffer: Vec<u8>,
+struct Copier<'a, W> {
+    buffer: &'a mut [u8],
     filled: usize,
     to: W,
 }
 
-impl<W: AsyncWrite + Unpin> Copier<W> {
+impl<W: AsyncWrite + Unpin> Copier<'_, W> {
     async fn push_parts(&mut self, parts: &[Bytes]) -> io::Result<()> {
         for part in parts {
             let read = |into: &mut [u8], sent: usize| io::Read::read(&mut &part[sent..], into);
@@ -134,7 +142,7 @@ impl<W: AsyncWrite + Unpin> Copier<W> {
         let mut sent = 0;
         while sent < size {
             if self.filled == self.buffer.len() {
-                self.to.write_all(&self.buffer).await?;
+                self.to.write_all(self.buffer).await?;
                 self.filled = 0;
             }
             let end = self.buffer.len().min(self.filled + size - sent);
