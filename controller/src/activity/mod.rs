@@ -28,7 +28,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// broker. This keeps the total request rate constant as the cluster grows. The cost is that more
 /// of a broker's latest traffic counts are lost if it crashes between polls.
 const PAUSE_PER_BROKER: Duration = Duration::from_millis(25);
-/// The upper limit of the pause between two polls of a broker.
+/// The upper limit of the pause between two polls of a broker. A standby controller always pauses
+/// this long, because nobody reads its copy and every poll costs a broker as much as a small write.
 const MAX_PAUSE: Duration = Duration::from_millis(400);
 
 /// The brokers' recent traffic counts and leadership changes, shared between the task that collects
@@ -76,7 +77,10 @@ async fn follow(
         let pause = match client.activity(broker, cursor).await {
             Some(report) => {
                 activity.lock().add(id, &report);
-                (PAUSE_PER_BROKER * image.brokers().count() as u32).min(MAX_PAUSE)
+                match quorum.leading() {
+                    Some(_) => (PAUSE_PER_BROKER * image.brokers().count() as u32).min(MAX_PAUSE),
+                    None => MAX_PAUSE,
+                }
             }
             None => RETRY,
         };
