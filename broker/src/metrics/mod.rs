@@ -12,6 +12,7 @@ pub mod listeners;
 pub mod logins;
 pub mod mirrors;
 pub mod quotas;
+pub mod slow_writes;
 pub mod traffic;
 
 use std::ops::Deref;
@@ -34,6 +35,7 @@ use listeners::Listeners;
 use logins::Logins;
 use mirrors::MirrorFamilies;
 use quotas::Throttles;
+use slow_writes::SlowWrites;
 use traffic::Topics;
 
 /// Declares a struct of metrics and its `register` method. Each row has the field, its type, the
@@ -204,6 +206,8 @@ pub struct Metrics {
     pub mirrors: MirrorFamilies,
     /// Throttling by quota.
     pub throttles: Throttles,
+    /// Slow Produce requests by phase.
+    pub slow_writes: SlowWrites,
     /// Client traffic by topic, served at `/metrics/partitions`.
     pub topics: Topics,
     /// The recent history of client traffic and of this broker becoming a partition's leader.
@@ -240,6 +244,7 @@ impl Default for Metrics {
             logins: Logins::default(),
             mirrors: MirrorFamilies::default(),
             throttles: Throttles::default(),
+            slow_writes: SlowWrites::default(),
             topics: Topics::default(),
             activity: Activity::default(),
             rebalances: Counter::default(),
@@ -264,6 +269,7 @@ impl Metrics {
         self.counters.register(registry);
         self.clients.register(registry);
         self.throttles.register(registry);
+        self.slow_writes.register(registry);
         self.listeners.register(registry);
         self.logins.add_to(registry);
         self.mirrors.add_to(registry);

@@ -32,6 +32,7 @@ use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
 use crate::api::pending_writes;
 use crate::api::reply::Reply;
+use crate::metrics::slow_writes::WriteTimes;
 use crate::replicas::disk_threads::run_blocking;
 use kuorum_partition::{Appended, LeaderHint, ProduceError, VerificationGuard};
 
@@ -68,6 +69,7 @@ pub async fn produce(
     request: ProduceRequest,
     version: i16,
 ) -> Reply<ProduceResponse> {
+    let (began, mut verification) = (Instant::now(), Duration::ZERO);
     let acks = Acks::from_wire(request.acks);
     cx.metrics.produce_requests.inc();
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
@@ -86,7 +88,9 @@ pub async fn produce(
     }
     outcome.append(cx, options, RunOn::RequestThread);
     if let Some(transaction) = transaction.filter(|_| outcome.is_to_verify()) {
+        let asked = Instant::now();
         outcome.verify(cx, &transaction, options).await;
+        verification = asked.elapsed();
         outcome.append(cx, options, RunOn::RequestThread);
     }
     if outcome.is_to_do() {
@@ -95,6 +99,14 @@ pub async fn produce(
         let turn = turn.expect("the semaphore is never closed");
         run_blocking(|| outcome.append(cx, options, RunOn::BlockingThread));
         drop(turn);
+    }
+    let times = WriteTimes {
+        began,
+        verification,
+        appended: Instant::now(),
+    };
+    if !outcome.waits() {
+        cx.metrics.slow_writes.completed(times, times.appended);
     }
     match acks {
         Some(Acks::None) => match outcome.first_error() {
@@ -107,6 +119,7 @@ pub async fn produce(
             let cx = cx.clone();
             Reply::Later(Box::pin(async move {
                 let settled = outcome.settle().await;
+                cx.metrics.slow_writes.completed(times, Instant::now());
                 settled.build_response(&cx)
             }))
         }
