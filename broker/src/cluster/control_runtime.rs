@@ -18,16 +18,18 @@ pub struct ControlRuntime {
     /// so with a shared client, this runtime's requests would stall whenever the runtime that
     /// serves Kafka requests stalls.
     http: Client,
-    _thread: Option<DropGuard>,
+    _thread: Option<RuntimeThread>,
 }
 
-impl ControlRuntime {
-    /// Starts a runtime on a new thread called `name`. Dropping the result stops the thread and its
-    /// tasks. No other runtime may use `http`.
-    ///
-    /// # Errors
-    /// If the system refuses a thread or a file descriptor.
-    pub fn dedicated(name: &str, http: Client) -> Result<Self, BoxError> {
+/// A thread that runs a single-threaded runtime. Dropping this stops the thread and its tasks.
+#[derive(Debug)]
+pub(crate) struct RuntimeThread {
+    pub(crate) handle: Handle,
+    _stop: DropGuard,
+}
+
+impl RuntimeThread {
+    pub(crate) fn start(name: &str) -> Result<Self, BoxError> {
         let dropped = CancellationToken::new();
         let guard = dropped.clone().drop_guard();
         // Build the runtime on the new thread, so that it is dropped there too. Tokio panics if a
@@ -46,8 +48,23 @@ impl ControlRuntime {
             .spawn(run)?;
         Ok(Self {
             handle: start.recv()??,
+            _stop: guard,
+        })
+    }
+}
+
+impl ControlRuntime {
+    /// Starts a runtime on a new thread called `name`. Dropping the result stops the thread and its
+    /// tasks. No other runtime may use `http`.
+    ///
+    /// # Errors
+    /// If the system refuses a thread or a file descriptor.
+    pub fn dedicated(name: &str, http: Client) -> Result<Self, BoxError> {
+        let thread = RuntimeThread::start(name)?;
+        Ok(Self {
+            handle: thread.handle.clone(),
             http,
-            _thread: Some(guard),
+            _thread: Some(thread),
         })
     }
 

@@ -92,10 +92,13 @@ pub(crate) fn run_briefly_blocking<R>(work: impl FnOnce() -> R) -> R {
             BLOCKING_WORKERS.fetch_sub(1, Ordering::Relaxed);
         }
     }
+    // A flush thread or a fetcher's own thread takes no worker away from requests.
+    let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+    if workers == 1 {
+        return work();
+    }
     let others = BLOCKING_WORKERS.fetch_add(1, Ordering::Relaxed);
     let _inside = BlockingGuard;
-    let workers =
-        Handle::try_current().map_or(usize::MAX, |runtime| runtime.metrics().num_workers());
     match others + 1 < workers {
         true => work(),
         false => run_blocking(work),

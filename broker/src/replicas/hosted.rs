@@ -40,6 +40,9 @@ use kuorum_partition::{Effects, Partition, ReplicaStats, Truncation};
 /// time, but a thread that is blocked on the disk while holding the lock does not.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(2);
 
+/// How long one partition's flush may delay the fetches of the others.
+pub(super) const QUICK_FLUSH: Duration = Duration::from_millis(4);
+
 /// A partition that has its log on this broker.
 #[derive(Debug)]
 pub struct Hosted {
@@ -62,6 +65,8 @@ pub struct Hosted {
     /// deletes this replica first waits for this lock. Otherwise a running flush could touch the
     /// files of a new log created at the same path.
     pub(super) flushing: Mutex<()>,
+    /// Whether the last flush took less than [`QUICK_FLUSH`].
+    pub(super) flushes_quickly: AtomicBool,
     /// Set once the partition is being deleted, after which it is no longer flushed.
     pub(super) removed: AtomicBool,
     /// A copy of [`Partition::is_idle`] that can be read without the lock.
@@ -338,6 +343,14 @@ impl Hosted {
         *self.fetcher.lock() = fetcher;
     }
 
+    /// Carries out the effect `log_dirty` on this thread, unless a flush is already under way.
+    /// Blocks.
+    pub(super) fn flush_here(&self) {
+        if let Some(flush) = self.flush.get() {
+            flush.run_here();
+        }
+    }
+
     /// Flushes the log if it is dirty. Blocks.
     pub(super) fn flush_now(self: &Arc<Self>) {
         let _running = self.flushing.lock();
@@ -348,11 +361,14 @@ impl Hosted {
         let Some(job) = begun else {
             return;
         };
-        let began = self.sinks.clock.now().monotonic;
+        let began = Instant::now();
         let result = job.run();
-        let now = self.sinks.clock.now();
-        let took = now.monotonic.since(began).as_secs_f64();
-        self.sinks.metrics.flush_seconds.observe(took);
+        let (ended, now) = (Instant::now(), self.sinks.clock.now());
+        let (took, metrics) = (ended - began, &self.sinks.metrics);
+        metrics.flush_seconds.observe(took.as_secs_f64());
+        metrics.slow_writes.flushed(began..ended);
+        self.flushes_quickly
+            .store(took < QUICK_FLUSH, Ordering::Relaxed);
         self.with(|partition, effects| partition.finish_flush(job, result, now, effects));
     }
 

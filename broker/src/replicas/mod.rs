@@ -63,6 +63,7 @@ impl ReplicaServices {
         network: Arc<dyn Dialing>,
         (supervisor, stop): (&Supervisor, &CancellationToken),
     ) -> Self {
+        let several_disks = log_dirs.directories().len() > 1;
         let limits = FetchLimits {
             wait_max: config.replica_fetch_wait_max,
             min_bytes: config.replica_fetch_min_bytes,
@@ -71,7 +72,8 @@ impl ReplicaServices {
             response_max_bytes: usize::try_from(config.replica_fetch_response_max_bytes)
                 .unwrap_or(0),
             lag_time_max: config.replica_lag_time_max,
-            several_disks: log_dirs.directories().len() > 1,
+            several_disks,
+            own_threads: flusher.has_threads() && !several_disks,
         };
         let fetchers = Arc::new(Fetchers::new(
             clock.clone(),

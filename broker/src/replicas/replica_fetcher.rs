@@ -5,6 +5,10 @@
 //! This module builds and sends the requests. A partition that is still flushing delays the others
 //! by `FLUSH_LINGER` at most.
 //!
+//! A broker with one disk gives each fetcher its own thread, on which the fetcher also flushes while
+//! flushes are quick. One wake-up then carries a small write from the socket to the disk and on to
+//! the next fetch. The first slow flush delays the other partitions for as long as it takes.
+//!
 //! ```text
 //!            ┌── Fetch, held by the leader until any pending partition has a result
 //! one leader ┼── Fetch for partitions that became ready meanwhile; releases the held one
@@ -15,6 +19,7 @@ mod session;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,8 +46,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::cluster::Membership;
+use crate::cluster::control_runtime::RuntimeThread;
 use crate::replicas::disk_threads::run_blocking;
-use crate::replicas::hosted::Hosted;
+use crate::replicas::hosted::{Hosted, QUICK_FLUSH};
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{Fetched, Partition};
 use session::FetcherSession;
@@ -54,7 +60,7 @@ const FETCH_VERSION: i16 = 18;
 const EPOCHS_VERSION: i16 = 4;
 /// While some partitions are still flushing to disk, the next Fetch request is delayed by up to
 /// this long, so that it can include them along with the partitions that are already ready.
-const FLUSH_LINGER: Duration = Duration::from_millis(4);
+const FLUSH_LINGER: Duration = QUICK_FLUSH;
 /// How often to recheck partitions that are backing off, throttled or busy.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The initial and minimum backoff after a failed request.
@@ -94,6 +100,8 @@ pub struct FetchLimits {
     /// Whether the broker has several log directories. If so, appends run in a separate task per
     /// directory, so that one slow disk does not delay the others.
     pub several_disks: bool,
+    /// Whether each fetcher gets a thread, which it may block on the disk.
+    pub own_threads: bool,
 }
 
 /// How long this broker tells clients that a partition has no leader, after it loses its connection
@@ -121,6 +129,7 @@ struct State {
     leaders: HashMap<BrokerId, Arc<Shared>>,
     /// The leader that each partition follows.
     following: HashMap<Key, BrokerId>,
+    threads: Vec<RuntimeThread>,
 }
 
 /// State shared between a fetcher task and the code that assigns partitions to it.
@@ -241,6 +250,7 @@ impl Fetchers {
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.following.clear();
+        state.threads.clear();
         for (_, shared) in state.leaders.drain() {
             *shared.fetches.lock() = FetcherSession::default();
         }
@@ -284,9 +294,17 @@ impl Fetchers {
             reachability: Mutex::default(),
         });
         state.leaders.insert(leader, Arc::clone(&shared));
-        let fetcher = LeaderFetcher::new(self, Arc::clone(&shared));
+        let thread = self.limits.own_threads.then(|| {
+            RuntimeThread::start(&format!("fetcher-{leader}"))
+                .inspect_err(|cause| warn!(%cause, "a replica fetcher gets no thread of its own"))
+        });
+        let thread = thread.and_then(Result::ok);
+        let mut fetcher = LeaderFetcher::new(self, Arc::clone(&shared));
+        fetcher.limits.own_threads = thread.is_some();
+        let runtime = thread.as_ref().map_or(&self.runtime, |it| &it.handle);
         let running = fetcher.run(self.stop.clone());
-        self.supervisor.spawn_on(FETCHER, running, &self.runtime);
+        self.supervisor.spawn_on(FETCHER, running, runtime);
+        state.threads.extend(thread);
         shared
     }
 }
@@ -736,8 +754,21 @@ impl LeaderFetcher {
     fn take_partitions(&self, arrived: Vec<FetchedPartition>) {
         let handler = self.handler();
         if !self.limits.several_disks {
-            for (hosted, ticket, data) in arrived {
-                handler.take_partition(&hosted, &ticket, data);
+            // The flusher's threads take all flushes but the last, so that they run in parallel.
+            let last = arrived
+                .iter()
+                .rposition(|(.., data)| size_of_records(data) > 0);
+            let mut to_flush = None;
+            for (at, (hosted, ticket, data)) in arrived.into_iter().enumerate() {
+                let flushes_here = self.limits.own_threads
+                    && Some(at) == last
+                    && hosted.flushes_quickly.load(Ordering::Relaxed);
+                if handler.take_partition(&hosted, &ticket, data, flushes_here) {
+                    to_flush = Some(hosted);
+                }
+            }
+            if let Some(hosted) = to_flush {
+                hosted.flush_here();
             }
             return;
         }
@@ -753,7 +784,7 @@ impl LeaderFetcher {
             let wake = Arc::clone(&self.shared.wake);
             self.supervisor.spawn_finite(FETCHER, async move {
                 for (hosted, ticket, data) in arrived {
-                    handler.take_partition(&hosted, &ticket, data);
+                    handler.take_partition(&hosted, &ticket, data, false);
                     appending.lock().remove(&hosted.key());
                 }
                 wake.notify_one();
@@ -823,7 +854,14 @@ struct ResponseHandler {
 }
 
 impl ResponseHandler {
-    fn take_partition(&self, hosted: &Arc<Hosted>, ticket: &Ticket, data: PartitionData) {
+    /// With `caller_flushes`, submits no flush, and returns whether one is needed.
+    fn take_partition(
+        &self,
+        hosted: &Arc<Hosted>,
+        ticket: &Ticket,
+        data: PartitionData,
+        caller_flushes: bool,
+    ) -> bool {
         let now = self.clock.now();
         if data.error_code != ErrorCode::None.code() {
             let log_start = (data.log_start_offset >= 0).then_some(Offset(data.log_start_offset));
@@ -831,7 +869,7 @@ impl ResponseHandler {
                    error = ErrorCode::from(data.error_code).name(), offset = ticket.offset.0,
                    "a leader refused a fetch");
             self.failed(hosted, ticket, failure(data.error_code, log_start));
-            return;
+            return false;
         }
         let diverging = (data.diverging_epoch.end_offset >= 0).then_some((
             LeaderEpoch(data.diverging_epoch.epoch),
@@ -848,7 +886,10 @@ impl ResponseHandler {
             limit.charge(fetched.records.len(), now.monotonic);
         }
         let act = || {
-            hosted.with(|partition, effects| partition.on_fetched(ticket, &fetched, now, effects));
+            hosted.with(|partition, effects| {
+                partition.on_fetched(ticket, &fetched, now, effects);
+                caller_flushes && std::mem::take(&mut effects.log_dirty)
+            })
         };
         // If the leader's log starts at or after the fetch offset, its first batch may begin before
         // that offset. The follower then resets its log to begin with that batch, which blocks on
@@ -936,8 +977,11 @@ fn records_in(response: &FetchResponse) -> usize {
         .responses
         .iter()
         .flat_map(|topic| &topic.partitions);
-    let records = partitions.filter_map(|partition| partition.records.as_ref());
-    records.map(Bytes::len).sum()
+    partitions.map(size_of_records).sum()
+}
+
+fn size_of_records(partition: &PartitionData) -> usize {
+    partition.records.as_ref().map_or(0, Bytes::len)
 }
 
 /// Classifies a partition error from the leader. A leader that does not know the partition or its

@@ -289,6 +289,11 @@ impl Flusher {
         (flusher, flushes)
     }
 
+    /// Whether the flusher has threads. A simulation's has none, and nothing else may start one.
+    pub fn has_threads(&self) -> bool {
+        !self.threads.is_empty()
+    }
+
     /// Returns a handle for flushing `target`, which is in the log directory with index
     /// `directory`.
     pub fn register(&self, target: Arc<dyn Flushable>, directory: usize) -> FlushHandle {
@@ -339,16 +344,28 @@ impl FlushHandle {
 
     /// Requests a flush that begins after this call. Cheap, and never blocks on the disk.
     pub fn submit(&self) {
-        let mut state = self.ticket.state.lock();
-        match *state {
-            State::Idle => {
-                *state = State::Queued;
-                drop(state);
-                self.queue.push(Arc::clone(&self.ticket));
-            }
-            State::Running => *state = State::RunningAndDirty,
-            State::Queued | State::RunningAndDirty => {}
+        if self.request() {
+            self.queue.push(Arc::clone(&self.ticket));
         }
+    }
+
+    /// Like [`Self::submit`], but runs the flush on this thread unless one is queued or running.
+    /// That saves two thread switches for a caller that would only wait. Blocks on the disk.
+    pub fn run_here(&self) {
+        if self.request() {
+            self.queue.flush(Arc::clone(&self.ticket));
+        }
+    }
+
+    /// Notes a request, and returns whether the caller must queue or run the flush.
+    fn request(&self) -> bool {
+        let mut state = self.ticket.state.lock();
+        let was_idle = *state == State::Idle;
+        *state = match *state {
+            State::Idle | State::Queued => State::Queued,
+            State::Running | State::RunningAndDirty => State::RunningAndDirty,
+        };
+        was_idle
     }
 }
 

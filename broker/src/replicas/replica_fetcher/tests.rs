@@ -16,6 +16,7 @@ const LIMITS: FetchLimits = FetchLimits {
     response_max_bytes: 1 << 20,
     lag_time_max: Duration::from_secs(30),
     several_disks: false,
+    own_threads: false,
 };
 
 /// Creates a fetcher for the partitions of `orders`, which broker 2 leads.
@@ -179,6 +180,32 @@ async fn one_bad_partition_in_a_response_delays_no_other() {
         let expected = with_bad((1, 1), (3, 3));
         assert_eq!(places(&broker), expected, "partition {bad} is bad");
     }
+}
+
+#[tokio::test]
+async fn a_fetcher_with_its_own_thread_fetches_again_without_waiting_for_the_flusher() {
+    let broker = TestBroker::with(&[Topic {
+        replicas: &[2, 1],
+        ..Topic::default()
+    }])
+    .await;
+    let mut fetcher = fetcher(&broker, 1);
+    fetcher.limits.own_threads = true;
+    let asked = due_requests(&mut fetcher).await.fetches;
+    let hosted = &asked[0].hosted;
+    hosted.flushes_quickly.store(true, Ordering::Relaxed);
+    responded(&mut fetcher, &asked, vec![record_at(0)]);
+    let flushed_end = hosted.with(|partition, _| partition.log().flushed_end());
+    assert_eq!(flushed_end, Offset(1));
+    let now = fetcher.clock.now();
+    let next = due_requests_at(&mut fetcher, now).fetches;
+    assert!(matches!(
+        next[0].step,
+        FollowerStep::Fetch {
+            offset: Offset(1),
+            ..
+        }
+    ));
 }
 
 /// A follower fetches again at once after advancing its log start offset, because a DeleteRecords

@@ -37,12 +37,13 @@ fn everything_submitted_is_covered_by_a_flush_that_began_later() {
         .map(|target| flusher.register(Arc::clone(target) as Arc<dyn Flushable>, 0))
         .collect();
     std::thread::scope(|scope| {
-        for _ in 0..4 {
-            scope.spawn(|| {
+        let (targets, handles) = (&targets, &handles);
+        for request in [FlushHandle::submit, FlushHandle::run_here].repeat(2) {
+            scope.spawn(move || {
                 for _ in 0..500 {
-                    for (target, handle) in targets.iter().zip(&handles) {
+                    for (target, handle) in targets.iter().zip(handles) {
                         target.added.fetch_add(1, Ordering::SeqCst);
-                        handle.submit();
+                        request(handle);
                     }
                 }
             });
