@@ -29,7 +29,7 @@ use crate::metrics::Metrics;
 use crate::metrics::traffic::Traffic;
 use crate::replicas::alter_partition::IsrProposals;
 use crate::replicas::disk_threads::{DiskThreads, run_briefly_blocking};
-use crate::replicas::parked_fetch::ParkedFetch;
+use crate::replicas::parked_fetch::{Interest, ParkedFetch, Registration};
 use crate::replicas::salvage::Salvage;
 use crate::replicas::takeover::TakeoverTimer;
 use crate::replicas::throttle::{RateLimit, Throttle};
@@ -53,8 +53,8 @@ pub struct Hosted {
     /// The log directory that holds its log.
     pub directory: DirectoryId,
     pub(super) state: Mutex<Partition<AnyDir>>,
-    /// Fetches waiting for a change, each with this partition's index in that fetch.
-    pub(super) parked: Mutex<Vec<(Weak<ParkedFetch>, usize)>>,
+    /// Fetches waiting for a change.
+    pub(super) parked: Mutex<Vec<Registration>>,
     /// Wakes DeleteRecords requests that are waiting for the other replicas.
     pub(super) deletions: Notify,
     /// Wakes the fetcher when this follower has a new request to send.
@@ -164,19 +164,36 @@ impl Hosted {
         (self.topic_id, self.index)
     }
 
-    /// Registers a waiting `fetch` to be woken once, at this partition's next append or change of
-    /// high watermark, leader, ISR or log start. `place` is this partition's index in the fetch,
-    /// and tells the fetch which partition changed. To avoid missed wakeups, register first, then
-    /// read, then wait.
-    pub fn wake_on_change(&self, fetch: &Arc<ParkedFetch>, place: usize) {
+    /// Registers a waiting `fetch` to be woken once, at this partition's next change of `interest`.
+    /// `place` is this partition's index in the fetch, and tells the fetch which partition changed.
+    /// To avoid missed wakeups, register first, then read, then wait.
+    pub fn wake_on_change(&self, fetch: &Arc<ParkedFetch>, place: usize, interest: Interest) {
+        let fetch = Arc::downgrade(fetch);
         let mut parked = self.parked.lock();
-        parked.retain(|(known, _)| known.strong_count() > 0);
-        let is_known = parked
-            .iter()
-            .any(|(known, at)| *at == place && known.as_ptr() == Arc::as_ptr(fetch));
-        if !is_known {
-            parked.push((Arc::downgrade(fetch), place));
-        }
+        parked.retain(|it| {
+            it.fetch.strong_count() > 0 && !(it.place == place && it.fetch.ptr_eq(&fetch))
+        });
+        parked.push(Registration {
+            fetch,
+            place,
+            interest,
+        });
+    }
+
+    /// Wakes the fetches that wait for one of `effects`. The others stay registered.
+    fn wake_fetches(&self, effects: &Effects) {
+        self.parked.lock().retain(|registration| {
+            let Some(fetch) = registration.fetch.upgrade() else {
+                return false;
+            };
+            let is_woken = registration.is_woken_by(effects);
+            if is_woken {
+                fetch.wake(registration.place);
+            } else if effects.high_watermark_advanced {
+                fetch.mark(registration.place);
+            }
+            !is_woken
+        });
     }
 
     /// Waits until every live replica has deleted the records before `start`, or until `deadline`.
@@ -217,7 +234,7 @@ impl Hosted {
     /// request can wait on many partitions, so a set is used to count it only once.
     pub(crate) fn note_parked(&self, fetches: &mut HashSet<*const ParkedFetch>) {
         let parked = self.parked.lock();
-        let alive = parked.iter().filter_map(|(fetch, _)| fetch.upgrade());
+        let alive = parked.iter().filter_map(|it| it.fetch.upgrade());
         let waiting = alive.filter(|fetch| fetch.has_request());
         fetches.extend(waiting.map(|fetch| Arc::as_ptr(&fetch)));
     }
@@ -388,17 +405,24 @@ impl Hosted {
     }
 
     fn carry_out(self: &Arc<Self>, effects: Effects) {
+        if effects.high_watermark_advanced
+            || effects.appended
+            || effects.role_changed
+            || effects.replicas_changed
+        {
+            self.wake_fetches(&effects);
+        }
         let Effects {
             completed,
             propose_isr,
-            high_watermark_advanced,
+            high_watermark_advanced: _,
             log_dirty,
             write_behind,
-            appended,
+            appended: _,
             deletions_advanced,
             fetcher_ready,
             role_changed,
-            replicas_changed,
+            replicas_changed: _,
             truncated,
             set_aside,
             mismatch,
@@ -407,14 +431,6 @@ impl Hosted {
         for (token, outcome) in completed {
             // Ignore a send error: the producer may have disconnected.
             drop(token.send(outcome));
-        }
-        if high_watermark_advanced || appended || role_changed || replicas_changed {
-            let parked = std::mem::take(&mut *self.parked.lock());
-            for (fetch, place) in parked {
-                if let Some(fetch) = fetch.upgrade() {
-                    fetch.wake(place);
-                }
-            }
         }
         if deletions_advanced || role_changed {
             self.deletions.notify_waiters();

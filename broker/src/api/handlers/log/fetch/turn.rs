@@ -22,7 +22,7 @@ use crate::api::context::Context;
 use crate::api::fetch_session::{FetchSummary, PendingFetch, SentOffsets, TopicKey, Wanted};
 use crate::api::handlers::log::leaders::{self, NotServed};
 use crate::replicas::hosted::Hosted;
-use crate::replicas::parked_fetch::ParkedFetch;
+use crate::replicas::parked_fetch::{Interest, ParkedFetch};
 use kuorum_partition::{Partition, PlannedRead, ReadError, ReadOutcome, ReadSpec, Reader};
 
 /// How long to retry a follower's fetch that names a partition or leader epoch unknown to this
@@ -288,7 +288,12 @@ fn read_one(
     (fetch, place): (&Arc<ParkedFetch>, usize),
 ) -> Result<FirstRead, FetchError> {
     let hosted = find(cx, image, wanted)?;
-    hosted.wake_on_change(fetch, place);
+    let interest = match requester.reader {
+        Reader::Consumer { .. } => Interest::HighWatermark,
+        Reader::Replica { .. } if cx.config.follower_reads => Interest::Both,
+        Reader::Replica { .. } => Interest::Appends,
+    };
+    hosted.wake_on_change(fetch, place, interest);
     let now = cx.clock.now();
     let limit = match requester.reader {
         Reader::Replica { broker, .. } => hosted.serving_limit(broker),
