@@ -198,9 +198,9 @@ impl MarkerSender {
         retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                () = stop.cancelled() => return,
+                () = stop.cancelled() => break,
                 next = decided.recv() => {
-                    let Some(next) = next else { return };
+                    let Some(next) = next else { break };
                     self.sort(&mut outbox, vec![Part::whole(next)]);
                 }
                 Some(sent) = outbox.in_flight.join_next() => {
@@ -208,7 +208,7 @@ impl MarkerSender {
                         Ok(sent) => sent,
                         Err(Ok(panic)) => std::panic::resume_unwind(panic),
                         // The task was cancelled, so the runtime is shutting down.
-                        Err(Err(_)) => return,
+                        Err(Err(_)) => break,
                     };
                     outbox.busy.entry(to).and_modify(|busy| *busy -= 1);
                     outbox.later.extend(left);
@@ -219,7 +219,7 @@ impl MarkerSender {
                 }
                 changed = moved.changed() => {
                     if changed.is_err() {
-                        return;
+                        break;
                     }
                     let mut all = std::mem::take(&mut outbox.later);
                     all.extend(std::mem::take(&mut outbox.waiting).into_values().flatten());
@@ -233,6 +233,8 @@ impl MarkerSender {
             }
             self.send(&mut outbox);
         }
+        // The tasks hold the replicas, whose logs cannot be closed until they have ended.
+        outbox.in_flight.shutdown().await;
     }
 
     /// Adds each unwritten transaction marker to the queue in `outbox` for the broker that
