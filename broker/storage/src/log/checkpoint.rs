@@ -55,15 +55,13 @@ impl<D: Dir> Log<D> {
         let bases: Vec<Offset> = self.segments.iter().map(|segment| segment.base).collect();
         self.defer(WRITE_SNAPSHOT, move |dir| {
             // The state can be rebuilt from the batches, so a snapshot may be left out.
-            let file = match snapshot {
-                Some(bytes) => unless_transient(create_snapshot(dir, end, &bytes))?,
-                None => None,
-            };
+            let written = snapshot.map(|bytes| unless_transient(create_snapshot(dir, end, &bytes)));
+            let written = written.transpose()?;
             unless_transient(remove_old_snapshots(dir, &bases, end))?;
-            Ok(move |log: &mut Self| {
-                if let Some(file) = file {
-                    log.unsynced.add_files([file]);
-                }
+            Ok(move |log: &mut Self| match written {
+                Some(Some(file)) => log.unsynced.add_files([file]),
+                Some(None) => log.producers.snapshot_failed(end),
+                None => {}
             })
         });
         Ok(self.flushed_point())

@@ -4,9 +4,9 @@
 //! A `begin_*` method plans a job. The caller then alternates between [`Log::next_job`], under the
 //! lock, and [`FileJob::run`], without it, until no job is left.
 //!
-//! Invariant: a log has at most one job. Only appends, flushes and reads overlap with it. Whatever
-//! else changes or links the log's files first completes the job, and so finds the log as it would
-//! if the job had run under the lock.
+//! Invariant: a log has at most one job. Only appends, rolls, flushes and reads overlap with it.
+//! Whatever else changes or links the segments' files first completes the job, and so finds the log
+//! as it would if the job had run under the lock.
 
 use std::sync::Arc;
 use std::{fmt, io, mem};

@@ -107,6 +107,11 @@ impl Producers {
         is_new.then(|| self.states.to_snapshot(&aborted.bases()))
     }
 
+    /// Notes that the snapshot from [`Self::begin_snapshot`] was not written, so that it is retried.
+    pub(super) fn snapshot_failed(&mut self, end: Offset) {
+        self.snapshot_at.take_if(|at| *at == end);
+    }
+
     /// Durably writes a producer snapshot at `end`. Used when the previous snapshot lists aborted
     /// transaction index files that no longer exist.
     pub(crate) fn correct<D: Dir>(
