@@ -40,9 +40,6 @@ use kuorum_partition::{Effects, Partition, ReplicaStats, Truncation};
 /// time, but a thread that is blocked on the disk while holding the lock does not.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(2);
 
-/// How long one partition's flush may delay the fetches of the others.
-pub(super) const QUICK_FLUSH: Duration = Duration::from_millis(4);
-
 /// A partition that has its log on this broker.
 #[derive(Debug)]
 pub struct Hosted {
@@ -65,8 +62,6 @@ pub struct Hosted {
     /// deletes this replica first waits for this lock. Otherwise a running flush could touch the
     /// files of a new log created at the same path.
     pub(super) flushing: Mutex<()>,
-    /// Whether the last flush took less than [`QUICK_FLUSH`].
-    pub(super) flushes_quickly: AtomicBool,
     /// Set once the partition is being deleted, after which it is no longer flushed.
     pub(super) removed: AtomicBool,
     /// A copy of [`Partition::is_idle`] that can be read without the lock.
@@ -384,8 +379,7 @@ impl Hosted {
         let (took, metrics) = (ended - began, &self.sinks.metrics);
         metrics.flush_seconds.observe(took.as_secs_f64());
         metrics.slow_writes.flushed(began..ended);
-        self.flushes_quickly
-            .store(took < QUICK_FLUSH, Ordering::Relaxed);
+        self.disk_threads.flushed(took);
         self.with(|partition, effects| partition.finish_flush(job, result, now, effects));
     }
 

@@ -2,12 +2,12 @@
 //! replicas that follow that broker.
 //!
 //! Each partition decides what to request (`Partition::next_step`) and how to handle the response.
-//! This module builds and sends the requests. A partition that is still flushing delays the others
-//! by `FLUSH_LINGER` at most.
+//! This module builds and sends the requests. A partition that the flusher is still syncing delays
+//! the others by `FLUSH_LINGER` at most.
 //!
-//! A broker with one disk gives each fetcher its own thread, on which the fetcher also flushes while
-//! flushes are quick. One wake-up then carries a small write from the socket to the disk and on to
-//! the next fetch. The first slow flush delays the other partitions for as long as it takes.
+//! A broker with one disk gives each fetcher its own thread. While the disk's flushes are quick, the
+//! fetcher flushes a small append itself, so that one wake-up carries it from the socket to the disk
+//! and on to the next fetch. If that flush turns out slow, it delays the other partitions too.
 //!
 //! ```text
 //!            ┌── Fetch, held by the leader until any pending partition has a result
@@ -19,7 +19,6 @@ mod session;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,7 +47,7 @@ use tracing::{debug, info, warn};
 use crate::cluster::Membership;
 use crate::cluster::control_runtime::RuntimeThread;
 use crate::replicas::disk_threads::run_blocking;
-use crate::replicas::hosted::{Hosted, QUICK_FLUSH};
+use crate::replicas::hosted::Hosted;
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{Fetched, Partition};
 use session::FetcherSession;
@@ -60,7 +59,9 @@ const FETCH_VERSION: i16 = 18;
 const EPOCHS_VERSION: i16 = 4;
 /// While some partitions are still flushing to disk, the next Fetch request is delayed by up to
 /// this long, so that it can include them along with the partitions that are already ready.
-const FLUSH_LINGER: Duration = QUICK_FLUSH;
+const FLUSH_LINGER: Duration = Duration::from_millis(4);
+/// The largest append that a fetcher flushes on its own thread.
+const MAX_INLINE_FLUSH_BYTES: usize = 64 * 1024;
 /// How often to recheck partitions that are backing off, throttled or busy.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The initial and minimum backoff after a failed request.
@@ -762,7 +763,8 @@ impl LeaderFetcher {
             for (at, (hosted, ticket, data)) in arrived.into_iter().enumerate() {
                 let flushes_here = self.limits.own_threads
                     && Some(at) == last
-                    && hosted.flushes_quickly.load(Ordering::Relaxed);
+                    && size_of_records(&data) <= MAX_INLINE_FLUSH_BYTES
+                    && hosted.disk_threads.flushes_quickly();
                 if handler.take_partition(&hosted, &ticket, data, flushes_here) {
                     to_flush = Some(hosted);
                 }

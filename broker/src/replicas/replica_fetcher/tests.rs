@@ -193,7 +193,7 @@ async fn a_fetcher_with_its_own_thread_fetches_again_without_waiting_for_the_flu
     fetcher.limits.own_threads = true;
     let asked = due_requests(&mut fetcher).await.fetches;
     let hosted = &asked[0].hosted;
-    hosted.flushes_quickly.store(true, Ordering::Relaxed);
+    hosted.disk_threads.flushed(Duration::ZERO);
     responded(&mut fetcher, &asked, vec![record_at(0)]);
     let flushed_end = hosted.with(|partition, _| partition.log().flushed_end());
     assert_eq!(flushed_end, Offset(1));

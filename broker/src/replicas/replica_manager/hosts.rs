@@ -78,7 +78,6 @@ impl Shell for Hosts {
             flush: OnceLock::new(),
             background_flush: OnceLock::new(),
             flushing: Mutex::new(()),
-            flushes_quickly: AtomicBool::new(false),
             at_rest: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             served_throttled: AtomicBool::new(false),
