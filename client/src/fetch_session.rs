@@ -2,7 +2,8 @@
 //! partitions that have not changed.
 //!
 //! Invariant: the caller lists every partition and gets a result for every partition, as without a
-//! session. Whenever the broker's copy of the session is in doubt, the next request is a full one.
+//! session, unless it is throttled. Whenever the broker's copy of the session is in doubt, the next
+//! request is a full one.
 
 use std::collections::BTreeMap;
 use std::mem::take;

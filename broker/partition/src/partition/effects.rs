@@ -39,7 +39,8 @@ pub struct Effects<T = ProduceToken> {
     pub fetcher_ready: bool,
     /// The role, leader or leader epoch changed, so all waiting fetches must be rechecked.
     pub role_changed: bool,
-    /// The ISR, a replica's status or the log start may have changed within the same leader epoch.
+    /// The ISR, a replica's status, the leader's isolation or the log start may have changed within
+    /// the same leader epoch.
     pub replicas_changed: bool,
     /// A truncation to report as an event.
     pub truncated: Option<Truncation>,
