@@ -70,6 +70,7 @@ offsets.topic.replication.factor=$replicas
 transaction.state.log.replication.factor=$replicas
 transaction.state.log.min.isr=$in_sync
 group.initial.rebalance.delay.ms=0
+initial.broker.registration.timeout.ms=240000
 TXT
     [ -z "${SECURITY:-}" ] || secured "$1"
     tr ' ' '\n' <<<"${SET:-}"
@@ -133,7 +134,7 @@ start() {
 starts() { grep -c 'Kafka Server started' "$(home "$1")/log" || true; }
 
 await_serving() { # node [earlier starts]
-    local log deadline=$((SECONDS + 120))
+    local log deadline=$((SECONDS + 240))
     log=$(home "$1")/log
     until [ "$(starts "$1")" -gt "${2:-0}" ]; do
         sleep 0.2
