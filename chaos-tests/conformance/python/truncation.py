@@ -141,7 +141,12 @@ def run(*words):
 
 @check("Kafka's dump tool reads the export of what was cut off")
 def _():
-    item, = [item for item in json.loads(run(KUORUM, "--output", "json", "salvage", "list")) if item["topic"] == TOPIC]
+    def items():
+        return [item for item in json.loads(run(KUORUM, "--output", "json", "salvage", "list")) if item["topic"] == TOPIC]
+
+    # A broker lists an item only after it has indexed it in the background.
+    wait_until("the item is listed", lambda _: items())
+    item, = items()
     equal((item["first_offset"], item["end_offset"], item["records"]), (SHARED, SHARED + LOST, LOST), "the item")
     with tempfile.TemporaryDirectory() as folder:
         run(KUORUM, "salvage", "export", item["id"], "--to", folder)
