@@ -184,7 +184,8 @@ XML
     for node in "${NODES[@]}"; do format "$node" "$id" "${voters:1}" & jobs+=($!); done
     for job in "${jobs[@]}"; do wait "$job"; done
     for node in "${NODES[@]}"; do start "$node"; done
-    for node in "${NODES[@]}"; do await_serving "$node"; done
+    # Controllers first: without them a broker fails too, and its log does not say why.
+    for node in $(printf '%s\n' "${NODES[@]}" | sort -rn); do await_serving "$node"; done
     trap - EXIT
     echo "Kafka $VERSION is up: $(address 1)$(is_single || echo ",$(address 2),$(address 3)")"
 }
