@@ -145,6 +145,8 @@ def main() -> None:
         parser.error(str(error))
     except json.JSONDecodeError as error:
         parser.error(f"{options.results} has a line that is not JSON: {error}")
+    except (KeyError, TypeError, UnicodeDecodeError):
+        parser.error(f"{options.results} does not hold results of comparison.py")
 
 
 if __name__ == "__main__":

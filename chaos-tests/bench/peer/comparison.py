@@ -132,11 +132,12 @@ def main(options, scratch):
     names = [cluster.name for cluster in contenders(options, scratch, secured=False)]
     setting = f"{machine.description(scratch)}, {options.idle_partitions:,} idle partitions"
     rows = []
-    options.out.write_text("")
+    # An unusable path fails now, but earlier results stay until there is a new one.
+    options.out.open("a").close()
 
     def note(row):
         rows.append(row)
-        with options.out.open("a") as out:
+        with options.out.open("a" if len(rows) > 1 else "w") as out:
             print(json.dumps(row | {"setting": setting}), file=out)
         what = [str(row.get(key, "")) for key in ("round", "cluster", "cell", "durability")]
         figures = [f"{key}={report.number(row[key])}" for key in report.FIGURES if key in row]

@@ -13,6 +13,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 WORK = Path(os.environ.get("BENCH_DIR", ROOT / ".bench")).resolve()
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+# Leaves room for three clusters.
+PORT_MAX = 65535 - 300
 
 
 class Failure(Exception):
@@ -34,6 +36,12 @@ def count(text):
     return int(text)
 
 
+def port_number(text):
+    if not 0 < int(text) <= PORT_MAX:
+        raise argparse.ArgumentTypeError(f"{text} is not between 1 and {PORT_MAX}")
+    return int(text)
+
+
 def programs(text):
     if not (Path(text) / "kuorum-broker").is_file():
         raise argparse.ArgumentTypeError(f"there is no kuorum-broker in {text}")
@@ -46,7 +54,7 @@ def parser(description, port):
     built = os.environ.get("BIN_DIR", str(ROOT / "target/release"))
     made.add_argument("--bin", type=programs, default=built, help="Kuorum's programs and `bench`")
     made.add_argument("--data", type=Path, default=WORK, help="a directory on the disk to use")
-    made.add_argument("--port", type=positive(int), default=port, help="100 from here per cluster")
+    made.add_argument("--port", type=port_number, default=port, help="100 from here per cluster")
     made.add_argument("--set", default="", help='settings for Kuorum: "key=value …"')
     return made
 

@@ -152,6 +152,8 @@ def check_tail(seconds: list[Second], cores: CoreProbe) -> Iterator[str]:
 
 
 def run(options: argparse.Namespace, scratch: Path) -> list[str]:
+    if options.minutes < 1:
+        say("the run is likely to fail: retention and compaction need --minutes 1 or more")
     settings = f"{SETTINGS} {options.set}"
     with Kuorum("kuorum", scratch, options.port, options.bin, settings) as cluster:
         topics = {load: Topic(cluster, 1, load.durability, load.configs())
