@@ -28,6 +28,9 @@ use policy::{Backlog, Policy};
 /// The minimum sleep between passes.
 const MIN_SLEEP: Duration = Duration::from_millis(10);
 
+/// How soon a waiting cleaner notices a changed `log.cleaner.backoff.ms`.
+const SETTINGS_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The time limit for scanning old segments to learn when their tombstones expire. Once a cleaner
 /// pass has scanned for this long, it starts no further segment.
 const SCAN_TIME: Duration = Duration::from_secs(15);
@@ -62,13 +65,12 @@ impl LogCleaner {
         let this = Arc::new(self);
         let mut policy = Policy::default();
         loop {
-            let settings = this.settings();
             tokio::select! {
                 () = stop.cancelled() => return,
-                () = tokio::time::sleep(settings.backoff.max(MIN_SLEEP)) => {}
+                () = this.back_off() => {}
             }
             let (cleaner, stopped) = (Arc::clone(&this), stop.clone());
-            let pass = move || cleaner.pass(policy, settings, &stopped);
+            let pass = move || cleaner.pass(policy, &stopped);
             match tokio::task::spawn_blocking(pass).await {
                 Ok(next) => policy = next,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -78,18 +80,24 @@ impl LogCleaner {
         }
     }
 
+    /// Waits for `log.cleaner.backoff.ms`, which may change meanwhile.
+    async fn back_off(&self) {
+        let mut waited = Duration::ZERO;
+        loop {
+            let left = self.settings().backoff.saturating_sub(waited);
+            tokio::time::sleep(left.clamp(MIN_SLEEP, SETTINGS_INTERVAL)).await;
+            if left <= SETTINGS_INTERVAL {
+                return;
+            }
+            waited += SETTINGS_INTERVAL;
+        }
+    }
+
     /// Runs one pass, and returns the policy for the next.
-    fn pass(&self, policy: Policy, settings: Settings, stop: &CancellationToken) -> Policy {
-        let backlog = || self.backlog();
-        let mut pacer = Pacer::new(
-            policy,
-            settings.bytes_per_second,
-            &self.clock,
-            &self.metrics,
-            &backlog,
-            stop,
-        );
-        self.clean(settings, &mut pacer);
+    fn pass(&self, policy: Policy, stop: &CancellationToken) -> Policy {
+        let (limit, backlog) = (|| self.settings().bytes_per_second, || self.backlog());
+        let mut pacer = Pacer::new(policy, &limit, &self.clock, &self.metrics, &backlog, stop);
+        self.clean(self.settings(), &mut pacer);
         pacer.into_policy()
     }
 

@@ -11,13 +11,17 @@ use tokio_util::sync::CancellationToken;
 use super::policy::{Backlog, Pause, Policy, Step};
 use crate::metrics::Metrics;
 
-/// How often the backlog is measured during a pass.
+/// How often the backlog is measured and the rate limit is read during a pass.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The longest single sleep. A very low rate limit makes a pause last hours.
+const MAX_SLEEP: Duration = Duration::from_millis(200);
 
 /// Paces one pass of the cleaner, and interrupts it once `stop` is cancelled.
 pub(super) struct Pacer<'a> {
     policy: Policy,
     bytes_per_second: f64,
+    limit: &'a dyn Fn() -> f64,
     clock: &'a Clock,
     metrics: &'a Metrics,
     backlog: &'a dyn Fn() -> Backlog,
@@ -29,10 +33,10 @@ pub(super) struct Pacer<'a> {
 }
 
 impl<'a> Pacer<'a> {
-    /// Begins a pass. `backlog` measures the backlog.
+    /// Begins a pass. `limit` returns the current rate limit, and `backlog` measures the backlog.
     pub(super) fn new(
         mut policy: Policy,
-        bytes_per_second: f64,
+        limit: &'a dyn Fn() -> f64,
         clock: &'a Clock,
         metrics: &'a Metrics,
         backlog: &'a dyn Fn() -> Backlog,
@@ -43,7 +47,8 @@ impl<'a> Pacer<'a> {
         let now = clock.now().monotonic;
         let mut pacer = Self {
             policy,
-            bytes_per_second,
+            bytes_per_second: limit(),
+            limit,
             clock,
             metrics,
             backlog,
@@ -66,12 +71,27 @@ impl<'a> Pacer<'a> {
         let (policy, metrics) = (&mut self.policy, self.metrics);
         if now.since(self.measured_at) >= BACKLOG_INTERVAL {
             self.measured_at = now;
+            self.bytes_per_second = (self.limit)();
             policy.note_backlog((self.backlog)());
             metrics.cleaner_behind.set(policy.is_behind().into());
         }
         let written = metrics.bytes_in.get() + metrics.replication_bytes_in.get();
         policy.note_written(written, now);
         self.yields = policy.yields(now);
+    }
+
+    /// Sleeps for `pause`, or until the broker stops or the rate limit changes.
+    fn sleep(&mut self, mut pause: Duration) {
+        let before = self.bytes_per_second;
+        while !pause.is_zero() && !self.stop.is_cancelled() {
+            self.bytes_per_second = (self.limit)();
+            if self.bytes_per_second.total_cmp(&before).is_ne() {
+                return;
+            }
+            let part = pause.min(MAX_SLEEP);
+            std::thread::sleep(part);
+            pause = pause.saturating_sub(part);
+        }
     }
 }
 
@@ -96,7 +116,7 @@ impl Pace for &mut Pacer<'_> {
                 pause
             }
         };
-        std::thread::sleep(pause);
+        self.sleep(pause);
         self.step_began = self.clock.now().monotonic;
         self.step_bytes = 0;
         Ok(())
@@ -104,5 +124,42 @@ impl Pace for &mut Pacer<'_> {
 
     fn is_yielding(&self) -> bool {
         self.yields
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// Processes a gigabyte twice, at first with a limit that makes the pause last for years.
+    fn advance_twice(limit: &dyn Fn() -> f64, stop: &CancellationToken) -> io::Result<()> {
+        let (clock, metrics) = (Clock::system(), Metrics::default());
+        let (policy, backlog) = (Policy::default(), Backlog::default);
+        let mut pacer = Pacer::new(policy, limit, &clock, &metrics, &backlog, stop);
+        (&mut pacer).advance(1 << 30)?;
+        (&mut pacer).advance(1 << 30)
+    }
+
+    #[test]
+    fn a_new_rate_limit_ends_a_pause() {
+        let next = Cell::new(1.0);
+        let limit = || next.replace(f64::MAX);
+        advance_twice(&limit, &CancellationToken::new()).unwrap();
+    }
+
+    #[test]
+    fn a_shutdown_ends_a_pause() {
+        let (stop, has_begun) = (CancellationToken::new(), Cell::new(false));
+        // The second reading of the limit is in the pause.
+        let limit = || {
+            if has_begun.replace(true) {
+                stop.cancel();
+            }
+            1.0
+        };
+        let error = advance_twice(&limit, &stop).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::Interrupted);
     }
 }
