@@ -286,7 +286,8 @@ impl World {
                         SwitchKind::Failover => self.tally.failed_over += 1,
                     }
                     self.tally.aborted += opened.aborted.len() as u64;
-                    (number, copy.was_opened(opened, kind, source))
+                    let own_retention = mirror.plan.own_retention;
+                    (number, copy.was_opened(opened, kind, source, own_retention))
                 }
                 _ => continue,
             };

@@ -143,11 +143,13 @@ impl VisibleCopy {
     /// `switch-is-reported`: the report names the copy's end and every transaction that was open.
     ///
     /// `promotion-loses-nothing`: after a promotion the copy is complete, and nothing was aborted.
+    /// If both sides have deleted all records, the copy may lack the source's later markers.
     pub(super) fn was_opened(
         &self,
         opened: &MirrorOpened,
         kind: SwitchKind,
         source: &SourcePartition,
+        own_retention: bool,
     ) -> Checked {
         let aborted = opened.aborted.iter();
         let aborted: OpenTransactions = aborted
@@ -168,6 +170,14 @@ impl VisibleCopy {
             return Ok(());
         }
         let checker = "promotion-loses-nothing";
+        // As in Kafka, a transaction whose records are all deleted no longer holds the last stable
+        // offset back, so it does not block a promotion either.
+        let is_empty = source.log.start >= self.end && (!own_retention || self.last.is_none());
+        let batches = source.ancestors(source.head).map(|id| &source.history[id]);
+        let mut lacking = batches.take_while(|it| it.next > self.end);
+        if is_empty && lacking.all(|it| matches!(it.content, Content::Marker(..))) {
+            return Ok(());
+        }
         ensure(aborted.is_empty(), checker, || {
             format!("it aborted {aborted:?}")
         })?;
