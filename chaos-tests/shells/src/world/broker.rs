@@ -1,11 +1,12 @@
 //! A whole `kuorum-broker` process. Only its disk, network, clock and flush threads are simulated.
 
+use std::error::Error;
 use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kuorum_broker::api::services::BrokerServices;
-use kuorum_broker::broker::{Broker, Environment};
+use kuorum_broker::broker::{Broker, Environment, StartError};
 use kuorum_broker::cluster::control_runtime::ControlRuntime;
 use kuorum_broker::loggers::Loggers;
 use kuorum_broker::tls::Certificates;
@@ -42,10 +43,36 @@ pub(crate) struct Running {
 /// Gives a new disk its identity, before the process first runs.
 pub(crate) fn format(disk: &Disk, id: i32) -> Result<(), LogDirsError> {
     for (dir, number) in DIRECTORIES.iter().zip(1..) {
-        let directory_id = DirectoryId(Uuid::from_u128(1_000 * id as u128 + number));
-        LogDirs::format(&disk.subdirectory(dir), CLUSTER, id, directory_id)?;
+        LogDirs::format(
+            &disk.subdirectory(dir),
+            CLUSTER,
+            id,
+            directory_id(id, number),
+        )?;
     }
     Ok(())
+}
+
+fn directory_id(broker: i32, number: u128) -> DirectoryId {
+    DirectoryId(Uuid::from_u128(1_000 * broker as u128 + number))
+}
+
+/// Does what `error` asks of the operator, and returns whether there was anything to do.
+///
+/// A replica that moves away and back while its log directory is offline leaves a stale log there.
+fn remove_stale_log(cluster: &Cluster, id: i32, error: &(dyn Error + 'static)) -> bool {
+    let Some(StartError::Doubled { path, other }) = error.downcast_ref() else {
+        return false;
+    };
+    let offline = cluster.inner.lock().offline.get(&id).cloned();
+    let directories = DIRECTORIES.iter().zip(1..);
+    let mut failed = directories.filter(|(_, it)| offline == Some(vec![directory_id(id, *it)]));
+    failed.any(|(name, _)| {
+        let dir = cluster.disk(Machine::Broker(id)).subdirectory(name);
+        let prefix = format!("/{name}/");
+        let log = path.strip_prefix(&prefix).or(other.strip_prefix(&prefix));
+        log.is_some_and(|log| dir.remove_all(log).and_then(|()| dir.sync()).is_ok())
+    })
 }
 
 /// Runs until the host crashes. A process that ends, or would end itself, says so and stands still.
@@ -55,7 +82,13 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
     if let Some(elapsed) = turmoil::sim_elapsed() {
         clock.move_wall(elapsed.as_millis() as i64);
     }
-    match start(&cluster, id, &clock).await {
+    let started = loop {
+        match start(&cluster, id, &clock).await {
+            Err(error) if remove_stale_log(&cluster, id, &*error) => {}
+            started => break started,
+        }
+    };
+    match started {
         Err(error) => cluster.ended(machine, Ended::fatal(format!("cannot start: {error}"))),
         Ok(broker) => {
             let leave = CancellationToken::new();
@@ -77,11 +110,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
     pending().await
 }
 
-async fn start(
-    cluster: &Arc<Cluster>,
-    id: i32,
-    clock: &Clock,
-) -> Result<Broker, Box<dyn std::error::Error>> {
+async fn start(cluster: &Arc<Cluster>, id: i32, clock: &Clock) -> Result<Broker, Box<dyn Error>> {
     let disk = cluster.disk(Machine::Broker(id));
     let values = BrokerConfig::load(&parse_properties(&properties(cluster, id))?)?;
     let (flusher, flushes) = Flusher::borrowed();
