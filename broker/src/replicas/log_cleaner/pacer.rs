@@ -133,7 +133,7 @@ mod tests {
 
     use super::*;
 
-    /// Processes a gigabyte twice, at first with a limit that makes the pause last for years.
+    /// Reports 1 GiB of work twice. At 1 byte per second, this hangs unless the pause is cut short.
     fn advance_twice(limit: &dyn Fn() -> f64, stop: &CancellationToken) -> io::Result<()> {
         let (clock, metrics) = (Clock::system(), Metrics::default());
         let (policy, backlog) = (Policy::default(), Backlog::default);
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn a_shutdown_ends_a_pause() {
         let (stop, has_begun) = (CancellationToken::new(), Cell::new(false));
-        // The second reading of the limit is in the pause.
+        // `Pacer::new` makes the first call and `sleep` the second, so this cancels during a pause.
         let limit = || {
             if has_begun.replace(true) {
                 stop.cancel();

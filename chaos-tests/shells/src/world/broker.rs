@@ -57,7 +57,8 @@ fn directory_id(broker: i32, number: u128) -> DirectoryId {
     DirectoryId(Uuid::from_u128(1_000 * broker as u128 + number))
 }
 
-/// Does what `error` asks of the operator, and returns whether there was anything to do.
+/// If `error` names two logs of one partition, removes the one whose directory was offline, as an
+/// operator would. Returns whether it did.
 ///
 /// A replica that moves away and back while its log directory is offline leaves a stale log there.
 fn remove_stale_log(cluster: &Cluster, id: i32, error: &(dyn Error + 'static)) -> bool {

@@ -53,7 +53,7 @@ fn nothing_is_found_with_the_balancer() {
 #[test]
 fn nothing_is_found_with_a_mirror() {
     let mut total = Tally::default();
-    // In the last two, the source deletes all records while a transaction is open.
+    // In seeds 1739 and 1871, the source deletes all records while a transaction is open.
     for seed in SEEDS.chain([1739, 1871]) {
         let outcome = run_with_mirror(seed, Options::default());
         total += outcome.tally;
