@@ -10,7 +10,8 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::command::{FeatureUpdate, Outcome, UpdateFeatures};
 use super::{Decision, Refusal};
 use crate::image::{
-    KUORUM_VERSION, METADATA_VERSION, MetadataImage, OPERATIONS_LEVEL, TRANSACTION_VERSION,
+    INTEGRITY_LEVEL, KUORUM_VERSION, METADATA_VERSION, MetadataImage, OPERATIONS_LEVEL,
+    TRANSACTION_VERSION,
 };
 use crate::record::{ConfigResource, MetadataRecord};
 
@@ -44,7 +45,7 @@ pub const FEATURES: [Feature; 3] = [
     Feature {
         name: KUORUM_VERSION,
         min_level: 0,
-        max_level: OPERATIONS_LEVEL,
+        max_level: INTEGRITY_LEVEL,
     },
 ];
 

@@ -48,6 +48,9 @@ pub const SECURITY_LEVEL: i16 = 2;
 /// records may span several metadata log entries, and the balancer, cluster recovery and mirrors may
 /// write their records.
 pub const OPERATIONS_LEVEL: i16 = 3;
+/// The level of [`KUORUM_VERSION`] from which nodes may store anything that release 0.3.0 cannot
+/// read.
+pub const INTEGRITY_LEVEL: i16 = 4;
 
 /// The cluster's metadata as of [`MetadataImage::offset`].
 #[derive(Clone, Debug, PartialEq, Eq)]
