@@ -14,10 +14,13 @@ use axum::routing::get;
 use futures_util::future::LocalBoxFuture;
 use kuorum_metadata::config_def::{ControllerConfig, ListenAddress, ListenerConfig};
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
+use kuorum_storage::{AnyDir, RealDir};
 use kuorum_transport::audit::AuditLog;
 use kuorum_transport::http::client::Client;
-use kuorum_transport::tls::{Acceptor, TlsError};
-use kuorum_transport::{Clock, Dialing, Ended, Supervisor, SystemNetwork, http, tcp};
+use kuorum_transport::tls::{Acceptor, Connector, TlsError};
+use kuorum_transport::{
+    Accepting, Clock, Dialing, Ended, Network, Supervisor, SystemNetwork, http,
+};
 
 use crate::active::Active;
 use crate::activity::{self, Activity};
@@ -77,6 +80,19 @@ pub enum StartError {
     Audit(io::Error),
 }
 
+/// A controller's external dependencies. [`Controller::start`] uses the real ones, and simulations
+/// pass their own (docs/adr/0007-shells-under-turmoil.md).
+#[derive(Debug)]
+pub struct Environment<N> {
+    /// The metadata directory.
+    pub dir: AnyDir,
+    /// Used for listening and for connecting to brokers without TLS.
+    pub network: Arc<N>,
+    /// Creates an HTTP client on that network, with the given connect timeout.
+    pub http_client: fn(&N, Duration, Option<Connector>) -> Client,
+    pub threads: Threads,
+}
+
 /// A running controller.
 #[derive(Debug)]
 pub struct Controller {
@@ -100,26 +116,46 @@ impl Controller {
         config: ControllerConfig,
         clock: Clock,
     ) -> LocalBoxFuture<'static, Result<Self, StartError>> {
+        let environment = Environment {
+            dir: AnyDir::new(RealDir::new(&config.metadata_log_dir)),
+            network: Arc::new(SystemNetwork),
+            http_client: |_, connect_timeout, tls| Client::new(connect_timeout, tls),
+            threads: Threads::Own,
+        };
         // A future is compiled in the crate that polls it, so boxing it here saves each program
         // from compiling the whole controller again.
-        Box::pin(Self::start_unboxed(config, clock))
+        Box::pin(Self::start_in(environment, config, clock))
     }
 
-    async fn start_unboxed(config: ControllerConfig, clock: Clock) -> Result<Self, StartError> {
-        let directory = identity::open(&config.metadata_log_dir, config.node_id)?;
+    /// Like [`Controller::start`], on the given disk and network.
+    ///
+    /// # Errors
+    /// If a directory, a certificate or a port cannot be used.
+    pub async fn start_in<N: Network>(
+        environment: Environment<N>,
+        config: ControllerConfig,
+        clock: Clock,
+    ) -> Result<Self, StartError> {
+        let network = environment.network;
+        let http_client = |tls| (environment.http_client)(&network, CONNECT_TIMEOUT, tls);
+        let directory = identity::open_dir(environment.dir, config.node_id)?;
         let initial_users = initial_users::load(&directory).map_err(StartError::InitialUsers)?;
         let config = Arc::new(config);
         let (certificates, node_check) = load_security(&config, &clock)?;
-        let rpc_listener = listen("controller.listener", &config.controller_listener).await?;
-        let admin_listener = listen("admin.listener", &config.admin_listener).await?;
+        let rpc_listener = listen(
+            &*network,
+            "controller.listener",
+            &config.controller_listener,
+        )
+        .await?;
+        let admin_listener = listen(&*network, "admin.listener", &config.admin_listener).await?;
         let (rpc_address, admin_address) = (
             address_of(&rpc_listener, &config)?,
             address_of(&admin_listener, &config)?,
         );
         let security = Arc::new(admin::Security::new(&config, &clock).map_err(StartError::Audit)?);
         let supervisor = Supervisor::new();
-        let controller_client =
-            || Client::new(CONNECT_TIMEOUT, certificates.to_controllers.clone());
+        let controller_client = || http_client(certificates.to_controllers.clone());
         let quorum = Quorum::open(
             directory.dir.clone(),
             directory.identity.clone(),
@@ -129,7 +165,7 @@ impl Controller {
             controller_client(),
             clock.clone(),
             supervisor.clone(),
-            Threads::Own,
+            environment.threads,
         )
         .await
         .map_err(|cause| StartError::Quorum {
@@ -150,11 +186,11 @@ impl Controller {
                 interval: config.leader_imbalance_check_interval,
                 return_delay: config.leader_return_delay,
             });
-        let broker_http = Client::new(CONNECT_TIMEOUT, certificates.to_broker_http.clone());
+        let broker_http = http_client(certificates.to_broker_http.clone());
         let broker_client = BrokerClient::new(broker_http, clock.clone());
         let broker_dialer: Arc<dyn Dialing> = match certificates.to_brokers.clone() {
             Some(connector) => Arc::new(connector),
-            None => Arc::new(SystemNetwork),
+            None => network.clone(),
         };
         let replays = Replays::new(
             active.clone(),
@@ -255,7 +291,10 @@ impl Controller {
                 rebalance,
             ),
         );
-        supervisor.spawn_until_shutdown("broker probe", probe::run(active.clone(), clock.clone()));
+        supervisor.spawn_until_shutdown(
+            "broker probe",
+            probe::run(active.clone(), network.clone(), clock.clone()),
+        );
         supervisor.spawn_until_shutdown(
             "balancer",
             balancer::run(active.clone(), broker_client.clone(), clock.clone()),
@@ -352,11 +391,13 @@ fn serve_options(
     }
 }
 
-async fn listen(
+async fn listen<N: Network>(
+    network: &N,
     key: &'static str,
     address: &ListenAddress,
-) -> Result<tcp::TcpListener, StartError> {
-    tcp::listen(&address.to_string())
+) -> Result<N::Listener, StartError> {
+    network
+        .listen(&address.to_string())
         .await
         .map_err(|cause| StartError::Listen {
             key,
@@ -366,7 +407,7 @@ async fn listen(
 }
 
 fn address_of(
-    listener: &tcp::TcpListener,
+    listener: &impl Accepting,
     config: &ControllerConfig,
 ) -> Result<SocketAddr, StartError> {
     listener.local_addr().map_err(|cause| StartError::Listen {

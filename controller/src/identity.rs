@@ -8,7 +8,9 @@ use std::path::Path;
 
 use kuorum_metadata::rpc::is_cluster_id;
 use kuorum_protocol::DirectoryId;
-use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties, RealDir, id_to_text, write_atomically};
+use kuorum_storage::{
+    AnyDir, Dir, META_PROPERTIES, MetaProperties, RealDir, id_to_text, write_atomically,
+};
 use uuid::Uuid;
 
 use crate::quorum::file::STANDALONE;
@@ -59,14 +61,14 @@ pub enum IdentityError {
 #[derive(Debug)]
 pub struct MetadataDir {
     /// The directory.
-    pub dir: RealDir,
+    pub dir: AnyDir,
     /// The cluster, controller and directory ids.
     pub identity: Identity,
     /// Whether the directory was formatted to create a new quorum with this controller as its only
     /// voter.
     pub is_standalone: bool,
     /// The directory lock, which is released when the process ends for any reason.
-    _lock: <RealDir as Dir>::Lock,
+    _lock: <AnyDir as Dir>::Lock,
 }
 
 /// Generates a cluster id in Kafka's format: 128 random bits as 22 characters.
@@ -91,10 +93,23 @@ pub fn format(
     cluster_id: &str,
     node: ControllerId,
 ) -> Result<Identity, IdentityError> {
+    format_dir(RealDir::new(path), cluster_id, node)
+}
+
+/// Like [`format()`], on any disk.
+///
+/// # Errors
+///
+/// As [`format()`].
+pub fn format_dir(
+    dir: impl Dir,
+    cluster_id: &str,
+    node: ControllerId,
+) -> Result<Identity, IdentityError> {
     if !is_cluster_id(cluster_id) {
         return Err(IdentityError::BadClusterId(cluster_id.to_owned()));
     }
-    let dir = RealDir::new(path);
+    let dir = AnyDir::new(dir);
     let failed = |source| IdentityError::Io {
         path: dir.path(),
         source,
@@ -155,7 +170,11 @@ pub fn format_standalone(
 /// # Errors
 /// If the directory is unformatted, belongs to another controller, is in use, or cannot be written.
 pub fn open(path: &Path, node: ControllerId) -> Result<MetadataDir, IdentityError> {
-    let dir = RealDir::new(path);
+    open_dir(AnyDir::new(RealDir::new(path)), node)
+}
+
+/// Like [`open`], on any disk.
+pub(crate) fn open_dir(dir: AnyDir, node: ControllerId) -> Result<MetadataDir, IdentityError> {
     let failed = |source| IdentityError::Io {
         path: dir.path(),
         source,
@@ -175,7 +194,7 @@ pub fn open(path: &Path, node: ControllerId) -> Result<MetadataDir, IdentityErro
     })
 }
 
-fn lock(dir: &RealDir) -> Result<<RealDir as Dir>::Lock, IdentityError> {
+fn lock(dir: &AnyDir) -> Result<<AnyDir as Dir>::Lock, IdentityError> {
     match dir.lock(LOCK) {
         Ok(Some(lock)) => Ok(lock),
         Ok(None) => Err(IdentityError::Locked { path: dir.path() }),
@@ -187,7 +206,7 @@ fn lock(dir: &RealDir) -> Result<<RealDir as Dir>::Lock, IdentityError> {
 }
 
 fn expect(
-    dir: &RealDir,
+    dir: &AnyDir,
     identity: Identity,
     cluster_id: Option<&str>,
     node: ControllerId,
@@ -203,7 +222,7 @@ fn expect(
     })
 }
 
-fn read(dir: &RealDir) -> Result<Option<Identity>, IdentityError> {
+fn read(dir: &AnyDir) -> Result<Option<Identity>, IdentityError> {
     let bytes = dir
         .read_file(META_PROPERTIES)
         .map_err(|source| IdentityError::Io {

@@ -6,9 +6,10 @@
 //! session times out. `control::heartbeats` acts on the result.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_transport::{Clock, tcp};
+use kuorum_transport::{CallError, Clock, Dialing, Instant};
 
 use crate::active::Active;
 
@@ -29,16 +30,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// While this controller is active, keeps testing whether the brokers that it has no contact with
 /// refuse connections. Runs until dropped.
-pub async fn run(active: Active, clock: Clock) {
+pub async fn run(active: Active, network: Arc<dyn Dialing>, clock: Clock) {
     let mut epoch = active.watch();
     loop {
         tokio::select! {
-            Ok(()) = epoch.changed() => probe_missing(&active),
-            () = clock.next_tick(INTERVAL) => probe_missing(&active),
+            Ok(()) = epoch.changed() => probe_missing(&active, &network),
+            () = clock.next_tick(INTERVAL) => probe_missing(&active, &network),
             () = active.stream_ended() => {
                 for pause in QUICK_PROBES {
                     clock.sleep(pause).await;
-                    probe_missing(&active);
+                    probe_missing(&active, &network);
                 }
             }
         }
@@ -47,11 +48,11 @@ pub async fn run(active: Active, clock: Clock) {
 
 /// Tries to connect to each broker that this controller has no contact with. Each attempt has its
 /// own task, so that an unresponsive host does not delay the others.
-fn probe_missing(active: &Active) {
+fn probe_missing(active: &Active, network: &Arc<dyn Dialing>) {
     for (broker, epoch, address) in active.missing() {
-        let active = active.clone();
+        let (active, network) = (active.clone(), Arc::clone(network));
         tokio::spawn(async move {
-            if refuses(&address).await {
+            if refuses(&*network, &address).await {
                 active.refused(broker, epoch);
             }
         });
@@ -59,9 +60,10 @@ fn probe_missing(active: &Active) {
 }
 
 /// Whether every address behind `host:port` refuses a connection.
-async fn refuses(address: &str) -> bool {
-    match tokio::time::timeout(CONNECT_TIMEOUT, tcp::connect(address)).await {
-        Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
-        Ok(Ok(_)) | Err(_) => false,
+async fn refuses(network: &dyn Dialing, address: &str) -> bool {
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    match network.dial(address, None, deadline).await {
+        Err(CallError::Connect(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
+        Ok(_) | Err(_) => false,
     }
 }
