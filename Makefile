@@ -104,16 +104,16 @@ image: $(STATIC) ## the images kuorum and kuorum-test: IMAGE=kuorum, BUILDER=doc
 	@deploy/package/image.sh "$(STATIC_DIR)"
 
 dist-check: $(STATIC) ## the README's example, from the installed archive and package; needs root
-	@deploy/package/checks/installed.sh "$(STATIC_DIR)"
+	@chaos-tests/packages/installed.sh "$(STATIC_DIR)"
 
 cargo-install-check: ## the same after `cargo install` from a clone
-	@deploy/package/checks/installed.sh --cargo
+	@chaos-tests/packages/installed.sh --cargo
 
 image-check: $(STATIC) ## the images under buildah, with the variables of the Compose files and of Testcontainers; needs root
-	@deploy/package/checks/run.sh images "$(STATIC_DIR)"
+	@chaos-tests/packages/run.sh images "$(STATIC_DIR)"
 
 chart-check: $(STATIC) ## the Helm chart against a real API server, with its pods under buildah; needs root
-	@deploy/package/checks/run.sh chart "$(STATIC_DIR)"
+	@chaos-tests/packages/run.sh chart "$(STATIC_DIR)"
 
 # --- proofs -----------------------------------------------------------------------------------------------------------
 
@@ -177,9 +177,9 @@ chaos-mutations: ## every scenario with each rule it guards removed from the pro
 .PHONY: chaos-upgrade
 PREVIOUS := ca4311f
 chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize; it is built from git history unless BEFORE=directory of its programs
-	$(if $(BEFORE),,chaos-tests/scripts/build-release.sh $(PREVIOUS) $(TARGET_DIR)/$(PREVIOUS))
+	$(if $(BEFORE),,chaos-tests/upgrade/build-release.sh $(PREVIOUS) $(TARGET_DIR)/$(PREVIOUS))
 	chaos-tests/conformance/install.sh librdkafka
-	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/scripts/upgrade.py --programs $(BIN_DIR) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
+	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/upgrade/upgrade.py --programs $(BIN_DIR) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
 
 chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes; SECURE=1 runs them with TLS, logins and ACLs
 	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
@@ -256,10 +256,10 @@ bench-failover: build ## how long writes stop when a leader dies or freezes, for
 
 .PHONY: first-cluster first-cluster-smoke
 first-cluster: ## the commands of docs/first-cluster.md, from a clone and with cargo install
-	CARGO_TARGET_DIR="$(TARGET_DIR)" deploy/first-cluster.sh
+	CARGO_TARGET_DIR="$(TARGET_DIR)" chaos-tests/packages/first-cluster.sh
 
 first-cluster-smoke: ## the same in seconds, with the programs in BIN_DIR; after `make build`
-	deploy/first-cluster.sh "$(BIN_DIR)"
+	chaos-tests/packages/first-cluster.sh "$(BIN_DIR)"
 
 fuzz: ## every decoder against hostile bytes: SECONDS=n for each target
 	broker/protocol/fuzz/run.sh $(SECONDS)
@@ -277,7 +277,7 @@ clippy:
 	cargo clippy --locked --workspace --all-targets $(STORES),kuorum-broker/mutations,kuorum-sim/mutations,kuorum-chaos-tests/mutations -- -D warnings
 
 lint: ## ruff, mypy, shellcheck, ESLint, tsc and Prettier; needs Python 3, Node.js and shellcheck
-	deploy/lint/run.sh
+	.ci/checks/lint/run.sh
 
 alerts: ## test the Prometheus alert rules; needs promtool
 	promtool check rules deploy/monitoring/alerts.yml
@@ -287,11 +287,11 @@ deny: ## licences, sources and bans of dependencies; needs cargo-deny
 	cargo deny --locked check bans licenses sources
 
 layers: ## which crate and module may import which (docs/ARCHITECTURE.md)
-	deploy/layers.sh
-	deploy/modules.py
+	.ci/checks/layers.sh
+	.ci/checks/modules.py
 
 links: ## relative links and anchors in all Markdown files
-	deploy/links.sh
+	.ci/checks/links.sh
 
 doc:
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps -q $(STORES)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the arrows between the crates, and that nothing impure leaks into the pure ones. A crate that is not listed may not exist.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # crate: the workspace crates it may depend on
 allowed="

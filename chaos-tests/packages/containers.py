@@ -9,7 +9,7 @@ from typing import Any
 
 from network import Network, require, run, wait_for
 
-DEPLOY = Path(__file__).resolve().parents[2]
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 IMAGE = "localhost/kuorum"
 
 

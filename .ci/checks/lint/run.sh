@@ -2,8 +2,8 @@
 # Lints the Python, shell and JavaScript files that exempt.txt does not list, and type-checks the
 # Python and the web page. The tools are installed into .lint on first use; shellcheck must be in PATH.
 set -euo pipefail
-cd "$(dirname "$0")/../.."
-config=deploy/lint
+cd "$(dirname "$0")/../../.."
+config=.ci/checks/lint
 tools=.lint
 
 command -v shellcheck >/dev/null || { echo "lint: install shellcheck first" >&2; exit 1; }
@@ -20,7 +20,7 @@ files() {
     git ls-files --cached --others --exclude-standard "$@" | grep -vxFf $config/exempt.txt
 }
 
-files '*.sh' .ci | xargs shellcheck --external-sources
+files '*.sh' ':(glob).ci/*' | xargs shellcheck --external-sources
 files '*.py' | xargs $tools/bin/ruff check --quiet --no-cache --config $config/ruff.toml
 # Scripts import their neighbours by bare name, so each directory is checked by itself.
 for directory in $(files '*.py' | xargs dirname | sort -u); do

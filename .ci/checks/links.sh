@@ -2,7 +2,7 @@
 # Checks that every relative link in the tracked Markdown files leads to a tracked file or folder,
 # and that its anchor exists. Headings become anchors as they do on GitHub.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 exec perl -CSD - <<'PERL'
 use strict;

@@ -2,8 +2,8 @@
 # Runs the commands of docs/first-cluster.md from a file:// clone of HEAD, and checks what the page
 # promises. The page itself is read from the working tree. It needs no privileges.
 #
-#   deploy/first-cluster.sh      builds with the page's `cargo install`, in CARGO_TARGET_DIR if set
-#   deploy/first-cluster.sh DIR  takes the three programs from DIR instead
+#   chaos-tests/packages/first-cluster.sh      builds with the page's `cargo install`, in CARGO_TARGET_DIR if set
+#   chaos-tests/packages/first-cluster.sh DIR  takes the three programs from DIR instead
 #
 # Machine n is a temporary directory and the address 127.0.0.1n; PORT_BASE moves the ports. The
 # functions below stand in for sudo, useradd, chown, scp and systemctl, so file ownership is not tested.
@@ -11,7 +11,7 @@ set -euo pipefail
 
 die() { echo "first-cluster: $*" >&2; exit 1; }
 
-checkout=$(cd "$(dirname "$0")/.." && pwd)
+checkout=$(cd "$(dirname "$0")/../.." && pwd)
 built=${1:+$(realpath -m "$1")}
 base=${PORT_BASE:-9092}
 REPO=file://$checkout

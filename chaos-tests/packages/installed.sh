@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Installs Kuorum into a temporary directory, and runs the README's example there against `kuorum dev`.
 #
-#   deploy/package/checks/installed.sh PROGRAMS  from the archive and from the Debian package; needs root
-#   deploy/package/checks/installed.sh --cargo   with `cargo install` from a file:// clone of HEAD
+#   chaos-tests/packages/installed.sh PROGRAMS  from the archive and from the Debian package; needs root
+#   chaos-tests/packages/installed.sh --cargo   with `cargo install` from a file:// clone of HEAD
 set -euo pipefail
 # shellcheck source=deploy/package/common.sh
-source "$(dirname "$0")/../common.sh"
+source "$(dirname "$0")/../../deploy/package/common.sh"
 
 (($# == 1)) || die "usage: installed.sh PROGRAMS|--cargo"
 work=$(mktemp -d)

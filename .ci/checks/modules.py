@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 LARGEST_CIRCLE = 2
 # Top-level modules from the bottom up. Modules that are not listed may import none that are.
 ORDER = {"broker": ["cluster", "replicas", "coordinators", "api", "http", "broker"]}

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs images.py or chart.py with the librdkafka of the conformance suite.
 #
-#   deploy/package/checks/run.sh images|chart PROGRAMS
+#   chaos-tests/packages/run.sh images|chart PROGRAMS
 set -euo pipefail
 # shellcheck source=deploy/package/common.sh
-source "$(dirname "$0")/../common.sh"
+source "$(dirname "$0")/../../deploy/package/common.sh"
 
 [[ $# == 2 && $1 =~ ^(images|chart)$ ]] || die "usage: run.sh images|chart PROGRAMS"
 need_programs "$2" kuorum kuorum-server
@@ -12,4 +12,4 @@ need_programs "$2" kuorum kuorum-server
 # The check has no network, so cargo must already have the crates that the image's list of dependencies names.
 list_dependencies >/dev/null
 exec env -u http_proxy -u https_proxy -u HTTP_PROXY -u HTTPS_PROXY -u KUORUM_PROFILE PYTHONDONTWRITEBYTECODE=1 \
-    "${CONFORMANCE_DIR:-$checkout/.conformance}/python/bin/python" "$checkout/deploy/package/checks/$1.py" "$2"
+    "${CONFORMANCE_DIR:-$checkout/.conformance}/python/bin/python" "$checkout/chaos-tests/packages/$1.py" "$2"
