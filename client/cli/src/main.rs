@@ -4,44 +4,16 @@
 //! is 0 for success, 1 for a usage error, 2 if refused, 3 if unreachable or timed out, and 4 for
 //! partial success.
 
-mod acls;
 mod admin;
-mod assignments;
-mod balancer;
-mod bench;
-mod brokers;
-mod cluster;
 mod command_config;
-mod completion;
-mod configs;
-mod consume;
-mod decommission;
-mod dev;
-mod doctor;
-mod dump_log;
-mod elect_leaders;
-mod events;
+mod commands;
 mod failure;
-mod features;
 mod format;
-mod groups;
-mod mirrors;
+mod key_values;
 mod output;
-mod produce;
 mod profiles;
-mod quorum;
-mod quotas;
-mod reassignments;
-mod salvage;
-mod security;
-mod status;
-mod stop_check;
 mod time;
-mod topics;
-mod transactions;
-mod users;
 mod waiting;
-mod whoami;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -53,6 +25,11 @@ use clap::{Args, Parser, Subcommand};
 use kuorum_client::{ConsumerConfig, ProducerConfig};
 
 use crate::command_config::CommandConfig;
+use crate::commands::{
+    acls, balancer, bench, brokers, cluster, completion, configs, consume, dev, doctor, dump_log,
+    elect_leaders, events, features, groups, mirrors, produce, quorum, quotas, reassignments,
+    salvage, security, status, topics, transactions, users, whoami,
+};
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
 use crate::profiles::Target;

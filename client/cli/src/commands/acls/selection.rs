@@ -7,8 +7,8 @@ use clap::Args;
 use kuorum_admin_api::{Acl, AclCheck, AclFilter};
 use kuorum_metadata::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
 
+use crate::commands::users;
 use crate::failure::Failure;
-use crate::users;
 
 const NO_RESOURCE: &str = "give --topic, --group, --transactional-id or --cluster";
 const NO_OPERATION: &str = "give --producer, --consumer or --operation";

@@ -9,9 +9,9 @@ use super::source::Source;
 use super::{GLOBS_HELP, globs};
 use crate::Global;
 use crate::admin::Admin;
+use crate::commands::status::sample;
 use crate::failure::Failure;
 use crate::output::{Output, counted, json, print_line};
-use crate::status::sample;
 
 /// How many names of each finding are shown, except in JSON.
 const NAMES_SHOWN: usize = 20;

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::{note_unmatched, read};
 use crate::admin::Admin;
-use crate::balancer::size;
+use crate::commands::balancer::size;
 use crate::failure::Failure;
 use crate::output::{Output, counted, json, list, note, or_dash, print_line, table};
 use crate::{Global, time};

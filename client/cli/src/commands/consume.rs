@@ -16,9 +16,9 @@ use kuorum_client::{
     StartAt, TopicPartition,
 };
 
-use crate::assignments;
 use crate::failure::{Exit, Failure, STATUS_HINT};
 use crate::format::{Format, to_json};
+use crate::key_values;
 use crate::output::{Output, note, stdout_closed, written};
 use crate::{Bootstrap, Global, time, waiting};
 
@@ -109,7 +109,7 @@ impl Consume {
             config.set("isolation.level", "read_committed")?;
         }
         config.client.metadata_max_age = METADATA_MAX_AGE;
-        assignments::properties(&self.property, |name, value| config.set(name, value))?;
+        key_values::properties(&self.property, |name, value| config.set(name, value))?;
         if let Some(group) = &self.group {
             config.set("group.id", group)?;
         }

@@ -12,9 +12,9 @@ use tokio::process::Command;
 
 use crate::Global;
 use crate::admin::Admin;
+use crate::commands::brokers::stop_check::{Scope, name, refusal, role};
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, fail_on_closed_pipe, json, note, print_line};
-use crate::stop_check::{Scope, name, refusal, role};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the command waits for a node before printing the reason for the wait.

@@ -14,13 +14,14 @@ use kuorum_admin_api::{
 };
 use reqwest::Method;
 
+use super::topics;
+use crate::Global;
 use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
 use crate::output::{
     Output, confirm, counted, json, list, note, or_dash, print_line, print_raw, table,
 };
 use crate::time::rfc3339;
-use crate::{Global, topics};
 
 /// Bytes fetched per request in a segment export.
 const CHUNK: u64 = 4 * 1024 * 1024;

@@ -14,8 +14,8 @@ use serde_json::json;
 
 use crate::Global;
 use crate::admin::{Admin, percent_encoded};
-use crate::assignments;
 use crate::failure::{Exit, Failure};
+use crate::key_values;
 use crate::output::{Output, confirm, counted, json, list, note, or_dash, print_line, table};
 use crate::time;
 
@@ -132,7 +132,7 @@ fn replicas_of(topic: &Topic) -> String {
 
 impl Create {
     async fn run(self, admin: &Admin, output: Output) -> Result<(), Failure> {
-        let configs = assignments::settings(&self.config)?;
+        let configs = key_values::settings(&self.config)?;
         let set = configs.clone();
         let request = CreateTopic {
             name: self.name.clone(),

@@ -3,6 +3,9 @@
 //! Invariant: draining only moves leadership within the ISR, and lasts until the broker is
 //! undrained. A broker is unregistered only on request, or after its decommission.
 
+mod decommission;
+pub(super) mod stop_check;
+
 use clap::Subcommand;
 use kuorum_admin_api::{Broker, BrokerState};
 use reqwest::Method;
@@ -10,11 +13,11 @@ use serde_json::json;
 
 use crate::Global;
 use crate::admin::Admin;
-use crate::decommission::Decommission;
 use crate::failure::Failure;
 use crate::output::{Output, confirm, counted, json, note, or_dash, print_line, table};
-use crate::stop_check::CheckStop;
 use crate::time;
+use decommission::Decommission;
+use stop_check::CheckStop;
 
 /// List, describe, drain and unregister brokers
 #[derive(Debug, Subcommand)]

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use kuorum_admin_api::{AuditReport, Session};
 
 use super::rules::{Check, Finding, Level};
-use crate::acls::suggest::unreachable_nodes;
 use crate::admin::Admin;
+use crate::commands::acls::suggest::unreachable_nodes;
 use crate::output::or_dash;
 use crate::time;
 

@@ -5,9 +5,9 @@ use clap::Args;
 use kuorum_admin_api::{Broker, Health, Page, Quorum};
 use serde_json::json;
 
+use super::brokers;
 use crate::Global;
 use crate::admin::Admin;
-use crate::brokers;
 use crate::failure::{Exit, Failure};
 use crate::output::{Output, json, note, print_line, table};
 
@@ -94,7 +94,7 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
             .voters
             .iter()
             .chain(&quorum.learners)
-            .map(crate::quorum::row),
+            .map(super::quorum::row),
     )?;
     match brokers {
         Some(brokers) => {

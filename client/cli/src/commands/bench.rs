@@ -19,8 +19,8 @@ use self::read::Reader;
 use self::report::{Pause, Report};
 use self::tally::{Run, STAMP};
 use self::write::Writer;
-use crate::assignments;
 use crate::failure::Failure;
+use crate::key_values;
 use crate::output::note;
 use crate::{Bootstrap, Global};
 
@@ -132,7 +132,7 @@ impl Bench {
         consumer.set("auto.offset.reset", "earliest")?;
         producer.own.delivery_timeout = global.timeout();
         producer.own.max_block = global.timeout();
-        assignments::properties(&topic.property, |name, value| {
+        key_values::properties(&topic.property, |name, value| {
             match (self, producer.set(name, value), consumer.set(name, value)) {
                 (Self::Produce(_), result, _) | (Self::Consume(_), _, result) => result,
                 (_, Err(ConfigError::Unknown { .. }), Ok(())) => Ok(()),

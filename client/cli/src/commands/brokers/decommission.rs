@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::Global;
 use crate::admin::Admin;
-use crate::balancer::{blocker_line, size};
+use crate::commands::balancer::{blocker_line, size};
 use crate::failure::Failure;
 use crate::output::{Output, counted, json, note, print_line};
 

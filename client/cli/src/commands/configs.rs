@@ -20,12 +20,13 @@ use kuorum_protocol::messages::list_config_resources::ListConfigResourcesRequest
 use kuorum_protocol::{ErrorCode, RequestMessage};
 use reqwest::Method;
 
+use super::topics;
 use crate::Global;
 use crate::admin::{Admin, percent_encoded};
-use crate::assignments;
 use crate::failure::Failure;
+use crate::key_values;
 use crate::output::{Output, json, note, or_dash, print_line, table};
-use crate::{topics, waiting};
+use crate::waiting;
 
 /// Kafka's config resource types.
 const TOPIC: i8 = 2;
@@ -228,7 +229,7 @@ impl Configs {
             dry_run: self.dry_run,
             ..ConfigPatch::default()
         };
-        patch.set.extend(assignments::settings(&self.add_config)?);
+        patch.set.extend(key_values::settings(&self.add_config)?);
         patch.unset.extend(self.delete_config.iter().cloned());
         if patch.set.is_empty() && patch.unset.is_empty() {
             return Err(Failure::usage(

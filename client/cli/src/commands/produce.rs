@@ -23,9 +23,9 @@ use kuorum_protocol::{ErrorCode, text};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::assignments;
 use crate::failure::{Exit, Failure, produce_hint};
 use crate::format::separator;
+use crate::key_values;
 use crate::output::{Output, counted, note};
 use crate::{Bootstrap, Global, waiting};
 
@@ -271,7 +271,7 @@ impl Produce {
         // delivery may take.
         config.own.delivery_timeout = global.timeout();
         config.own.max_block = global.timeout();
-        assignments::properties(&self.property, |name, value| config.set(name, value))?;
+        key_values::properties(&self.property, |name, value| config.set(name, value))?;
         let headroom = config
             .own
             .delivery_timeout

@@ -7,10 +7,11 @@ use kuorum_admin_api::{Quota, QuotaPatch};
 use kuorum_metadata::quota::{CLIENT_ID, IP, USER};
 use reqwest::Method;
 
+use super::users;
 use crate::admin::Admin;
 use crate::failure::Failure;
 use crate::output::{Output, json, note, table};
-use crate::{Global, assignments, users};
+use crate::{Global, key_values};
 
 const PATH: &str = "/quotas";
 
@@ -170,7 +171,7 @@ fn limits(texts: &[String]) -> Result<BTreeMap<String, f64>, Failure> {
             "{name}: {value:?} is not a number; write it without a unit"
         ))),
     };
-    assignments::settings(texts)?
+    key_values::settings(texts)?
         .into_iter()
         .map(parse)
         .collect()

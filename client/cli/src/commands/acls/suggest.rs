@@ -17,10 +17,11 @@ use kuorum_security::audit::{AuditRecord, Event, Outcome};
 use reqwest::Method;
 use serde::Serialize;
 
+use crate::Global;
 use crate::admin::Admin;
+use crate::commands::users;
 use crate::failure::Failure;
 use crate::output::{Output, counted, json, list, note, print_line, visible};
-use crate::{Global, users};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -272,7 +273,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::acls::Acls;
+    use crate::commands::acls::Acls;
     use crate::{Cli, Command};
 
     fn denial(user: &str, group: &str) -> Denial {

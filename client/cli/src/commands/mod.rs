@@ -1,0 +1,29 @@
+//! One module per subcommand. `main.rs` lists the subcommands and dispatches to them.
+
+pub(crate) mod acls;
+pub(crate) mod balancer;
+pub(crate) mod bench;
+pub(crate) mod brokers;
+pub(crate) mod cluster;
+pub(crate) mod completion;
+pub(crate) mod configs;
+pub(crate) mod consume;
+pub(crate) mod dev;
+pub(crate) mod doctor;
+pub(crate) mod dump_log;
+pub(crate) mod elect_leaders;
+pub(crate) mod events;
+pub(crate) mod features;
+pub(crate) mod groups;
+pub(crate) mod mirrors;
+pub(crate) mod produce;
+pub(crate) mod quorum;
+pub(crate) mod quotas;
+pub(crate) mod reassignments;
+pub(crate) mod salvage;
+pub(crate) mod security;
+pub(crate) mod status;
+pub(crate) mod topics;
+pub(crate) mod transactions;
+pub(crate) mod users;
+pub(crate) mod whoami;
