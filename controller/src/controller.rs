@@ -25,17 +25,17 @@ use kuorum_transport::{
 use crate::active::Active;
 use crate::activity::{self, Activity};
 use crate::admin::{self, Admin};
-use crate::balancer;
 use crate::broker_client::BrokerClient;
 use crate::events;
-use crate::identity::{self, IdentityError, MetadataDir};
-use crate::initial_users;
 use crate::mirrors::Mirrors;
-use crate::probe;
 use crate::quorum::{Founding, Quorum, QuorumConfig, Threads};
-use crate::replay::Replays;
 use crate::rpc::{self, NodeCheck, Rpc};
-use crate::ticker;
+use crate::setup::identity::{self, IdentityError, MetadataDir};
+use crate::setup::initial_users;
+use crate::tasks::balancer;
+use crate::tasks::probe;
+use crate::tasks::salvage_replay::Replays;
+use crate::tasks::ticker;
 use crate::tls::Certificates;
 
 /// Connection limit of the quorum listener, sized for several connections from each controller and

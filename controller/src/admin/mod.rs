@@ -83,7 +83,7 @@ use crate::activity::Activity;
 use crate::broker_client::BrokerClient;
 use crate::mirrors::Mirrors;
 use crate::quorum::Quorum;
-use crate::replay::Replays;
+use crate::tasks::salvage_replay::Replays;
 use crate::tls::Certificates;
 
 use access::Access;

@@ -33,7 +33,7 @@ use super::extract::{Body, NoParameters, Path, Query};
 use super::page::{filtered, page, partition_filter};
 use super::problem::{ApiError, ProblemCode};
 use crate::broker_client::{LocatedItem, history_of};
-use crate::replay::{Progress, stored_as};
+use crate::tasks::salvage_replay::{Progress, stored_as};
 
 /// How long a replay request waits for the replay to finish.
 const REPLAY_WAIT: Duration = Duration::from_secs(10);

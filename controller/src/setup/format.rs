@@ -9,7 +9,7 @@ use kuorum_metadata::config_def::ControllerConfig;
 use kuorum_metadata::record::UserCredential;
 use kuorum_security::Secret;
 
-use crate::{identity, initial_users};
+use super::{identity, initial_users};
 
 /// The options of `format`.
 #[derive(Debug, Default, Args)]

@@ -27,6 +27,9 @@ use crate::active::Active;
 use crate::broker_client::{BrokerClient, LocatedItem};
 use crate::quorum::Quorum;
 
+/// The name by which `KUORUM_LOG` selects this module.
+const LOGGER: &str = "kuorum_controller::replay";
+
 /// Maximum number of replays of salvaged records that may run at once.
 const MAX_CONCURRENT: usize = 4;
 /// The most record data to fetch and produce in one step, in bytes before compression.
@@ -230,11 +233,11 @@ impl Replays {
     /// Marks a replay of salvaged records as stopped in the metadata, so that it resumes only if it
     /// is requested again. `replayed` is the number of records written so far.
     pub async fn give_up(&self, name: &str, target: TopicId, replayed: u64, why: &str) {
-        tracing::warn!(item = name, %target, replayed, why, "replay stopped");
+        tracing::warn!(target: LOGGER, item = name, %target, replayed, why, "replay stopped");
         if let Err(error) = self.active.stop_replay(name, target, replayed).await {
             // It is harmless if the replay cannot be marked as stopped: the next active controller
             // will then resume it, unless its target topic was deleted.
-            tracing::debug!(item = name, %target, %error.message, "cannot record that the replay stopped");
+            tracing::debug!(target: LOGGER, item = name, %target, %error.message, "cannot record that the replay stopped");
         }
     }
 }
@@ -276,12 +279,12 @@ struct LeaderConnection {
 impl ReplayTask {
     async fn run(mut self) {
         let id = self.name.clone();
-        tracing::info!(item = id, target = %self.target, records = self.held.item.records, from = self.replay.acknowledged, "replay started");
+        tracing::info!(target: LOGGER, item = id, target = %self.target, records = self.held.item.records, from = self.replay.acknowledged, "replay started");
         let (mut replayed, mut last_progress) = (self.replay.acknowledged, self.now());
         let (why, refused) = loop {
             if self.replays.active.epoch().is_none() {
                 let why = "another controller is active now and resumes the replay".to_owned();
-                tracing::info!(item = id, target = %self.target, replayed, why, "replay handed over");
+                tracing::info!(target: LOGGER, item = id, target = %self.target, replayed, why, "replay handed over");
                 self.progress.send_replace(Progress::Stopped {
                     replayed,
                     why,
@@ -298,7 +301,7 @@ impl ReplayTask {
                         .await
                     {
                         Ok(result) => {
-                            tracing::info!(item = id, target = %self.target, records = result.records, "replay finished");
+                            tracing::info!(target: LOGGER, item = id, target = %self.target, records = result.records, "replay finished");
                             self.progress.send_replace(Progress::Done(result.records));
                             return;
                         }
@@ -313,7 +316,7 @@ impl ReplayTask {
                     break (why, false);
                 }
                 StepError::Retriable(why) => {
-                    tracing::debug!(item = id, why, "retrying a replay step");
+                    tracing::debug!(target: LOGGER, item = id, why, "retrying a replay step");
                     self.replays.clock.sleep(RETRY_BACKOFF).await;
                     self.find_holders().await;
                 }

@@ -14,6 +14,9 @@ use kuorum_transport::Clock;
 use crate::active::Active;
 use crate::broker_client::BrokerClient;
 
+/// The name by which `KUORUM_LOG` selects this module.
+const LOGGER: &str = "kuorum_controller::balancer";
+
 /// How often to check whether a new plan is needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often to plan while there is nothing to do.
@@ -101,12 +104,13 @@ async fn plan_and_start(
     match active.start_moves(&image, &plan).await {
         Ok(0) => {}
         Ok(moves) => tracing::info!(
+            target: LOGGER,
             moves,
             queued = plan.queued,
             "the balancer has started moves"
         ),
         Err(error) => {
-            tracing::debug!(%error, "the balancer could not start its moves");
+            tracing::debug!(target: LOGGER, %error, "the balancer could not start its moves");
             return BUSY_INTERVAL;
         }
     }

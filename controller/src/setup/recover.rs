@@ -20,8 +20,8 @@ use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties};
 use kuorum_transport::Clock;
 use uuid::Uuid;
 
-use crate::identity::{self, IdentityError, MetadataDir};
-use crate::initial_users;
+use super::identity::{self, IdentityError, MetadataDir};
+use super::initial_users;
 use crate::quorum::{self, restore};
 
 /// The largest file that is read as a backup.

@@ -8,7 +8,7 @@ use std::io;
 use kuorum_metadata::record::UserCredential;
 use kuorum_security::settings::parse_add_scram;
 
-use crate::identity::MetadataDir;
+use super::identity::MetadataDir;
 use crate::quorum::{self, file::INITIAL_USERS};
 
 /// Parses the arguments of `--add-scram`.
