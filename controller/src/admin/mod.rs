@@ -5,56 +5,9 @@
 //! served from memory, while runtime state such as offsets, groups and transactions is fetched from
 //! brokers.
 
-mod access;
-mod acls;
-mod annotations;
-mod assets;
-mod audit;
-mod balancer;
-mod brokers;
-mod clients;
-mod configs;
-mod context;
-mod coordinated;
-mod elections;
-mod epochs;
-mod events;
-mod extract;
-mod features;
-mod groups;
-mod guard;
-mod health;
-mod incidents;
-mod index;
-mod lag;
-mod login;
-mod matrix;
-mod metrics;
-mod mirror_checks;
-mod mirrors;
-mod openapi;
-mod page;
-mod partitions;
-mod permission;
-mod problem;
-mod quorum;
-mod quotas;
-mod rates;
-mod read_only;
-mod reassignments;
-mod records;
-mod recovery;
-mod relay;
-mod salvage;
-mod security;
-mod session;
-mod session_store;
-mod sizes;
-mod stop_checks;
-mod topics;
-mod transactions;
-mod truncation;
-mod users;
+mod auth;
+mod http;
+mod routes;
 
 use std::sync::Arc;
 
@@ -86,15 +39,23 @@ use crate::quorum::Quorum;
 use crate::tasks::salvage_replay::Replays;
 use crate::tls::Certificates;
 
-use access::Access;
-use mirrors::switch;
-use permission::Permission::{
+use auth::access::Access;
+use auth::permission::Permission::{
     Authenticated, Cluster, ClusterOrTopic, Filtered, Group, InBody, Public, Salvage, Topic,
     TransactionalId,
 };
-use permission::Route;
-use problem::{ApiError, ProblemCode};
-pub use security::Security;
+use auth::permission::Route;
+pub use auth::security::Security;
+use auth::{guard, login, permission, read_only, session};
+use http::problem::{ApiError, ProblemCode};
+use http::{context, openapi, relay, web_page};
+use routes::mirrors::{checks, switch};
+use routes::{
+    acls, annotations, audit, balancer, brokers, clients, configs, elections, epochs, events,
+    features, groups, health, incidents, index, matrix, metrics, mirrors, partitions, quorum,
+    quotas, rates, reassignments, records, recovery, salvage, sizes, stop_checks, topics,
+    transactions, truncation, users,
+};
 
 /// The largest body of an admin request.
 const BODY_BYTES: usize = 1024 * 1024;
@@ -128,8 +89,8 @@ pub fn router(admin: Admin) -> Router {
     let check_metrics = middleware::from_fn_with_state(admin.clone(), permission::check_metrics);
     Router::new()
         .nest(BASE_PATH, api(admin.clone()))
-        .route("/", get(assets::get))
-        .route("/page/{*file}", get(assets::get))
+        .route("/", get(web_page::get))
+        .route("/page/{*file}", get(web_page::get))
         .route("/livez", get(metrics::livez))
         .route("/readyz", get(metrics::readyz))
         .route("/metrics", get(metrics::metrics).route_layer(check_metrics))
@@ -244,7 +205,7 @@ paths! {
     get "/reassignments" reassignments::list, Cluster(Describe);
     post "/reassignments" reassignments::run, Cluster(Alter);
     delete "/reassignments/{topic}/{partition}" reassignments::cancel, Cluster(Alter);
-    post "/mirror-checks" mirror_checks::check, Cluster(Alter);
+    post "/mirror-checks" checks::check, Cluster(Alter);
     get "/mirrors" mirrors::list, Cluster(Describe);
     post "/mirrors" mirrors::create, Cluster(Alter);
     get "/mirrors/{name}" mirrors::get, Cluster(Describe);
@@ -254,7 +215,7 @@ paths! {
     post "/mirrors/{name}/resume" mirrors::resume, Cluster(Alter);
     post "/mirrors/{name}/promote" switch::promote, Cluster(Alter);
     post "/mirrors/{name}/failover" switch::failover, Cluster(Alter);
-    post "/mirrors/{name}/verify" mirror_checks::verify, Cluster(Alter);
+    post "/mirrors/{name}/verify" checks::verify, Cluster(Alter);
     get "/salvage" salvage::list, Filtered("DESCRIBE on its topic");
     get "/salvage/{id}" salvage::get, Salvage(Describe);
     delete "/salvage/{id}" salvage::delete, Salvage(Delete);
@@ -262,7 +223,7 @@ paths! {
     get "/salvage/{id}/segment" salvage::segment, Salvage(Read);
     post "/salvage/{id}/replay" salvage::replay, Salvage(Read);
     get "/groups" groups::list, Filtered("DESCRIBE on the cluster or the group");
-    get "/lag" lag::list, Filtered("DESCRIBE on the cluster or the group");
+    get "/lag" groups::lag, Filtered("DESCRIBE on the cluster or the group");
     get "/groups/{group}" groups::get, Group(Describe);
     delete "/groups/{group}" groups::delete, Group(Delete);
     put "/groups/{group}/offsets" groups::reset, Group(Read);
@@ -326,7 +287,7 @@ fn is_public(admin: &Admin, method: &Method, path: &str) -> bool {
     };
     match path {
         "/livez" | "/readyz" => true,
-        _ if assets::name_of(path).is_some() => true,
+        _ if web_page::name_of(path).is_some() => true,
         "/metrics" => !admin.config.security.metrics_authentication,
         _ => ROUTES.iter().any(|route| {
             route.permission == Public

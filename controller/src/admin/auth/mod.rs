@@ -1,0 +1,13 @@
+//! Authentication and authorization of admin requests.
+//!
+//! A request passes `guard` (host and origin), `login` (who calls), `read_only` and `permission`
+//! (what its route requires). Handlers check further resources with `access`.
+
+pub(super) mod access;
+pub(super) mod guard;
+pub(super) mod login;
+pub(super) mod permission;
+pub(super) mod read_only;
+pub(super) mod security;
+pub(super) mod session;
+pub(super) mod session_store;

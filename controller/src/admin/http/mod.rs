@@ -1,0 +1,10 @@
+//! What all routes share: parsing requests, errors, pagination and forwarding to the active
+//! controller. Also serves the OpenAPI description and the web page.
+
+pub(super) mod context;
+pub(super) mod extract;
+pub(super) mod openapi;
+pub(super) mod pagination;
+pub(super) mod problem;
+pub(super) mod relay;
+pub(super) mod web_page;

@@ -1,0 +1,98 @@
+//! The health of mirrors.
+
+use kuorum_admin_api::{HealthNote, HealthReason, MirrorState};
+use kuorum_metadata::MetadataImage;
+
+use super::reason::{SAMPLE, reason};
+use crate::admin::Admin;
+use crate::admin::routes::mirrors::status::{self, Status};
+
+/// For each kind of health problem: its code, the codes of the mirrors' problems that it counts,
+/// its cause and its cure.
+const REASONS: [(&str, &[&str], &str, &str); 5] = [
+    (
+        "MIRROR_STOPPED",
+        &[status::STOPPED],
+        "these partitions no longer copy their source, because they could not stay identical to it",
+        "`kuorum mirrors status NAME` says why. Fail the topic over, or delete it to copy it anew",
+    ),
+    (
+        "MIRROR_LAGGING",
+        &[status::LAGGING, status::NO_LEADER],
+        "these partitions are over a minute behind their source, or have no leader that could tell",
+        "`kuorum mirrors status NAME` shows the lag. Check the source, the network and the throttle",
+    ),
+    (
+        "MIRROR_SOURCE_GREW",
+        &[status::SOURCE_GREW],
+        "records were written to the source after these partitions were promoted, and are not here",
+        "stop the source's producers, list the records with `kuorum mirrors verify NAME`, and \
+         delete the mirror once they are dealt with",
+    ),
+    (
+        "MIRROR_TOPIC_SKIPPED",
+        &[status::TOPIC_EXISTS, status::TOPIC_NOT_COPIED],
+        "these mirrors select topics or partitions of their source that they cannot copy",
+        "`kuorum mirrors status NAME` names the topics and the causes",
+    ),
+    (
+        "MIRROR_OPENING",
+        &[status::NOT_OPEN],
+        "these partitions were promoted or failed over, and do not accept producers yet",
+        "they open once they have a leader and enough replicas in sync: start the missing brokers",
+    ),
+];
+
+/// Only the active controller knows the mirrors' state, and a standby is unhealthy anyway.
+pub(super) async fn check(
+    admin: &Admin,
+    image: &MetadataImage,
+) -> (Vec<HealthReason>, Option<HealthNote>) {
+    if !admin.active.may_decide() {
+        return (Vec::new(), None);
+    }
+    let mirrors = status::of_all(admin, image).await;
+    (reasons(&mirrors), paused(&mirrors))
+}
+
+pub(crate) fn reasons(mirrors: &[Status]) -> Vec<HealthReason> {
+    let unreachable = mirrors.iter().filter_map(|status| {
+        let error = status.source_error.as_ref()?;
+        Some(format!("{} ({})", status.mirror.name, error.code()))
+    });
+    let mut reasons = vec![reason(
+        "MIRROR_SOURCE_UNREACHABLE",
+        unreachable,
+        "the sources of these mirrors are away, or refuse the login or a request",
+        "`kuorum mirrors status NAME` has the error. Copying goes on by itself once it is gone; new \
+         credentials are set with `kuorum mirrors update`",
+    )];
+    for (code, counted, cause, cure) in REASONS {
+        let found = mirrors.iter().flat_map(|status| {
+            let name = &status.mirror.name;
+            let problems = status.problems_of(counted);
+            // A skipped topic is not named, because names are hidden only if the topic exists here.
+            problems.map(move |problem| match (&problem.topic, problem.partition) {
+                (Some(topic), Some(index)) => format!("{topic}-{index} (mirror {name})"),
+                _ => format!("{name} ({})", problem.code),
+            })
+        });
+        reasons.push(reason(code, found, cause, cure));
+    }
+    reasons.retain(|reason| reason.count > 0);
+    reasons
+}
+
+fn paused(mirrors: &[Status]) -> Option<HealthNote> {
+    let mirrors = mirrors.iter().map(|status| &status.mirror);
+    let paused = mirrors.filter(|mirror| mirror.state == MirrorState::Paused);
+    let names: Vec<String> = paused.map(|mirror| mirror.name.clone()).collect();
+    (!names.is_empty()).then(|| HealthNote {
+        code: "MIRROR_PAUSED".to_owned(),
+        count: names.len(),
+        sample: names.into_iter().take(SAMPLE).collect(),
+        meaning: "these mirrors copy nothing until `kuorum mirrors resume NAME`. They stop if the \
+                  source deletes records meanwhile that they have not copied"
+            .to_owned(),
+    })
+}

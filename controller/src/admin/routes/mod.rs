@@ -1,0 +1,35 @@
+//! The handlers, one module per resource. The parent module has their paths and permissions.
+
+pub(super) mod acls;
+pub(super) mod annotations;
+pub(super) mod audit;
+pub(super) mod balancer;
+pub(super) mod brokers;
+pub(super) mod clients;
+pub(super) mod configs;
+mod coordinated;
+pub(super) mod elections;
+pub(super) mod epochs;
+pub(super) mod events;
+pub(super) mod features;
+pub(super) mod groups;
+pub(super) mod health;
+pub(super) mod incidents;
+pub(super) mod index;
+pub(super) mod matrix;
+pub(super) mod metrics;
+pub(super) mod mirrors;
+pub(super) mod partitions;
+pub(super) mod quorum;
+pub(super) mod quotas;
+pub(super) mod rates;
+pub(super) mod reassignments;
+pub(super) mod records;
+pub(super) mod recovery;
+pub(super) mod salvage;
+pub(super) mod sizes;
+pub(super) mod stop_checks;
+pub(super) mod topics;
+pub(super) mod transactions;
+pub(super) mod truncation;
+pub(super) mod users;
