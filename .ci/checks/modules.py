@@ -15,7 +15,22 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 LARGEST_CIRCLE = 2
 # Top-level modules from the bottom up. Modules that are not listed may import none that are.
-ORDER = {"broker": ["cluster", "replicas", "coordinators", "api", "http", "broker"]}
+ORDER = {
+    "broker": ["cluster", "replicas", "coordinators", "api", "http", "broker"],
+    "controller": [
+        "quorum",
+        "setup",
+        "feed",
+        "events",
+        "active",
+        "activity",
+        "mirrors",
+        "tasks",
+        "rpc",
+        "admin",
+        "controller",
+    ],
+}
 MOST_LOOSE_FILES = {"broker": 8}
 
 Module = tuple[str, ...]

@@ -19,7 +19,10 @@ use super::login::Caller;
 use crate::admin::Admin;
 use crate::admin::http::extract::Path;
 use crate::admin::http::problem::{ApiError, ProblemCode};
-use crate::admin::routes::{recovery, salvage};
+use crate::admin::http::salvage_id;
+
+/// The path of the backup, whose downloads are audited because it holds credentials.
+const BACKUP_PATH: &str = "/cluster/backup";
 
 /// The permission that a caller needs for a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,7 +90,7 @@ pub(crate) async fn check(
     }
     let (mut head, body) = request.into_parts();
     let mut access = access_of(&admin, &head, &format!("{BASE_PATH}{}", route.path))?;
-    access.audit_allowed |= route.path == recovery::BACKUP_PATH;
+    access.audit_allowed |= route.path == BACKUP_PATH;
     // Requests that read record contents are written to the audit log even when they are allowed,
     // as changes are.
     access.audit_allowed |= route.permission == Permission::Salvage(Operation::Read)
@@ -116,7 +119,7 @@ pub(crate) async fn check(
         }
         Permission::Salvage(operation) => {
             let id = parameter(&mut head, "id").await?;
-            let topic = salvage::topic_of(&admin, &access.image, &id).await;
+            let topic = salvage_id::topic_of(&admin, &access.image, &id).await;
             // If no salvaged records have this id, or their topic is unknown, require the
             // permission on all topics. A caller who lacks that permission is then denied, just as
             // for an existing item on a forbidden topic, and so cannot tell whether the id exists.

@@ -7,4 +7,5 @@ pub(super) mod openapi;
 pub(super) mod pagination;
 pub(super) mod problem;
 pub(super) mod relay;
+pub(super) mod salvage_id;
 pub(super) mod web_page;

@@ -22,11 +22,12 @@ use tokio::time::timeout;
 use super::context::RequestContext;
 use super::problem::{ApiError, ProblemCode};
 use crate::admin::auth::login::Caller;
-use crate::admin::routes::events;
 use crate::admin::{Admin, BODY_BYTES};
 use crate::quorum::{ControllerId, controller_name};
 use crate::rpc::RELAY;
 
+const EVENTS_PATH: &str = "/api/v1/events";
+pub(crate) const EVENT_STREAM: &str = "text/event-stream";
 /// Timeout for the active controller's response, and for each chunk of its body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(28);
 /// After a new controller is elected, how much longer to wait for the old one to answer a forwarded
@@ -60,7 +61,7 @@ pub(crate) async fn to_active(
 ) -> Response {
     let context = RequestContext::current();
     let path = context.uri.path();
-    if LOCAL.contains(&path) || events::is_stream(path, request.headers()) {
+    if LOCAL.contains(&path) || (path == EVENTS_PATH && wants_stream(request.headers())) {
         return next.run(request).await;
     }
     let local_fallback = LOCAL_FALLBACK.contains(&path);
@@ -109,7 +110,7 @@ pub(crate) async fn to_active(
             (request, why)
         }
         None if !admin.quorum.is_initialised() => {
-            let why = crate::admin::routes::health::not_bootstrapped(admin.config.voters.len());
+            let why = not_bootstrapped(admin.config.voters.len());
             (request, why)
         }
         None => {
@@ -264,6 +265,31 @@ fn end_to_end(headers: &HeaderMap) -> HeaderMap {
     headers
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
+}
+
+/// Whether a request asks for a stream of events.
+pub(crate) fn wants_stream(headers: &HeaderMap) -> bool {
+    let accepts = headers
+        .get(header::ACCEPT)
+        .and_then(|accept| accept.to_str().ok());
+    accepts.is_some_and(|accepts| {
+        accepts
+            .split(',')
+            .filter_map(|kind| kind.split(';').next())
+            .any(|kind| kind.trim().eq_ignore_ascii_case(EVENT_STREAM))
+    })
+}
+
+/// Returns the message explaining that the quorum has not been bootstrapped yet.
+pub(crate) fn not_bootstrapped(voters: usize) -> String {
+    if voters == 0 {
+        return "this controller belongs to no quorum yet: it waits for `kuorum quorum add`"
+            .to_owned();
+    }
+    format!(
+        "this controller belongs to no quorum yet: a new cluster is bootstrapped when all {voters} \
+         controllers are up and reach each other, not by a majority"
+    )
 }
 
 #[cfg(test)]

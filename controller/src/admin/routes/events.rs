@@ -24,26 +24,11 @@ use crate::admin::http::context::{Json, RequestContext};
 use crate::admin::http::extract::Query;
 use crate::admin::http::pagination::page;
 use crate::admin::http::problem::{ApiError, ProblemCode};
+use crate::admin::http::relay::{EVENT_STREAM, wants_stream};
 use crate::events::{Authorize, Subscription, frames, view};
 use crate::feed::is_in_contact;
 
-const PATH: &str = "/api/v1/events";
-const EVENT_STREAM: &str = "text/event-stream";
 const LAST_EVENT_ID: &str = "last-event-id";
-
-/// Whether a request asks for a stream of events.
-pub(crate) fn is_stream(path: &str, headers: &HeaderMap) -> bool {
-    let accepts = headers
-        .get(header::ACCEPT)
-        .and_then(|accept| accept.to_str().ok());
-    path == PATH
-        && accepts.is_some_and(|accepts| {
-            accepts
-                .split(',')
-                .filter_map(|kind| kind.split(';').next())
-                .any(|kind| kind.trim().eq_ignore_ascii_case(EVENT_STREAM))
-        })
-}
 
 /// Lists cluster events, one page at a time. With `Accept: text/event-stream`, streams them live,
 /// starting from `Last-Event-ID`, `after` or `since`. A stream sends each event as JSON with its
@@ -65,7 +50,7 @@ pub(crate) async fn list(
         access.require(Operation::Describe, Resource::group(group))?;
     }
     let after = query.after.map(id("after")).transpose()?;
-    if is_stream(PATH, &headers) {
+    if wants_stream(&headers) {
         return stream(&admin, access, &headers, &query, filter, after);
     }
     let newest_first = query.order == Some(EventOrder::Desc);

@@ -20,9 +20,6 @@ use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, NoParameters, Query};
 use crate::admin::http::problem::{ApiError, ProblemCode};
 
-/// The path of the backup, whose downloads are audited because it holds credentials.
-pub(crate) const BACKUP_PATH: &str = "/cluster/backup";
-
 /// Downloads a backup of the cluster's metadata, for use with `kuorum-controller recover`. The file
 /// contains credentials, but no topic records or consumer group offsets.
 #[utoipa::path(get, operation_id = "getBackup", tag = "recovery", path = "/api/v1/cluster/backup",

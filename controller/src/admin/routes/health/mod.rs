@@ -24,7 +24,6 @@ use axum::extract::State;
 use kuorum_admin_api::Health;
 
 use metadata::metadata_reasons;
-pub(crate) use quorum::not_bootstrapped;
 use quorum::quorum_reasons;
 use reason::SAMPLE;
 use runtime::{

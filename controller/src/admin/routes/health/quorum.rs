@@ -2,17 +2,7 @@
 
 use kuorum_admin_api::HealthReason;
 
-/// Returns the message explaining that the quorum has not been bootstrapped yet.
-pub(crate) fn not_bootstrapped(voters: usize) -> String {
-    if voters == 0 {
-        return "this controller belongs to no quorum yet: it waits for `kuorum quorum add`"
-            .to_owned();
-    }
-    format!(
-        "this controller belongs to no quorum yet: a new cluster is bootstrapped when all {voters} \
-         controllers are up and reach each other, not by a majority"
-    )
-}
+use crate::admin::http::relay::not_bootstrapped;
 
 /// Reports problems with the controller quorum.
 pub(super) fn quorum_reasons(
