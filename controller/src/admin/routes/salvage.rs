@@ -33,7 +33,7 @@ use crate::admin::http::pagination::{filtered, page, partition_filter};
 use crate::admin::http::problem::{ApiError, ProblemCode};
 use crate::admin::http::salvage_id::{find, missing, names, parse};
 use crate::broker_client::{LocatedItem, history_of};
-use crate::tasks::salvage_replay::{Progress, stored_as};
+use crate::tasks::salvage_replay::Progress;
 
 /// The name by which `KUORUM_LOG` selects this module.
 const LOGGER: &str = "kuorum_controller::admin::salvage";

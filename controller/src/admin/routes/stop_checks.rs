@@ -8,7 +8,7 @@ use kuorum_admin_api::{HealthReason, NodeRole, StopCheck, StopCheckQuery, StopCh
 use kuorum_metadata::config_def::INTERNAL;
 use kuorum_metadata::control::restarts::{self, AtRisk, Partitions};
 
-use super::health::{redaction, voters};
+use super::health::voters;
 use crate::admin::Admin;
 use crate::admin::auth::access::Access;
 use crate::admin::http::context::Json;
@@ -70,7 +70,7 @@ async fn check(
     };
     let mut nodes = match role {
         Some(NodeRole::Controller) => BTreeMap::new(),
-        _ => brokers(admin, sample),
+        _ => brokers(admin, access, sample),
     };
     for voter in &voters {
         let Ok(id) = i32::try_from(voter.id) else {
@@ -89,9 +89,6 @@ async fn check(
     }
     for node in nodes.values_mut() {
         node.safe = node.obstacles.is_empty();
-        for obstacle in &mut node.obstacles {
-            redaction::redact_sample(&mut obstacle.sample, access);
-        }
     }
     nodes
 }
@@ -110,7 +107,7 @@ fn node(id: i32, host: &str) -> StopCheck {
     }
 }
 
-fn brokers(admin: &Admin, sample: usize) -> BTreeMap<i32, StopCheck> {
+fn brokers(admin: &Admin, access: &Access, sample: usize) -> BTreeMap<i32, StopCheck> {
     // Use the metadata image that includes uncommitted changes. As soon as the controller queues
     // the record that fences a broker, the broker is no longer listed in `silent`. The committed
     // image does not show it as fenced yet, so with that image the broker would look healthy.
@@ -124,7 +121,7 @@ fn brokers(admin: &Admin, sample: usize) -> BTreeMap<i32, StopCheck> {
         let host = broker.listener(INTERNAL).map_or("", |it| it.host.as_str());
         let check = StopCheck {
             roles: vec![NodeRole::Broker],
-            obstacles: partition_obstacles(at_risk.remove(&id).unwrap_or_default()),
+            obstacles: partition_obstacles(access, at_risk.remove(&id).unwrap_or_default()),
             caught_up: broker.is_active() && !silent.contains_key(&id) && !behind.contains(&id),
             broker_epoch: Some(broker.epoch.0),
             ..node(id.0, host)
@@ -134,11 +131,15 @@ fn brokers(admin: &Admin, sample: usize) -> BTreeMap<i32, StopCheck> {
     checks.collect()
 }
 
-fn partition_obstacles(risk: AtRisk) -> Vec<HealthReason> {
+fn partition_obstacles(access: &Access, risk: AtRisk) -> Vec<HealthReason> {
+    let is_visible = |partition: &String| {
+        let name = partition.rsplit_once('-');
+        name.is_some_and(|(topic, _index)| access.may_describe_topic(topic))
+    };
     let obstacle = |code: &str, partitions: Partitions, cause: &str, cure: &str| HealthReason {
         code: code.to_owned(),
         count: partitions.count,
-        sample: partitions.sample,
+        sample: partitions.sample.into_iter().filter(is_visible).collect(),
         cause: cause.to_owned(),
         cure: cure.to_owned(),
     };

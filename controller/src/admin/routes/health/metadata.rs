@@ -1,33 +1,38 @@
 //! Health checks that need only the metadata: brokers, log directories, leaders and ISRs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
-use kuorum_admin_api::HealthReason;
 use kuorum_metadata::config_def::Durability;
 use kuorum_metadata::control::election::{effective_min_isr, manual_unclean_candidate};
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId};
 
-use super::reason::{SAMPLE, reason};
+use super::Context;
+use super::finding::{Finding, Item, SAMPLE};
+
+pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+    findings(cx.image)
+}
 
 /// Reports problems visible in the metadata image.
-pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
+pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
     let mut reasons = Vec::new();
     if image.recovery().is_some() {
         // The controller quorum is being recovered from a disaster. Until an operator confirms the
         // recovery, every broker is fenced and every partition is offline. Report only the pending
         // recovery, because the usual advice for those problems does not apply.
-        return vec![reason(
+        return vec![Finding::problem(
             "RECOVERY_PENDING",
-            vec!["cluster".to_owned()],
+            [Item::cluster("cluster")],
             "the quorum was recovered, and the brokers serve nothing until that is confirmed",
             "restart every broker, then run `kuorum cluster recover` (docs/recovery.md)",
         )];
     }
     if !image.brokers().any(|broker| broker.is_active()) {
-        reasons.push(reason(
+        reasons.push(Finding::problem(
             "NO_ACTIVE_BROKER",
-            vec!["cluster".to_owned()],
+            [Item::cluster("cluster")],
             "no broker is registered and unfenced",
             "start a broker; if one runs, its log says why it is not admitted",
         ));
@@ -37,16 +42,16 @@ pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
     let fenced = image.brokers().filter(|broker| {
         broker.fenced && !(broker.decommissioning && image.load(broker.id).replicas == 0)
     });
-    reasons.push(reason(
+    reasons.push(Finding::problem(
         "FENCED_BROKERS",
-        fenced.map(|broker| format!("broker-{}", broker.id)),
+        fenced.map(|broker| Item::broker(broker.id)),
         "a broker is stopped, cut off, or not caught up yet",
         "start it again, or restore its network; its log says why it is not admitted. If it is \
          gone for good, `kuorum brokers decommission` moves its replicas away and unregisters it",
     ));
-    reasons.push(reason(
+    reasons.push(Finding::problem(
         "OFFLINE_LOG_DIRECTORIES",
-        offline_directories(image),
+        offline_directories(image).into_iter().map(Item::cluster),
         "a log directory has failed or did not come back with its broker: its replicas are out of sync and cannot lead",
         "repair or replace the disk and start the broker again; the broker's log says what went wrong with it",
     ));
@@ -60,13 +65,12 @@ pub(super) fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
         image,
         under_replicated().map(|(_, _, partition)| &**partition),
     );
-    reasons.push(reason(
+    reasons.push(Finding::problem(
         "UNDER_REPLICATED_PARTITIONS",
-        under_replicated().map(|(topic, index, _)| format!("{}-{index}", topic.name)),
+        under_replicated().map(|(topic, index, _)| Item::partition(&topic.name, index)),
         "a replica is down or too far behind",
         cure,
     ));
-    reasons.retain(|reason| reason.count > 0);
     reasons
 }
 
@@ -156,7 +160,7 @@ struct LeaderlessState {
     page_cache: bool,
 }
 
-fn offline_partitions(image: &MetadataImage) -> Vec<HealthReason> {
+fn offline_partitions(image: &MetadataImage) -> Vec<Finding> {
     let mut states: BTreeMap<LeaderlessState, Vec<(String, i32)>> = BTreeMap::new();
     for (topic, index, partition) in image.partitions() {
         if partition.leader.is_some() {
@@ -190,10 +194,10 @@ fn offline_partitions(image: &MetadataImage) -> Vec<HealthReason> {
         }
         reasons.push(state.to_reason(image, &found));
     }
-    reasons.push(reason(
+    reasons.push(Finding::problem(
         "LEADERLESS_PARTITIONS",
         rest.into_iter()
-            .map(|(topic, index)| format!("{topic}-{index}")),
+            .map(|(topic, index)| Item::partition(&topic, index)),
         "no replica with all committed records is alive",
         "start the brokers in their isr and elr",
     ));
@@ -201,13 +205,12 @@ fn offline_partitions(image: &MetadataImage) -> Vec<HealthReason> {
 }
 
 impl LeaderlessState {
-    fn to_reason(&self, image: &MetadataImage, found: &[(String, i32)]) -> HealthReason {
+    fn to_reason(&self, image: &MetadataImage, found: &[(String, i32)]) -> Finding {
         let complete: Vec<BrokerId> = self.isr.iter().chain(&self.elr).copied().collect();
         let down: Vec<String> = complete
             .iter()
             .map(|member| format!("broker {member} {}", unavailable_state(image, *member)))
             .collect();
-        let (topic, index) = &found[0];
         let candidate = self
             .candidate
             .filter(|(candidate, _)| !complete.contains(candidate));
@@ -257,17 +260,25 @@ impl LeaderlessState {
                     }
                     false => "it lacks what was acknowledged while it was out of sync",
                 };
-                format!(
-                    "To have broker {candidate} lead at once and accept the loss ({risk}): kuorum \
-                     elect-leaders --type unclean --topic {topic} --partition {index}"
-                )
+                format!("To have broker {candidate} lead at once and accept the loss ({risk}): ")
             }
         };
-        let names = found
-            .iter()
-            .map(|(topic, index)| format!("{topic}-{index}"));
-        reason("LEADERLESS_PARTITIONS", names, cause, start + &force)
+        let items = found.iter().map(|(topic, index)| {
+            Item::partition(topic, *index).command(elect_command(topic, index))
+        });
+        let finding = Finding::problem("LEADERLESS_PARTITIONS", items, cause, start + &force);
+        if candidate.is_none() {
+            return finding;
+        }
+        finding.advise(|sample| match sample.first() {
+            Some(first) => first.command.clone(),
+            None => elect_command("TOPIC", "PARTITION"),
+        })
     }
+}
+
+fn elect_command(topic: &str, partition: impl Display) -> String {
+    format!("kuorum elect-leaders --type unclean --topic {topic} --partition {partition}")
 }
 
 fn unavailable_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
@@ -283,7 +294,7 @@ fn unavailable_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
 /// Reports partitions that have a leader but fewer in-sync replicas than `min.insync.replicas`.
 /// Topics that allow unclean election are reported separately, because their operator evidently
 /// wants them to stay available, and may not expect `acks=all` writes to them to fail.
-fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
+fn under_min_isr(image: &MetadataImage) -> [Finding; 2] {
     let under = |unclean: bool| {
         image.partitions().filter(move |(topic, _, partition)| {
             let min = effective_min_isr(image, topic, partition);
@@ -300,21 +311,19 @@ fn under_min_isr(image: &MetadataImage) -> [HealthReason; 2] {
                 false => String::new(),
             };
             let in_sync = partition.isr.len();
-            format!(
-                "{}-{index} ({in_sync} of {min} in sync{capped})",
-                topic.name
-            )
+            Item::partition(&topic.name, index)
+                .detail(format!("({in_sync} of {min} in sync{capped})"))
         })
     };
     let start = |unclean: bool| cure(image, under(unclean).map(|(_, _, partition)| &**partition));
     [
-        reason(
+        Finding::problem(
             "UNDER_MIN_ISR_PARTITIONS",
             found(false),
             "fewer replicas are in sync than min.insync.replicas: acks=all is refused and nothing new becomes readable",
             start(false),
         ),
-        reason(
+        Finding::problem(
             "UNDER_MIN_ISR_PARTITIONS",
             found(true),
             "unclean.leader.election.enable=true keeps a leader, but fewer replicas are in sync \

@@ -1,10 +1,9 @@
 //! The health of mirrors.
 
-use kuorum_admin_api::{HealthNote, HealthReason, MirrorState};
-use kuorum_metadata::MetadataImage;
+use kuorum_admin_api::MirrorState;
 
-use super::reason::{SAMPLE, reason};
-use crate::admin::Admin;
+use super::Context;
+use super::finding::{Finding, Item};
 use crate::admin::routes::mirrors::status::{self, Status};
 
 /// For each kind of health problem: its code, the codes of the mirrors' problems that it counts,
@@ -44,23 +43,23 @@ const REASONS: [(&str, &[&str], &str, &str); 5] = [
 ];
 
 /// Only the active controller knows the mirrors' state, and a standby is unhealthy anyway.
-pub(super) async fn check(
-    admin: &Admin,
-    image: &MetadataImage,
-) -> (Vec<HealthReason>, Option<HealthNote>) {
+pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+    let Context { admin, image } = *cx;
     if !admin.active.may_decide() {
-        return (Vec::new(), None);
+        return Vec::new();
     }
     let mirrors = status::of_all(admin, image).await;
-    (reasons(&mirrors), paused(&mirrors))
+    let mut findings = reasons(&mirrors);
+    findings.push(paused(&mirrors));
+    findings
 }
 
-pub(crate) fn reasons(mirrors: &[Status]) -> Vec<HealthReason> {
+pub(crate) fn reasons(mirrors: &[Status]) -> Vec<Finding> {
     let unreachable = mirrors.iter().filter_map(|status| {
         let error = status.source_error.as_ref()?;
-        Some(format!("{} ({})", status.mirror.name, error.code()))
+        Some(Item::cluster(&status.mirror.name).detail(format!("({})", error.code())))
     });
-    let mut reasons = vec![reason(
+    let mut reasons = vec![Finding::problem(
         "MIRROR_SOURCE_UNREACHABLE",
         unreachable,
         "the sources of these mirrors are away, or refuse the login or a request",
@@ -71,28 +70,25 @@ pub(crate) fn reasons(mirrors: &[Status]) -> Vec<HealthReason> {
         let found = mirrors.iter().flat_map(|status| {
             let name = &status.mirror.name;
             let problems = status.problems_of(counted);
-            // A skipped topic is not named, because names are hidden only if the topic exists here.
             problems.map(move |problem| match (&problem.topic, problem.partition) {
-                (Some(topic), Some(index)) => format!("{topic}-{index} (mirror {name})"),
-                _ => format!("{name} ({})", problem.code),
+                (Some(topic), Some(index)) => {
+                    Item::partition(topic, index).detail(format!("(mirror {name})"))
+                }
+                _ => Item::cluster(format!("{name} ({})", problem.code)),
             })
         });
-        reasons.push(reason(code, found, cause, cure));
+        reasons.push(Finding::problem(code, found, cause, cure));
     }
-    reasons.retain(|reason| reason.count > 0);
     reasons
 }
 
-fn paused(mirrors: &[Status]) -> Option<HealthNote> {
+fn paused(mirrors: &[Status]) -> Finding {
     let mirrors = mirrors.iter().map(|status| &status.mirror);
     let paused = mirrors.filter(|mirror| mirror.state == MirrorState::Paused);
-    let names: Vec<String> = paused.map(|mirror| mirror.name.clone()).collect();
-    (!names.is_empty()).then(|| HealthNote {
-        code: "MIRROR_PAUSED".to_owned(),
-        count: names.len(),
-        sample: names.into_iter().take(SAMPLE).collect(),
-        meaning: "these mirrors copy nothing until `kuorum mirrors resume NAME`. They stop if the \
-                  source deletes records meanwhile that they have not copied"
-            .to_owned(),
-    })
+    Finding::note(
+        "MIRROR_PAUSED",
+        paused.map(|mirror| Item::cluster(&mirror.name)),
+        "these mirrors copy nothing until `kuorum mirrors resume NAME`. They stop if the \
+         source deletes records meanwhile that they have not copied",
+    )
 }

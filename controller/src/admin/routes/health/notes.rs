@@ -1,16 +1,20 @@
 //! Health notes about settings and limits in the metadata.
 
-use kuorum_admin_api::HealthNote;
 use kuorum_admin_api::durability::{ACKS_DURABILITY, PAGE_CACHE, survives};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::Durability;
 use kuorum_metadata::control::features::{FEATURES, Feature};
 use kuorum_metadata::image::METADATA_VERSION;
 
-use super::reason::SAMPLE;
+use super::Context;
+use super::finding::{Finding, Item};
+
+pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+    notes(cx.image)
+}
 
 /// Returns the notes derived from the metadata. Notes do not make the cluster unhealthy.
-pub(super) fn notes(image: &MetadataImage) -> Vec<HealthNote> {
+pub(super) fn notes(image: &MetadataImage) -> Vec<Finding> {
     nearly_full(image)
         .into_iter()
         .chain(relaxed_durability(image))
@@ -20,7 +24,7 @@ pub(super) fn notes(image: &MetadataImage) -> Vec<HealthNote> {
 
 /// Returns a health note if any of the cluster's feature levels is below the highest level that
 /// this release supports.
-pub(super) fn older_features(image: &MetadataImage) -> Option<HealthNote> {
+pub(super) fn older_features(image: &MetadataImage) -> Option<Finding> {
     let older: Vec<&Feature> = FEATURES
         .iter()
         .filter(|feature| image.feature(feature.name) < feature.max_level)
@@ -29,24 +33,16 @@ pub(super) fn older_features(image: &MetadataImage) -> Option<HealthNote> {
         .iter()
         .map(|feature| format!("--feature {}={}", feature.name, feature.max_level))
         .collect();
-    (!older.is_empty() && image.feature(METADATA_VERSION) > 0).then(|| HealthNote {
-        code: "OLDER_FEATURE_LEVELS".to_owned(),
-        count: older.len(),
-        sample: older
-            .iter()
-            .map(|feature| format!("{} is {}", feature.name, image.feature(feature.name)))
-            .collect(),
-        meaning: format!(
+    (!older.is_empty() && image.feature(METADATA_VERSION) > 0).then(|| Finding::note("OLDER_FEATURE_LEVELS", older.iter().map(|it| Item::cluster(format!("{} is {}", it.name, image.feature(it.name)))), format!(
             "the cluster uses the feature levels of an earlier version. When all controllers and \
              brokers run this version, and you will not roll back, raise the levels: kuorum \
              features upgrade {}",
             wanted.join(" ")
-        ),
-    })
+        )))
 }
 
 /// Reports brokers that have reached at least 80 % of their replica limit.
-fn nearly_full(image: &MetadataImage) -> Option<HealthNote> {
+fn nearly_full(image: &MetadataImage) -> Option<Finding> {
     let full: Vec<String> = image
         .brokers()
         .filter_map(|broker| {
@@ -56,21 +52,16 @@ fn nearly_full(image: &MetadataImage) -> Option<HealthNote> {
             is_nearly_full.then(|| format!("broker {} holds {holds} of {limit}", broker.id))
         })
         .collect();
-    (!full.is_empty()).then(|| HealthNote {
-        code: "REPLICA_LIMIT_NEAR".to_owned(),
-        count: full.len(),
-        sample: full.iter().take(SAMPLE).cloned().collect(),
-        meaning: format!(
+    (!full.is_empty()).then(|| Finding::note("REPLICA_LIMIT_NEAR", full.iter().map(Item::cluster), format!(
             "{} broker(s) hold 80 % or more of their replica limit, which is half of their open \
              file limit; topics that do not fit are refused. Raise the open file limit (ulimit \
              -Hn) and restart them, or add brokers",
             full.len()
-        ),
-    })
+        )))
 }
 
 /// Reports topics configured with `acks.durability=page.cache`.
-fn relaxed_durability(image: &MetadataImage) -> Option<HealthNote> {
+fn relaxed_durability(image: &MetadataImage) -> Option<Finding> {
     let relaxed: Vec<_> = image
         .topics()
         .filter(|topic| image.durability(&topic.name) == Durability::PageCache)
@@ -80,18 +71,15 @@ fn relaxed_durability(image: &MetadataImage) -> Option<HealthNote> {
     }
     let partitions: usize = relaxed.iter().map(|topic| topic.partitions.len()).sum();
     let survives = survives(PAGE_CACHE, 1, false).expect("it is one of the values");
-    Some(HealthNote {
-        code: "PAGE_CACHE_DURABILITY".to_owned(),
-        count: relaxed.len(),
-        sample: relaxed
-            .iter()
-            .take(SAMPLE)
-            .map(|topic| format!("{} ({} partition(s))", topic.name, topic.partitions.len()))
-            .collect(),
-        meaning: format!(
+    Some(Finding::note(
+        "PAGE_CACHE_DURABILITY",
+        relaxed.iter().map(|topic| {
+            Item::topic(&topic.name).detail(format!("({} partition(s))", topic.partitions.len()))
+        }),
+        format!(
             "{} topic(s) with {partitions} partition(s) in all have \
              {ACKS_DURABILITY}={PAGE_CACHE}: an acknowledged record survives {survives}",
             relaxed.len()
         ),
-    })
+    ))
 }

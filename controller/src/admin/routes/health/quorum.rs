@@ -1,16 +1,15 @@
 //! Health checks for the controller quorum as a whole.
 
-use kuorum_admin_api::HealthReason;
-
+use super::finding::{Finding, Item};
 use crate::admin::http::relay::not_bootstrapped;
 
 /// Reports problems with the controller quorum.
-pub(super) fn quorum_reasons(
+pub(super) fn findings(
     is_active: bool,
     bootstrapped: bool,
     voters: usize,
     silent: Vec<String>,
-) -> Vec<HealthReason> {
+) -> Vec<Finding> {
     let mut reasons = Vec::new();
     if !is_active {
         let (cause, cure) = match bootstrapped {
@@ -43,13 +42,8 @@ pub(super) fn quorum_reasons(
                 format!("start all {voters} controllers; from then on a majority is enough"),
             ),
         };
-        reasons.push(HealthReason {
-            code: "NO_ACTIVE_CONTROLLER".to_owned(),
-            count: 1,
-            sample: silent.clone(),
-            cause,
-            cure,
-        });
+        let items = silent.iter().map(Item::cluster);
+        reasons.push(Finding::problem("NO_ACTIVE_CONTROLLER", items, cause, cure).counted(1));
     }
     if !silent.is_empty() {
         let (cause, until) = match bootstrapped {
@@ -64,13 +58,12 @@ pub(super) fn quorum_reasons(
                 "a new cluster needs all of them to bootstrap",
             ),
         };
-        reasons.push(HealthReason {
-            code: "CONTROLLERS_UNREACHABLE".to_owned(),
-            count: silent.len(),
-            sample: silent,
-            cause: cause.to_owned(),
-            cure: format!("start it again, or restore its network; {until}"),
-        });
+        reasons.push(Finding::problem(
+            "CONTROLLERS_UNREACHABLE",
+            silent.into_iter().map(Item::cluster),
+            cause,
+            format!("start it again, or restore its network; {until}"),
+        ));
     }
     reasons
 }

@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kuorum_admin_api::HealthNote;
-use kuorum_metadata::MetadataImage;
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
 use kuorum_metadata::rpc::security::{SecurityReport, WarningKind};
 use kuorum_protocol::Timestamp;
 use kuorum_transport::http::client::read_body;
 
-use super::reason::SAMPLE;
+use super::Context;
+use super::finding::{Finding, Item};
 use crate::admin::Admin;
 use crate::quorum::controller_name;
 
@@ -23,7 +22,8 @@ const MAX_REPORT_BYTES: usize = 1024 * 1024;
 
 /// Asks every node for a report on its listeners, certificates and authorizer, and turns the
 /// reports into health notes. Nodes that are down or run an older release report nothing.
-pub(super) async fn check(admin: &Admin, image: &MetadataImage) -> Vec<HealthNote> {
+pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+    let Context { admin, image } = *cx;
     let mut addresses = BTreeMap::from([(admin.config.node_id, String::new())]);
     let voters = admin.quorum.status().voters.into_iter();
     addresses.extend(voters.map(|(id, voter)| (id, voter.address)));
@@ -52,10 +52,7 @@ async fn fetch(admin: &Admin, address: &str) -> Option<SecurityReport> {
     tokio::time::timeout(TIMEOUT, exchange).await.ok()?
 }
 
-fn notes(
-    reports: impl Iterator<Item = (String, SecurityReport)>,
-    now: Timestamp,
-) -> Vec<HealthNote> {
+fn notes(reports: impl Iterator<Item = (String, SecurityReport)>, now: Timestamp) -> Vec<Finding> {
     let mut found: BTreeMap<WarningKind, Vec<String>> = BTreeMap::new();
     let reports: Vec<_> = reports.collect();
     let uses_acls = reports.iter().any(|(_, report)| report.has_authorizer);
@@ -69,11 +66,12 @@ fn notes(
             found.entry(warning.kind).or_default().push(entry);
         }
     }
-    let notes = found.into_iter().map(|(kind, entries)| HealthNote {
-        code: kind.code().to_owned(),
-        count: entries.len(),
-        sample: entries.into_iter().take(SAMPLE).collect(),
-        meaning: kind.meaning().to_owned(),
+    let notes = found.into_iter().map(|(kind, entries)| {
+        Finding::note(
+            kind.code(),
+            entries.into_iter().map(Item::cluster),
+            kind.meaning(),
+        )
     });
     notes.collect()
 }
@@ -82,6 +80,7 @@ fn notes(
 mod tests {
     use kuorum_metadata::rpc::security::CertificateReport;
 
+    use super::super::finding::unfiltered;
     use super::*;
 
     #[test]
@@ -104,7 +103,7 @@ mod tests {
                 };
                 (node.to_owned(), report)
             });
-            let notes = notes(reports, Timestamp(0)).into_iter();
+            let notes = unfiltered(notes(reports, Timestamp(0))).notes.into_iter();
             let samples: String = notes.flat_map(|note| note.sample).collect();
             assert_eq!(samples, expected);
         }
@@ -130,7 +129,7 @@ mod tests {
                 ..SecurityReport::default()
             };
             let reports = [("broker-1".to_owned(), report)];
-            let mut notes = notes(reports.into_iter(), Timestamp(100 * DAY));
+            let mut notes = unfiltered(notes(reports.into_iter(), Timestamp(100 * DAY))).notes;
             let expected =
                 expected.map(|when| vec![format!("broker-1: the certificate for CLIENT {when}")]);
             assert_eq!(notes.pop().map(|note| note.sample), expected);

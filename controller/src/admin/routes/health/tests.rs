@@ -4,22 +4,30 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kuorum_admin_api::durability::{PAGE_CACHE, survives};
-use kuorum_admin_api::{HangingTransaction, HealthNote};
+use kuorum_admin_api::{HangingTransaction, Health, HealthNote, HealthReason};
 use kuorum_metadata::control::command::{Command, CreateTopics, NewTopic};
-use kuorum_metadata::image::METADATA_VERSION;
+use kuorum_metadata::image::{INTEGRITY_LEVEL, METADATA_VERSION};
 use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionRecord, RegisterBroker};
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::{BrokerId, DirectoryId, IncarnationId, Monotonic, Timestamp, TopicId};
 use uuid::Uuid;
 
-use super::metadata::metadata_reasons;
-use super::notes::{notes, older_features};
-use super::quorum::quorum_reasons;
-use super::runtime::{
-    damaged_logs, hanging_transactions, stuck_groups_note, wrong_unit_timestamps,
+use super::finding::{Subject, report, unfiltered};
+use super::notes::older_features;
+use super::{
+    coordinator_topics, damaged_logs, hanging_transactions, metadata, quorum, stuck_groups,
+    timestamps,
 };
 use crate::broker_client::Merged;
 use crate::coordinator_topics::Demand;
+
+fn metadata_reasons(image: &MetadataImage) -> Vec<HealthReason> {
+    unfiltered(metadata::findings(image)).reasons
+}
+
+fn notes(image: &MetadataImage) -> Vec<HealthNote> {
+    unfiltered(super::notes::notes(image)).notes
+}
 
 fn ids(text: &str) -> Vec<BrokerId> {
     let ids = text.split(',').filter(|id| !id.is_empty());
@@ -214,11 +222,36 @@ fn metadata_problems_have_a_cause_and_a_remedy() {
 }
 
 #[test]
+fn a_hidden_topic_is_in_no_sample_cause_or_cure() {
+    for words in ["alive=2,3 isr=1", "alive=1 leader=1 isr=1 min=2"] {
+        let image = image(words);
+        let all = unfiltered(metadata::findings(&image));
+        let hidden = report(metadata::findings(&image), |it| *it == Subject::Cluster);
+        let names_it = |health: &Health| {
+            format!("{health:?}")
+                .split(['"', ' ', '-'])
+                .any(|word| word == "t")
+        };
+        assert!(names_it(&all) && !names_it(&hidden), "{hidden:?}");
+        let counts = |health: &Health| Vec::from_iter(health.reasons.iter().map(|it| it.count));
+        assert_eq!(counts(&all), counts(&hidden));
+    }
+}
+
+#[test]
 fn a_damaged_log_is_reported_with_its_location() {
     let image = image("alive=1,2,3 leader=2 isr=1,2,3");
     let id = image.topic("t").expect("it is there").id;
-    assert_eq!(damaged_logs(&image, Vec::new()), None);
-    let reason = damaged_logs(&image, vec![(id, 0, 77)]).expect("a reason");
+    assert_eq!(
+        unfiltered([damaged_logs::finding(&image, Vec::new())])
+            .reasons
+            .pop(),
+        None
+    );
+    let reason = unfiltered([damaged_logs::finding(&image, vec![(id, 0, 77)])])
+        .reasons
+        .pop()
+        .expect("a reason");
     assert_eq!(reason.sample, ["t-0 at offset 77 on broker 2"]);
 }
 
@@ -226,10 +259,20 @@ fn a_damaged_log_is_reported_with_its_location() {
 fn a_topic_whose_times_are_decades_off_is_named_with_the_cure() {
     let image = image("alive=1,2,3 leader=2 isr=1,2,3");
     let id = image.topic("t").expect("it is there").id;
-    assert_eq!(wrong_unit_timestamps(&image, Vec::new()), None);
+    assert_eq!(
+        unfiltered([timestamps::finding(&image, Vec::new())])
+            .notes
+            .pop(),
+        None
+    );
     let seconds = Timestamp(1_767_225_600);
-    let note =
-        wrong_unit_timestamps(&image, vec![(id, 0, seconds), (id, 1, seconds)]).expect("a note");
+    let note = unfiltered([timestamps::finding(
+        &image,
+        vec![(id, 0, seconds), (id, 1, seconds)],
+    )])
+    .notes
+    .pop()
+    .expect("a note");
     assert_eq!(
         (note.count, &note.sample[..]),
         (1, &["t (seconds)".to_owned()][..])
@@ -252,7 +295,11 @@ fn too_few_brokers_are_a_note_until_a_client_waits() {
         // Runs the health check at the given minute, and returns how many problems and notes it
         // reports.
         let found = |image: &MetadataImage, minutes| {
-            let (reasons, notes) = demand.health(image, minute(minutes));
+            let Health { reasons, notes, .. } = unfiltered(coordinator_topics::findings(
+                &demand,
+                image,
+                minute(minutes),
+            ));
             let causes = reasons.iter().map(|reason| &reason.cause);
             for text in causes.chain(notes.iter().map(|note| &note.meaning)) {
                 let expected = format!("5 replicas ({key}) on 3 broker(s)");
@@ -300,13 +347,13 @@ fn an_older_feature_level_is_a_note_with_what_raises_it() {
         for (name, level) in [
             (METADATA_VERSION, metadata),
             ("transaction.version", transaction),
-            ("kuorum.version", 3),
+            ("kuorum.version", INTEGRITY_LEVEL),
         ] {
             let name = name.to_owned();
             let record = MetadataRecord::FeatureLevel { name, level };
             image.apply(9, &record, &mut MetadataDelta::default());
         }
-        let note = older_features(&image);
+        let note = unfiltered(older_features(&image)).notes.pop();
         assert_eq!(note.is_some(), noted, "{transaction}");
         let raises = |note: HealthNote| note.meaning.ends_with("--feature transaction.version=2");
         assert!(note.is_none_or(raises));
@@ -326,13 +373,30 @@ fn a_hanging_transaction_is_a_reason_with_the_command_that_ends_it() {
         cause: "no coordinator knows its producer".to_owned(),
         cure: format!("end {partition}"),
     };
-    assert_eq!(hanging_transactions(&[]), None);
-    let reason = hanging_transactions(&[open(0), open(1)]).expect("a reason");
+    assert_eq!(
+        unfiltered([hanging_transactions::finding(&[])])
+            .reasons
+            .pop(),
+        None
+    );
+    let reason = unfiltered([hanging_transactions::finding(&[open(0), open(1)])])
+        .reasons
+        .pop()
+        .expect("a reason");
     let sample = "t-0 from offset 17 on: producer 4000 has written nothing for 3 min (no coordinator knows its producer)";
     assert_eq!((reason.count, &*reason.sample[0]), (2, sample));
     assert!(reason.cure.ends_with("`end 0`, `end 1`"), "{reason:?}");
+    let hidden = report([hanging_transactions::finding(&[open(0)])], |it| {
+        !matches!(it, Subject::Transaction { .. })
+    });
+    assert!(!hidden.healthy && hidden.reasons[0].sample.is_empty());
+    assert!(!hidden.reasons[0].cure.contains("end 0"), "{hidden:?}");
     let many: Vec<_> = (0..11).map(open).collect();
-    let cure = hanging_transactions(&many).expect("a reason").cure;
+    let cure = unfiltered([hanging_transactions::finding(&many)])
+        .reasons
+        .pop()
+        .expect("a reason")
+        .cure;
     assert!(
         cure.contains("find-hanging") && !cure.contains("end 10"),
         "{cure}"
@@ -355,8 +419,24 @@ fn stuck_groups_are_a_note_with_their_reason() {
         items: groups.into_iter().collect(),
         ..Merged::default()
     };
-    assert_eq!(stuck_groups_note(survey(vec![group("a", None)])), None);
-    let note = stuck_groups_note(survey(vec![group("a", Some("why")), group("b", None)]));
+    assert_eq!(
+        unfiltered([stuck_groups::finding(survey(vec![group("a", None)]))])
+            .notes
+            .pop(),
+        None
+    );
+    let note = unfiltered([stuck_groups::finding(survey(vec![
+        group("a", Some("why")),
+        group("b", None),
+    ]))])
+    .notes
+    .pop();
+    let stuck = stuck_groups::finding(survey(vec![group("a", Some("why"))]));
+    let hidden = report([stuck], |it| *it != Subject::Group("a".to_owned()));
+    assert_eq!(
+        (hidden.notes[0].count, hidden.notes[0].sample.len()),
+        (1, 0)
+    );
     let note = note.expect("a note");
     assert_eq!(
         (note.count, &note.sample[..]),
@@ -462,7 +542,7 @@ fn quorum_problems_have_a_cause_and_a_remedy() {
     ];
     for (is_active, bootstrapped, silent, codes, parts) in rows {
         let silent: Vec<String> = (0..silent).map(|id| format!("controller-{id}")).collect();
-        let reasons = quorum_reasons(is_active, bootstrapped, 3, silent);
+        let reasons = unfiltered(quorum::findings(is_active, bootstrapped, 3, silent)).reasons;
         let found: Vec<_> = reasons.iter().map(|reason| &reason.code).collect();
         assert_eq!(found, codes, "{reasons:?}");
         let text: String = reasons

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kuorum_admin_api::{HealthNote, HealthReason};
 use kuorum_metadata::control::features;
 use kuorum_metadata::image::KUORUM_VERSION;
 
-use super::reason::reason;
+use super::finding::{Finding, Item};
 use crate::admin::Admin;
 use crate::quorum::{ControllerId, ControllerInfo, Probe, Status};
 
+pub(super) const NOT_A_VOTER: &str = "NOT_A_VOTER";
 /// Timeout for probing another controller.
 const TIMEOUT: Duration = Duration::from_millis(500);
 /// How many times to check a lagging voter again before reporting it. A healthy follower can lag
@@ -113,7 +113,7 @@ async fn check_one(
 }
 
 /// Reports problems with the controllers that responded.
-pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
+pub(super) fn problems(admin: &Admin, voters: &[Checked]) -> Vec<Finding> {
     let image = admin.quorum.image();
     let own = admin.quorum.info();
     // Whether another controller's report shows that this controller is not a member of the quorum.
@@ -132,7 +132,9 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
     for voter in voters {
         let name = voter.name();
         match &voter.probe {
-            Probe::Other(other) => replaced.push(format!("{name}: {other} runs at that address")),
+            Probe::Other(other) => replaced.push(Item::cluster(format!(
+                "{name}: {other} runs at that address"
+            ))),
             // A voter is outdated if it does not support one of the cluster's feature levels. Skip
             // this check while `kuorum.version` is 0: older releases report no features at all, but
             // can run at that level.
@@ -140,15 +142,15 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
                 if image.feature(KUORUM_VERSION) > 0
                     && features::first_unsupported(&image, &found.features).is_some() =>
             {
-                outdated.push(name);
+                outdated.push(Item::cluster(name));
             }
-            Probe::Voter(_) if voter.is_behind => behind.push(name),
-            Probe::Voter(found) if excludes_this(found) => bootstrapped.push(name),
+            Probe::Voter(_) if voter.is_behind => behind.push(Item::cluster(name)),
+            Probe::Voter(found) if excludes_this(found) => bootstrapped.push(Item::cluster(name)),
             Probe::Voter(_) | Probe::Unreachable => {}
         }
     }
-    let mut reasons = vec![
-        reason(
+    vec![
+        Finding::problem(
             "VOTERS_REPLACED",
             replaced,
             "another controller runs at a voter's address, and cannot vote in its place",
@@ -157,47 +159,42 @@ pub(super) fn reasons(admin: &Admin, voters: &[Checked]) -> Vec<HealthReason> {
              metadata.log.dir. Until then do not restart the other controllers: the quorum could \
              lose its majority",
         ),
-        reason(
+        Finding::problem(
             "VOTERS_MOVED",
             voters.iter().filter_map(|it| {
-                Some(format!(
-                    "{} answers at {}",
-                    it.name(),
-                    it.moved_to.as_ref()?
-                ))
+                let address = it.moved_to.as_ref()?;
+                Some(Item::cluster(it.name()).detail(format!("answers at {address}")))
             }),
             "a voter answers at a configured address, but not at the one that the quorum records",
             "record the new one: `kuorum quorum set-address ID HOST:PORT`",
         ),
-        reason(
+        Finding::problem(
             "VOTERS_BEHIND",
             behind,
             "a voter responds, but has not applied what the quorum has committed",
             "wait if it has just started; otherwise check its log, disk and network. Do not \
              restart the other controllers meanwhile",
         ),
-        reason(
+        Finding::problem(
             "VOTERS_OUTDATED",
             outdated,
             "a voter runs a version that does not support the cluster's feature levels",
             "upgrade it: a cluster cannot be rolled back once its levels are raised",
         ),
-        reason(
-            "NOT_A_VOTER",
+        Finding::problem(
+            NOT_A_VOTER,
             bootstrapped,
             "these controllers form a quorum without this controller",
             "this controller is new, was formatted again or was removed. Admit it with `kuorum \
              quorum add` or `kuorum quorum replace`, or stop it. Ask one of these for the cluster's \
              health",
         ),
-    ];
-    reasons.retain(|reason| reason.count > 0);
-    reasons
+    ]
 }
 
 /// Returns a health note if a controller is being added, or if the number of voters is even. An
 /// even number gains nothing: four voters, for example, tolerate only as many failures as three.
-pub(super) fn notes(status: &Status) -> Option<HealthNote> {
+pub(super) fn note(status: &Status) -> Option<Finding> {
     let (code, members, meaning) = match status.voters.len() {
         _ if !status.learners.is_empty() => (
             "VOTER_JOINING",
@@ -214,13 +211,11 @@ pub(super) fn notes(status: &Status) -> Option<HealthNote> {
         ),
         _ => return None,
     };
-    Some(HealthNote {
-        code: code.to_owned(),
-        count: members.len(),
-        sample: members
+    Some(Finding::note(
+        code,
+        members
             .keys()
-            .map(|id| format!("controller-{id}"))
-            .collect(),
+            .map(|id| Item::cluster(format!("controller-{id}"))),
         meaning,
-    })
+    ))
 }

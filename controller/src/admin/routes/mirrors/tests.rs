@@ -163,7 +163,7 @@ fn states_problems_and_health() {
         let found = (
             format!("{} {:?}", status.mirror.state.as_str(), status.mirror.lag_records),
             Vec::from_iter(status.problems.iter().map(|it| it.code)).join(" "),
-            Vec::from_iter(health::mirrors::reasons(&[status]).into_iter().map(|it| it.code)).join(" "),
+            Vec::from_iter(health::finding::unfiltered(health::mirrors::reasons(&[status])).reasons.into_iter().map(|it| it.code)).join(" "),
         );
         assert_eq!((&*found.0, &*found.1, &*found.2), (*summary, *problems, *reasons), "row {row}");
     }
