@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use crate::measure::Table;
+use crate::measure::{Table, percentile};
 use anyhow::{Context, Result, ensure};
 use kuorum_admin_api::CreateTopic;
 use kuorum_chaos_tests::admin::Admin;
@@ -174,8 +174,7 @@ async fn latencies(
             "the log is not compacted in time"
         );
         if times.len().is_multiple_of(40) && ended(begin.elapsed()).await? {
-            times.sort_unstable();
-            return Ok(times[times.len() * 99 / 100].as_secs_f64() * 1e3);
+            return Ok(percentile(&times, 99).as_secs_f64() * 1e3);
         }
     }
 }

@@ -13,7 +13,7 @@ use kuorum_client::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::measure::{Peer, Table, processor_time};
+use crate::measure::{Peer, Table, median, processor_time};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -116,13 +116,9 @@ async fn measure_dev(arguments: &Arguments) -> Result<Figures> {
             idle = watch_idle(dev.0.id(), arguments.idle).await?;
         }
     }
-    let median = |mut seconds: Vec<f64>| {
-        seconds.sort_by(f64::total_cmp);
-        seconds[seconds.len() / 2]
-    };
     Ok(Figures {
-        ready_seconds: median(ready),
-        transaction_seconds: median(transaction),
+        ready_seconds: median(&ready),
+        transaction_seconds: median(&transaction),
         idle_megabytes: idle.0,
         idle_percent: idle.1,
     })

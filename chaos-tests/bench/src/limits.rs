@@ -30,6 +30,8 @@ use anyhow::{Result, bail};
 use kuorum_protocol::crc::crc32c;
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::measure::median;
+
 const CHUNK: usize = 1 << 20;
 const STREAM: u64 = 256 << 20;
 const COPIES: usize = 3;
@@ -273,7 +275,7 @@ fn fdatasync(directory: &Path) -> Result<Duration> {
         file.sync_data()?;
         times.push(start.elapsed());
     }
-    Ok(median(times))
+    Ok(median(&times))
 }
 
 fn round_trip() -> Result<Duration> {
@@ -294,10 +296,5 @@ fn round_trip() -> Result<Duration> {
         here.read_exact(&mut [0])?;
         times.push(start.elapsed());
     }
-    Ok(median(times))
-}
-
-fn median(mut times: Vec<Duration>) -> Duration {
-    times.sort_unstable();
-    times[times.len() / 2]
+    Ok(median(&times))
 }

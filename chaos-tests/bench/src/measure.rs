@@ -1,6 +1,7 @@
 //! Shared by the benchmarks: a table of results and missed targets, CPU time, and a second cluster
 //! to compare with.
 
+use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -44,6 +45,18 @@ impl Table {
             false => ExitCode::FAILURE,
         }
     }
+}
+
+/// The smallest of `values` that `percent` percent of them do not exceed, or zero if there are none.
+pub fn percentile<T: Copy + Default + PartialOrd>(values: &[T], percent: usize) -> T {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(|a, b| a.partial_cmp(b).unwrap_or(Ordering::Equal));
+    let rank = (sorted.len() * percent).div_ceil(100).max(1);
+    sorted.get(rank - 1).copied().unwrap_or_default()
+}
+
+pub fn median<T: Copy + Default + PartialOrd>(values: &[T]) -> T {
+    percentile(values, 50)
 }
 
 /// The processor time that these processes have taken so far, in seconds.

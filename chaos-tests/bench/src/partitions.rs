@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use crate::measure::{Table, processor_time};
+use crate::measure::{Table, median, processor_time};
 use anyhow::{Context, Result, ensure};
 use kuorum_admin_api::BrokerState;
 use kuorum_chaos_tests::admin::Admin;
@@ -189,8 +189,7 @@ async fn wide_load(
         last = offset;
     }
     let broker_cpu = (processor_time(&[broker])? - before) / times.len() as f64;
-    times.sort_unstable();
-    let median = times[times.len() / 2].as_secs_f64();
+    let median = median(&times).as_secs_f64();
     Ok([producer_cpu, broker_cpu, median].map(|seconds| seconds * 1e6))
 }
 

@@ -16,7 +16,7 @@ use kuorum_metadata::image::{Authorizer, AuthorizerOptions};
 use kuorum_metadata::{MetadataImage, MetadataRecord};
 
 use crate::client::Load;
-use crate::measure::{Table, pids, processor_time};
+use crate::measure::{Table, median, pids, processor_time};
 
 const PARTITIONS: usize = 6;
 const RECORD_BYTES: usize = 1024;
@@ -93,12 +93,12 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
         ("1 KiB reads, plaintext", read, 0, 0.0),
         ("1 KiB reads, TLS", read, 1, 30.0),
     ] {
-        let value = median(rounds.iter().map(|round| figure(round[cluster])));
-        let share = median(
-            rounds
-                .iter()
-                .map(|round| 100.0 * figure(round[cluster]) / figure(round[0])),
-        );
+        let (values, shares): (Vec<f64>, Vec<f64>) = rounds
+            .iter()
+            .map(|round| (figure(round[cluster]), figure(round[0])))
+            .map(|(value, plaintext)| (value, 100.0 * value / plaintext))
+            .unzip();
+        let (value, share) = (median(&values), median(&shares));
         let limit = match cluster {
             0 => String::new(),
             _ => format!("{share:.0} % of plaintext, at least {least} %"),
@@ -113,12 +113,6 @@ pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
     drop((plaintext, client_tls));
     login_storm(&node_tls, &mut table).await?;
     Ok(table.verdict("bench-security"))
-}
-
-fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }
 
 async fn efficiency(cluster: &LocalCluster, round: u32, mebibytes: u32) -> Result<Efficiency> {
@@ -209,7 +203,7 @@ fn acl_check(table: &mut Table) -> Result<()> {
             "{allowed} of {ACLS} checks passed, not half"
         );
     }
-    let micros = median(times.into_iter());
+    let micros = median(&times);
     table.row(
         "one check among 100,000 ACLs",
         &format!("{micros:.2} µs"),

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::value_parser;
 
 use super::work;
+use crate::measure::median;
 
 const PARTITIONS: usize = 6;
 /// One replica and no fsync, so that the brokers take as little of the machine as they can.
@@ -235,12 +236,6 @@ impl Table {
         row("CPU s/GB", |run| run.cpu_per_gb, "at most", f64::le);
         row("peak MiB", |run| run.peak_mib, "beside", |_, _| true);
     }
-}
-
-fn median(rounds: &[f64]) -> f64 {
-    let mut sorted = rounds.to_vec();
-    sorted.sort_by(f64::total_cmp);
-    sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
 }
 
 fn spread(rounds: &[f64]) -> String {

@@ -8,6 +8,8 @@ use kuorum_chaos_tests::chaos::stock::Kind;
 use kuorum_checks::checkers::FINAL;
 use kuorum_checks::history::{Entry, Event, Outcome};
 
+use crate::measure::percentile;
+
 const PHASES: [(&str, &str, &str); 4] = [
     (
         "detect",
@@ -169,12 +171,6 @@ fn sorted(values: impl Iterator<Item = f64>) -> Vec<f64> {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
     values
-}
-
-/// The smallest value that so many percent do not exceed; 0 of nothing.
-fn percentile(sorted: &[f64], percent: usize) -> f64 {
-    let place = (sorted.len() * percent).div_ceil(100).max(1) - 1;
-    sorted.get(place).copied().unwrap_or(0.0)
 }
 
 pub fn shown(phases: &[f64]) -> String {
@@ -511,7 +507,7 @@ mod tests {
         assert_eq!(percentile(&values, 50), 2.0);
         assert_eq!(percentile(&values, 90), 4.0);
         assert_eq!(percentile(&values, 100), 4.0);
-        assert_eq!(percentile(&[], 50), 0.0);
+        assert_eq!(percentile::<f64>(&[], 50), 0.0);
     }
 
     fn measured() -> Vec<Series> {

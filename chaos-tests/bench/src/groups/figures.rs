@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::measure::Table;
+use crate::measure::{Table, percentile};
 use anyhow::{Context, Result, bail};
 use kuorum_chaos_tests::admin::Admin;
 use kuorum_chaos_tests::brokers::{self, Brokers};
@@ -202,11 +202,8 @@ impl Bench {
             taken(&member_wire::commit(&link, &request, brokers::TIMEOUT).await?)?;
             commits.push(began.elapsed());
         }
-        let p99 = |mut times: Vec<Duration>| {
-            times.sort_unstable();
-            times[times.len() * 99 / 100].as_secs_f64() * 1e3
-        };
-        Ok((p99(produces), p99(commits)))
+        let p99 = |times: &[Duration]| percentile(times, 99).as_secs_f64() * 1e3;
+        Ok((p99(&produces), p99(&commits)))
     }
 
     /// Groups of which a broker coordinates each, and which partitions of the internal topic they

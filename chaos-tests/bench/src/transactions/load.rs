@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::measure::processor_time;
+use crate::measure::{percentile, processor_time};
 use anyhow::{Context, Result};
 use kuorum_chaos_tests::brokers::Brokers;
 use kuorum_chaos_tests::transactional_producer::TransactionalProducer;
@@ -77,13 +77,12 @@ pub async fn measure(
             per_processor_second: written / (processor_time(pids)? - before),
         });
     }
-    let mut seen = seen(bootstrap).await?;
-    seen.sort_by(f64::total_cmp);
+    let seen = seen(bootstrap).await?;
     let (first_ended, all_ended) = failover(bootstrap, kill).await?;
     Ok(Figures {
         rates,
-        seen_half: seen[seen.len() / 2],
-        seen_most: seen[seen.len() * 99 / 100],
+        seen_half: percentile(&seen, 50),
+        seen_most: percentile(&seen, 99),
         first_ended,
         all_ended,
     })
