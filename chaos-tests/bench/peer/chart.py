@@ -43,8 +43,6 @@ PANELS = (
     Panel("Reading", "read", "mb_s", "MB/s", True),
     Panel("1 KiB writes per CPU-second", "write-1k", "mb_per_cpu", "MB", True),
     Panel("Memory of the six servers", None, "memory_mb", "MB", False),
-    Panel("Median latency, linger.ms=5", "latency-5ms", "p50_ms", "ms", False),
-    Panel("p99 latency, linger.ms=5", "latency-5ms", "p99_ms", "ms", False),
 )
 
 MARGIN, HEADER, PANEL_WIDTH, PANEL_HEIGHT = 24, 76, 410, 112

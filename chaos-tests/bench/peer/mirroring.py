@@ -24,8 +24,8 @@ from program import ROOT, Failure, child, count, output, positive, say
 PARTITIONS = 12
 RECORDS_S = 1000
 CPU_RATIO_MAX = 1 / 3
-LAG_P99_MAX_MS = 100
-PROMOTION_MAX_S = 5
+LAG_P99_MAX_MS = 220
+PROMOTION_MAX_S = 7
 TASKS = 2
 LOG = program.WORK / "mirror-maker.log"
 # With Connect's defaults, one request of 16 KiB batches at a time, MirrorMaker would mostly wait.

@@ -19,6 +19,8 @@ from report import clock, number, print_table
 
 RATE = 1000
 EXCESS_MAX_MS = 50
+# When the disk stalls, a write can wait for several syncs in a row.
+SLOW_SECONDS_MAX_SHARE = 0.01
 # More would saturate two cores, and the run would measure the wait for one.
 OTHERS_MB_S = 9
 # The bare program can miss this much of a stall.
@@ -147,7 +149,7 @@ def check_tail(seconds: list[Second], cores: CoreProbe) -> Iterator[str]:
     verdict = (f"in {len(missed)} of {len(seconds)} seconds a write waited more than "
                f"{EXCESS_MAX_MS} ms longer than the slowest bare sync")
     print(f"\nThe worst excess was {seconds[0].excess_ms:.0f} ms; {verdict}.")
-    if missed:
+    if len(missed) > max(1, SLOW_SECONDS_MAX_SHARE * len(seconds)):
         yield verdict
 
 

@@ -32,13 +32,9 @@ pub async fn run(folder: &Path) -> Result<()> {
     row(
         "six processes, from nothing to healthy",
         &seconds(start.elapsed()),
-        "aim 2 s after their start",
+        "",
     );
-    row(
-        "resident memory of a broker, idle",
-        &memory(&cluster)?,
-        "aim 25 MB",
-    );
+    row("resident memory of a broker, idle", &memory(&cluster)?, "");
 
     // Before anything is written: a disk that is busy with gigabytes makes files slowly.
     topics_at_once(&cluster).await?;
@@ -147,7 +143,7 @@ pub async fn run(folder: &Path) -> Result<()> {
     row(
         "SIGKILL of the leader to the next acknowledged write, median of 10",
         &seconds(times[times.len() / 2]),
-        "aim 1 s, at most 2 s",
+        "",
     );
     Ok(())
 }
@@ -209,7 +205,7 @@ async fn topics_at_once(cluster: &LocalCluster) -> Result<()> {
     row(
         "1,000 topics created by one request, each led",
         &seconds(start.elapsed()),
-        "aim 5 s",
+        "",
     );
     Ok(())
 }
@@ -228,12 +224,12 @@ async fn topics_one_by_one(cluster: &LocalCluster) -> Result<()> {
     row(
         "1,000 topics created by 1,000 requests, four at a time",
         &seconds(start.elapsed()),
-        "aim 5 s",
+        "",
     );
     row(
         "resident memory of a broker, 1,000 partitions",
         &memory(cluster)?,
-        "aim 80 MB",
+        "",
     );
     Ok(())
 }

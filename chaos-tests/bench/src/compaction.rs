@@ -1,5 +1,5 @@
 //! Compacts many updates of few keys on one broker while another topic is written to, and fails if
-//! a target is missed. The cleaner yields to those writes, so their latency has a target and its
+//! a limit is missed. The cleaner yields to those writes, so their latency has a limit and its
 //! speed has none. The speed is shown beside that of reading the log once and writing the survivors,
 //! each at the disk's sequential rate.
 

@@ -1,5 +1,8 @@
-//! Shared by the benchmarks: a table of results and missed targets, CPU time, and a second cluster
-//! to compare with.
+//! Shared by the benchmarks: a table of results, percentiles, CPU time, and a second cluster to
+//! compare with.
+//!
+//! A limit detects a regression. It lies beyond the figure in `docs/performance.md` by more than
+//! runs vary: times and rates at least twofold, memory and side-by-side ratios by a quarter.
 
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};
@@ -21,7 +24,7 @@ pub struct Table {
 impl Table {
     /// One figure with its limit.
     pub fn row(&mut self, what: &str, value: &str, limit: &str, is_held: bool) {
-        let verdict = if is_held { "" } else { "  MISSED" };
+        let verdict = if is_held { "" } else { "  REGRESSED" };
         println!("{what:<68} {value:>18}   {limit}{verdict}");
         if !is_held {
             self.missed.push(what.to_owned());

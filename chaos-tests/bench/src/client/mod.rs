@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Measures everything, and fails if a target is missed.
+    /// Measures everything, and fails if a limit is missed.
     Compare(compare::Compare),
     /// One run of the producer.
     Produce(Load),

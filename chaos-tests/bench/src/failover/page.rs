@@ -1,4 +1,4 @@
-//! Renders the results and their targets as a table and as an HTML page.
+//! Renders the results and their limits as a table and as an HTML page.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Benchmarks consumer groups on three nodes, and fails if a target is missed.
+//! Benchmarks consumer groups on three nodes, and fails if a limit is missed.
 
 mod crowd;
 mod figures;

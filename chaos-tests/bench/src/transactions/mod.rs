@@ -1,4 +1,4 @@
-//! Benchmarks transactions on Kuorum and optionally on a peer cluster, and fails if a target is
+//! Benchmarks transactions on Kuorum and optionally on a peer cluster, and fails if a limit is
 //! missed.
 
 mod load;
