@@ -4,6 +4,7 @@
 # instead. `truncation`, `mixed-group`, `sticky-group` and `consumer-group` (KIP-848) are stories
 # that several clients share; `admin-api` holds the admin API against its own description.
 # `matrix` has every client read each kind of topic and commit; MATRIX=sample runs a third of it.
+# SAMPLE=n runs nine stories, which n selects.
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
 # `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
@@ -27,6 +28,18 @@ else
     open=("${families[@]}" "${open[@]}" connect streams)
     secure+=("${families[@]/%/:scram}" "${old_versions[@]/%/:scram}" {librdkafka,java,rust}:{plain,oauth}
         {librdkafka,rust}:pem java:{jks,pkcs12})
+fi
+if [ -n "${SAMPLE:-}" ] && [ -z "${CLIENTS:-}" ]; then
+    # Keeps the stories in order, because some leave the cluster changed.
+    draw() { # count story…
+        local story
+        printf '%s\n' "${@:2}" | grep -xFf <(for story in "${@:2}"; do
+            echo "$(sha256sum <<<"$SAMPLE $story") $story"
+        done | sort | awk -v count="$1" 'NR <= count { print $NF }')
+    }
+    mapfile -t open < <(draw 5 "${open[@]}")
+    mapfile -t secure < <(draw 4 "${secure[@]}")
+    echo "to repeat this choice: make conformance MATRIX=${MATRIX:-} SAMPLE=$SAMPLE"
 fi
 clients=${CLIENTS:-${open[*]} ${secure[*]}}
 mkdir -p "$work"

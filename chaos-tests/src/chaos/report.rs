@@ -63,9 +63,9 @@ pub fn index(lines: &[Line]) -> String {
             None => escape(line.name),
         };
         let (class, word) = match (line.passed, &line.file) {
-            (true, Some(_)) => ("good", "held"),
-            (true, None) => ("quiet", "not run"),
-            (false, _) => ("bad", "failed"),
+            (true, _) => ("good", "held"),
+            (false, None) => ("bad", "not run"),
+            (false, Some(_)) => ("bad", "failed"),
         };
         put(
             &mut body,

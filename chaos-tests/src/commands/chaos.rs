@@ -25,6 +25,9 @@ pub struct Arguments {
     /// Only those that `make chaos-smoke` runs.
     #[arg(long)]
     smoke: bool,
+    /// Selects the scenarios of --smoke.
+    #[arg(long, env = "SAMPLE", default_value_t = 1)]
+    sample: u64,
     /// What there is, with the rules it guards.
     #[arg(long)]
     list: bool,
@@ -100,7 +103,6 @@ mod without {
         /// It failed, and this is the first thing that it says about it.
         Failed(String),
         Held,
-        NotRun(String),
         /// It did not come so far as to prove anything.
         Broke(String),
     }
@@ -116,7 +118,6 @@ mod without {
                         let how: String = how.chars().take(160).collect();
                         format!("failed, as it must: {how}")
                     }
-                    MutationResult::NotRun(why) => format!("not run: {why}"),
                     MutationResult::Broke(how) => {
                         broke += 1;
                         format!("COULD NOT BE RUN: {how}")
@@ -152,7 +153,7 @@ mod without {
             .skip_while(|line| !line.contains(scenario.name));
         let line = lines.next().unwrap_or_default();
         if let Some((_, why)) = line.split_once("not run: ") {
-            return Ok(MutationResult::NotRun(why.to_owned()));
+            return Ok(MutationResult::Broke(why.to_owned()));
         }
         if output.status.success() {
             return Ok(MutationResult::Held);
@@ -185,10 +186,14 @@ fn one_alone(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
 
 fn chosen(arguments: &Arguments) -> Result<Vec<&'static Scenario>> {
     if arguments.scenarios.is_empty() {
-        let all = scenarios::ALL.iter();
-        return Ok(all
-            .filter(|scenario| scenario.smoke || !arguments.smoke)
-            .collect());
+        let mut chosen = match arguments.smoke {
+            true => scenarios::sample(arguments.sample),
+            false => scenarios::ALL.iter().collect(),
+        };
+        if arguments.secure {
+            chosen.retain(|it| !it.needs.open_cluster && !it.needs.stock_clients);
+        }
+        return Ok(chosen);
     }
     arguments
         .scenarios
@@ -246,9 +251,14 @@ fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
             "share the loopback device"
         }
     );
+    if arguments.smoke {
+        println!(
+            "to repeat this choice: make chaos-smoke SAMPLE={}",
+            arguments.sample
+        );
+    }
     let began = Instant::now();
     let mut failed = false;
-    let mut unrun;
     loop {
         let mut lines = Vec::new();
         for scenario in &scenarios {
@@ -260,7 +270,6 @@ fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
             failed |= !line.passed;
             lines.push(line);
         }
-        unrun = lines.iter().filter(|line| line.file.is_none()).count();
         if !one_file {
             std::fs::write(folder.join("index.html"), report::index(&lines))?;
         }
@@ -276,11 +285,7 @@ fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
     };
     println!(
         "{} after {:.0} s; report: {}",
-        match (failed, unrun) {
-            (true, _) => "FAILED".to_owned(),
-            (false, 0) => "all held".to_owned(),
-            (false, unrun) => format!("all that ran held, {unrun} did not run,"),
-        },
+        if failed { "FAILED" } else { "all held" },
         began.elapsed().as_secs_f64(),
         shown.display()
     );
@@ -309,10 +314,10 @@ async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Res
         None
     };
     if let Some(missing) = missing {
-        println!("  {:<28} not run: {missing}", scenario.name);
+        println!("  {:<28} FAILED, not run: {missing}", scenario.name);
         return Ok(Line {
             name: scenario.name,
-            passed: true,
+            passed: false,
             seconds: 0.0,
             says: missing.to_owned(),
             file: None,

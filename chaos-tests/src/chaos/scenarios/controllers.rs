@@ -20,7 +20,6 @@ pub(super) const REPLACE_EACH: Scenario = Scenario {
     fails_without: &[Mutation::WipedControllerVotes],
     checkers: &["acked-is-read", "metadata-digests"],
     needs: NOTHING,
-    smoke: false,
     set: "",
     run: |lab| Box::pin(replace_each(lab)),
 };

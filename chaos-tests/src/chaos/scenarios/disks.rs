@@ -39,7 +39,6 @@ pub(super) const POWER_LOSS: Scenario = Scenario {
     ],
     checkers: &["acked-is-read", "offset-immutable"],
     needs: CHAOS_BUILD,
-    smoke: true,
     set: "",
     run: |lab| Box::pin(power_loss(lab)),
 };
@@ -141,7 +140,6 @@ pub(super) const TORN_TAIL_AND_BIT_FLIPS: Scenario = Scenario {
     fails_without: &[Mutation::DamageGoesUntold, Mutation::TornTailStays],
     checkers: &["replicas-identical", "acked-is-read", "offset-immutable"],
     needs: NOTHING,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(torn_tail_and_bit_flips(lab)),
 };
@@ -344,7 +342,6 @@ pub(super) const WIPED_FOLLOWER: Scenario = Scenario {
     fails_without: &[Mutation::WipedCountsAsIntact],
     checkers: &["acked-is-read"],
     needs: NOTHING,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(wiped_follower(lab)),
 };
@@ -383,7 +380,6 @@ pub(super) const FAILING_DISKS: Scenario = Scenario {
     ],
     checkers: &["acked-is-read"],
     needs: CHAOS_BUILD,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(failing_disks(lab)),
 };
@@ -492,7 +488,6 @@ pub(super) const HANGING_DISK: Scenario = Scenario {
     fails_without: &[Mutation::DiskFailureGoesUntold],
     checkers: &["acked-is-read", "one-leader-per-epoch"],
     needs: CHAOS_BUILD,
-    smoke: true,
     set: "",
     run: |lab| Box::pin(hanging_disk(lab)),
 };
@@ -589,7 +584,6 @@ pub(super) const CLOCK_JUMP: Scenario = Scenario {
     fails_without: &[Mutation::SessionsByWallClock],
     checkers: &["monotone-end", "one-leader-per-epoch"],
     needs: CHAOS_BUILD,
-    smoke: false,
     set: "",
     run: |lab| Box::pin(clock_jump(lab)),
 };

@@ -39,7 +39,6 @@ pub(super) const THREE_CONSUMERS: Scenario = Scenario {
     ],
     checkers: checkers::OF_GROUPS,
     needs: NOTHING,
-    smoke: true,
     set: "broker.session.timeout.ms=12000 broker.heartbeat.interval.ms=500 replica.lag.time.max.ms=4000",
     run: |lab| Box::pin(three_consumers(lab)),
 };

@@ -32,7 +32,6 @@ pub(super) const SELF_HEALING: Scenario = Scenario {
         open_cluster: true,
         ..NOTHING
     },
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(self_healing(lab)),
 };

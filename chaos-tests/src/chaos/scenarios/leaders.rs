@@ -22,7 +22,6 @@ pub(super) const KILL_THE_LEADER: Scenario = Scenario {
     fails_without: &[Mutation::LeaderAcknowledgesAlone],
     checkers: &["acked-is-read", "one-leader-per-epoch"],
     needs: NOTHING,
-    smoke: true,
     set: "",
     run: |lab| Box::pin(kill_the_leader(lab)),
 };
@@ -72,7 +71,6 @@ pub(super) const ROLLING_RESTART: Scenario = Scenario {
     fails_without: &[Mutation::LeavingKeepsLeading],
     checkers: &["acked-is-read", "duplicate", "send-order"],
     needs: NOTHING,
-    smoke: true,
     set: "",
     run: |lab| Box::pin(rolling_restart(lab)),
 };
@@ -123,7 +121,6 @@ pub(super) const ISOLATE_THE_LEADER: Scenario = Scenario {
     ],
     checkers: &["inconsistent-offsets"],
     needs: HOSTS,
-    smoke: true,
     set: QUICK,
     run: |lab| Box::pin(isolate_the_leader(lab)),
 };
@@ -174,7 +171,6 @@ pub(super) const PAUSE_A_ZOMBIE: Scenario = Scenario {
     ],
     checkers: &["acked-is-read", "duplicate"],
     needs: NOTHING,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(pause_a_zombie(lab)),
 };
@@ -228,7 +224,6 @@ pub(super) const CONTROLLER_AND_BROKER: Scenario = Scenario {
     fails_without: &[Mutation::DeadBrokersForgotten],
     checkers: &["leader-in-isr", "metadata-digests"],
     needs: NOTHING,
-    smoke: true,
     set: "broker.session.timeout.ms=60000 broker.heartbeat.interval.ms=500 replica.lag.time.max.ms=4000",
     run: |lab| Box::pin(controller_and_broker(lab)),
 };
@@ -268,7 +263,6 @@ pub(super) const BACK_TO_BACK: Scenario = Scenario {
     fails_without: &[Mutation::EmptyEpochsStay],
     checkers: &["replicas-identical"],
     needs: NOTHING,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(back_to_back(lab)),
 };

@@ -4,6 +4,7 @@
 //! A scenario waits for conditions. It sleeps only to show that something does not happen.
 
 use std::future::Future;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::pin::Pin;
 
 use anyhow::Result;
@@ -43,8 +44,6 @@ pub struct Scenario {
     /// refuses (`checkers/tests.rs`).
     pub checkers: &'static [&'static str],
     pub needs: Needs,
-    /// Whether `make chaos-smoke` runs it.
-    pub smoke: bool,
     /// What the processes are configured with beside the defaults.
     pub set: &'static str,
     pub run: for<'a> fn(&'a Lab) -> Story<'a>,
@@ -122,6 +121,29 @@ pub const ALL: &[Scenario] = &[
     second_site::SITE_FAILOVER,
 ];
 
+/// The scenarios that every sample contains.
+const IN_EVERY_SAMPLE: [&str; 5] = [
+    leaders::KILL_THE_LEADER.name,
+    disks::POWER_LOSS.name,
+    recovery::FROM_A_BACKUP.name,
+    security::OPEN_TO_SECURE.name,
+    second_site::SITE_FAILOVER.name,
+];
+const SAMPLE_SIZE: usize = 9;
+
+/// The scenarios of `make chaos-smoke`: a fixed few, and others that `seed` selects.
+#[must_use]
+pub fn sample(seed: u64) -> Vec<&'static Scenario> {
+    let hasher = BuildHasherDefault::<DefaultHasher>::new();
+    let mut all: Vec<&Scenario> = ALL.iter().collect();
+    all.sort_by_key(|it| {
+        let is_optional = !IN_EVERY_SAMPLE.contains(&it.name);
+        is_optional.then(|| hasher.hash_one((seed, it.name)))
+    });
+    all.truncate(SAMPLE_SIZE);
+    all
+}
+
 /// The scenario of this name.
 #[must_use]
 pub fn named(name: &str) -> Option<&'static Scenario> {
@@ -134,6 +156,17 @@ mod tests {
 
     use super::*;
     use kuorum_checks::checkers;
+
+    #[test]
+    fn samples_share_the_fixed_scenarios_and_together_cover_all() {
+        let mut seen = BTreeSet::new();
+        for seed in 0..100 {
+            let names: Vec<&str> = sample(seed).iter().map(|it| it.name).collect();
+            assert!(names.starts_with(&IN_EVERY_SAMPLE), "{seed}: {names:?}");
+            seen.extend(names);
+        }
+        assert_eq!(seen.len(), ALL.len());
+    }
 
     #[test]
     fn every_rule_that_the_simulation_omits_has_a_scenario() {

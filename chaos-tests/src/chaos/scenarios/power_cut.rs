@@ -123,7 +123,6 @@ pub(super) const PATH_A: Scenario = Scenario {
     fails_without: &[Mutation::CutWithoutSalvage, Mutation::ReplaysAreForgotten],
     checkers: &["duplicate", "offset-immutable"],
     needs: CHAOS_BUILD,
-    smoke: true,
     set: QUICK,
     run: |lab| Box::pin(path_a(lab)),
 };
@@ -311,7 +310,6 @@ pub(super) const PATH_B: Scenario = Scenario {
     fails_without: &[Mutation::UncleanWhateverThePolicy],
     checkers: &["acked-is-read", "monotone-end"],
     needs: CHAOS_BUILD,
-    smoke: true,
     set: QUICK,
     run: |lab| Box::pin(path_b(lab)),
 };
@@ -390,7 +388,6 @@ pub(super) const TWO_CONTROLLERS: Scenario = Scenario {
     fails_without: &[Mutation::OneControllerDecides],
     checkers: &["one-leader-per-epoch", "metadata-digests"],
     needs: CHAOS_BUILD,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(two_controllers(lab)),
 };

@@ -20,7 +20,6 @@ pub(super) const NEAREST_REPLICA: Scenario = Scenario {
     fails_without: &[Mutation::ConsumersReadToLogEnd],
     checkers: &["inconsistent-offsets"],
     needs: HOSTS,
-    smoke: false,
     set: "broker.rack=rack-@NODE_ID@ \
           replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector \
           broker.session.timeout.ms=3000 broker.heartbeat.interval.ms=500 \

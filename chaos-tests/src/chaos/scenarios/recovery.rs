@@ -43,7 +43,6 @@ pub(super) const FROM_A_BACKUP: Scenario = Scenario {
     ],
     checkers: &["lost-write", "one-leader-per-epoch", "all-or-nothing"],
     needs: NOTHING,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(lose_the_quorum(lab, Source::Backup)),
 };

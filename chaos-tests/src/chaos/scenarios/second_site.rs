@@ -47,7 +47,6 @@ pub(super) const SITE_FAILOVER: Scenario = Scenario {
     fails_without: &[Mutation::MirrorLeavesTransactionsOpen],
     checkers: &["all-or-nothing"],
     needs: HOSTS,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(site_failover(lab)),
 };

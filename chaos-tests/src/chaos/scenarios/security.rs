@@ -53,7 +53,6 @@ pub(super) const OPEN_TO_SECURE: Scenario = Scenario {
         open_cluster: true,
         ..NOTHING
     },
-    smoke: false,
     set: "",
     run: |lab| Box::pin(open_to_secure(lab)),
 };

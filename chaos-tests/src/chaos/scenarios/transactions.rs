@@ -48,7 +48,6 @@ pub(super) const CONSUME_TRANSFORM_PRODUCE: Scenario = Scenario {
         stock_clients: true,
         ..NOTHING
     },
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(consume_transform_produce(lab)),
 };
@@ -61,7 +60,6 @@ pub(super) const ANSWERED_AND_DEAD: Scenario = Scenario {
     fails_without: &[Mutation::OutcomesAreToldOnce],
     checkers: checkers::OF_TRANSACTIONS,
     needs: NOTHING,
-    smoke: true,
     set: QUICK,
     run: |lab| Box::pin(answered_and_dead(lab)),
 };

@@ -26,7 +26,6 @@ pub(super) const THE_CRISIS: Scenario = Scenario {
     ],
     checkers: &["replicas-identical"],
     needs: NOTHING,
-    smoke: true,
     set: QUICK,
     run: |lab| Box::pin(the_crisis(lab)),
 };
@@ -170,7 +169,6 @@ pub(super) const BOTH_SETTINGS: Scenario = Scenario {
     fails_without: &[Mutation::HighWatermarkIgnoresMinIsr],
     checkers: &["acked-is-read"],
     needs: NOTHING,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(both_settings(lab)),
 };
@@ -246,7 +244,6 @@ pub(super) const THREE_UNCLEAN_ELECTIONS: Scenario = Scenario {
     fails_without: &[Mutation::NoTruncation],
     checkers: &["replicas-identical", "offset-immutable"],
     needs: NOTHING,
-    smoke: false,
     set: QUICK,
     run: |lab| Box::pin(three_unclean_elections(lab)),
 };
@@ -301,7 +298,6 @@ pub(super) const LAST_REPLICA_STANDING: Scenario = Scenario {
     fails_without: &[Mutation::HighWatermarkIgnoresMinIsr],
     checkers: &["acked-is-read", "monotone-end"],
     needs: CHAOS_BUILD,
-    smoke: true,
     set: QUICK,
     run: |lab| Box::pin(last_replica_standing(lab)),
 };
