@@ -11,64 +11,71 @@ use kuorum_broker::api::handlers::TABLE;
 const INTRODUCTION: &str = "\
 # The protocol
 
-What a broker serves, as its ApiVersions says it. This page is made from the API table in `broker/src/api/handlers/mod.rs`;
-a test compares the two.
+This page lists the Kafka APIs that a broker serves. It is generated from the table in
+`broker/src/api/handlers/mod.rs`.
 
-*Advertised* is what a client is told; *read* is what is answered. They differ where old clients switch a feature on only
-when the range contains a certain low version: such a version is advertised, and closes the connection when it is used.
-From the version under *flexible* on, lengths are compact and structs may carry tagged fields (KIP-482). *Needs* is the first
-permission that the authorizer checks; [security.md](security.md) lists all of them.
+*Advertised* versions are those in the ApiVersions response, and *served* versions are those that
+work. They differ because some old clients enable a feature only if a certain low version is
+advertised. From the *flexible* version on, lengths are compact and structs may carry tagged fields
+(KIP-482). *Needs* is the first permission that the authorizer checks; [Security](security.md) lists
+all of them.
 
-A request that cannot be understood (an API not in the table, a version not read, a body too short or too long) closes the
-connection without an answer, as clients of Kafka expect. Only ApiVersions always answers: with UNSUPPORTED_VERSION and
-the versions it knows. Earlier requests are still answered first, as they are when a client shuts down its sending side.
+As in Kafka, an unknown API, an unserved version or a malformed body closes the connection without a
+response. The exception is ApiVersions, which responds with UNSUPPORTED_VERSION and the supported
+versions. Earlier requests get their responses first, as they do when a client shuts down its
+sending side.
 
-Some requests have an answer of their own here:
+These requests behave in a way that is specific to Kuorum:
 
-- **Metadata, DescribeCluster**: the broker that answers names itself as the controller, unless only others lead the
-  requested topics. Any broker passes on what a controller must decide.
-  A broker that is not in service names one that is. When a broker leaves, the others close the idle
-  connections of librdkafka's admin client, so that it asks again ([why](adr/0027-overload-and-stale-clients.md)).
-- **ListOffsets**: whoever is not a broker is answered as a consumer, whatever replica he says he is. Fetch refuses him.
-- **AlterReplicaLogDirs** says where a replica is to be made. A replica that is there stays in its directory: the answer is
-  INVALID_REQUEST, and the broker's log gives the reason. On a broker with several directories, a replica that a reassignment
-  brings waits two seconds for this request before it fetches.
-- **AddOffsetsToTxn**: a client that is silent for a second between this request and EndTxn has its connection closed. It
-  may be waiting for a coordinator that is dead ([why](adr/0019-a-silent-client-is-woken.md)).
-- **UpdateFeatures**: `transaction.version` can be 0 to 2, and new clusters begin with 2. Of `metadata.version` this version
-  knows one level. `kuorum.version` is 0 to 3 and cannot be lowered. There is no other feature.
-- **UnregisterBroker** forgets a broker that is stopped and holds no replica. Any other is refused.
-- **AddRaftVoter, RemoveRaftVoter** go to a broker (`--bootstrap-server`), because controllers do not speak this protocol.
-  A removal that would cost the [quorum](quorum.md) its majority is refused with INVALID_REQUEST.
-- **DescribeAcls, CreateAcls, DeleteAcls**: SECURITY_DISABLED unless `authorizer.class.name` is set.
-- **SaslHandshake, SaslAuthenticate**: SCRAM, PLAIN and OAUTHBEARER, but not GSSAPI. **Delegation tokens** are refused as by
-  a Kafka broker that has them disabled.
+- **Metadata, DescribeCluster**: any broker forwards admin requests, so the responding broker reports
+  itself as the controller. It reports another broker if it is out of service, or if only others lead
+  the requested topics. When a broker leaves, the others close the idle connections of librdkafka's
+  admin client, which makes it refresh its metadata ([why](adr/0027-overload-and-stale-clients.md)).
+- **ListOffsets, Fetch**: if a client that is not a broker sends a replica id, ListOffsets treats it
+  as a consumer and Fetch refuses it.
+- **AlterReplicaLogDirs** chooses the directory of a future replica. Moving an existing replica fails
+  with INVALID_REQUEST, and the broker logs the reason. On a broker with several directories, a
+  reassigned replica waits two seconds for this request before it starts fetching.
+- **AddOffsetsToTxn**: the broker closes the connection of a client that sends nothing for a second
+  between this request and EndTxn, because it may be waiting for a dead coordinator
+  ([why](adr/0019-a-silent-client-is-woken.md)).
+- **UpdateFeatures** knows `kuorum.version`, `transaction.version` and `metadata.version`.
+  [Upgrading](upgrading.md) lists their levels.
+- **UnregisterBroker** succeeds only for a broker that is stopped and holds no replica.
+- **AddRaftVoter, RemoveRaftVoter** go to a broker (`--bootstrap-server`), because controllers do not
+  speak this protocol. A removal that would cost the [quorum](quorum.md) its majority fails with
+  INVALID_REQUEST.
+- **DescribeAcls, CreateAcls, DeleteAcls** fail with SECURITY_DISABLED unless `authorizer.class.name`
+  is set.
+- **SaslHandshake, SaslAuthenticate** support SCRAM, PLAIN and OAUTHBEARER, but not GSSAPI.
+- **Delegation token** requests fail as on a Kafka broker that has them disabled.
 
-A client's name for itself and for its software may hold any bytes: those that are not UTF-8 are replaced. In the name of
-a topic or of a setting they are an error.
+Invalid UTF-8 is replaced in a client's id and software name. In the name of a topic or a setting, it
+is an error.
 
-| key | API | advertised | read | flexible | needs |
+| key | API | advertised | served | flexible | needs |
 |--:|--|--|--|--:|--|
 ";
 
 const COMPRESSION: &str = "
 ## Compression
-Batches may be compressed with gzip, snappy, lz4 or zstd (from version 7 of Produce on). What librdkafka, the Java client and
-franz-go all read is taken. What one of them cannot read is refused with INVALID_RECORD (87) and the reason, because it would stop
-that client's consumers for good:
+Batches may be compressed with gzip, snappy, lz4 or zstd (from version 7 of Produce on). A broker
+accepts the encodings that librdkafka, the Java client and franz-go can all read. It refuses others
+with INVALID_RECORD (87) and the reason, because they would block that client's consumers for good:
 
-| codec | taken | refused |
+| codec | accepted | refused |
 |--|--|--|
 | gzip | one member, with any header | a name or a comment of 512 bytes and more, reserved flags, several members, a zlib header |
 | snappy | a bare block, or blocks in the Java library's framing | several framings one after the other, the framing of `.sz` files |
 | lz4 | one frame of independent blocks, with or without checksums and content size | linked or empty blocks, a dictionary id, reserved bits, skippable and legacy frames, several frames |
 | zstd | one frame or several, skippable ones too | a window of more than 128 MiB, a dictionary |
 
-Bytes behind the compressed ones, and data that is cut off, are refused with every codec. A batch may decompress to 256 MiB, or to 64
-times its size if that is more, and to 1 GiB at most; beyond that the answer is MESSAGE_TOO_LARGE (10).
+Truncated data and trailing bytes are refused with every codec. A batch may decompress to 256 MiB, or
+to 64 times its size if that is more, and to 1 GiB at most. A larger one gets MESSAGE_TOO_LARGE (10).
 
-A topic's `compression.type` says how its batches are kept. With `producer` they stay as they came. With any other value the leader
-compresses a batch anew if it came with another codec. `max.message.bytes` then bounds the batch as it came and as it is kept.
+With `compression.type=producer`, batches are stored as they were sent. With any other value, the
+leader recompresses batches that use a different codec. `max.message.bytes` then applies both before
+and after recompression.
 ";
 
 const DIFFERENCES: &str = concat!(
