@@ -38,8 +38,6 @@ SERIES = (
 )
 PANELS = (
     Panel("Writing 1 KiB records", "write-1k", "mb_s", "MB/s", True),
-    Panel("Writing 100 B records", "write-100", "mb_s", "MB/s", True),
-    Panel("Writing in 16 KiB requests", "requests-16k", "mb_s", "MB/s", True),
     Panel("Reading", "read", "mb_s", "MB/s", True),
     Panel("1 KiB writes per CPU-second", "write-1k", "mb_per_cpu", "MB", True),
     Panel("Memory of the six servers", None, "memory_mb", "MB", False),
