@@ -95,7 +95,9 @@ install: $(if $(FROM),,product) ## programs, completions and manual pages: PREFI
 
 # Naming the target keeps the flag away from procedural macros, which cannot be linked statically.
 static: ## the programs, optimised and without shared libraries
-	RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static $(SMALLER)" $(RELEASE_BUILD) --target $(STATIC_TARGET) $(STATIC_BINS)
+	RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static $(SMALLER)" cargo build --profile shipped --locked \
+		-p kuorum-controller -p kuorum-broker -p kuorum-server -p kuorum-cli --target $(STATIC_TARGET) $(STATIC_BINS)
+	install -D -t $(TARGET_DIR)/$(STATIC_TARGET)/release $(addprefix $(TARGET_DIR)/$(STATIC_TARGET)/shipped/,$(filter-out --bin,$(STATIC_BINS)))
 
 dist: $(STATIC) ## a static archive, a Debian package, a list of dependencies and checksums: DIST_DIR=target/dist
 	@deploy/package/dist.sh "$(STATIC_DIR)" "$(DIST_DIR)"
