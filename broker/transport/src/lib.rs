@@ -3,6 +3,10 @@
 //! Invariant: this crate does not interpret requests. Every buffer and queue is bounded, and every
 //! wait has a deadline.
 
+#[cfg(feature = "mutations")]
+#[macro_use(without)]
+extern crate kuorum_mutations;
+
 #[cfg(feature = "http")]
 pub mod audit;
 pub mod backoff;
@@ -22,6 +26,7 @@ pub mod metrics;
 pub mod process;
 #[cfg(feature = "logging")]
 pub mod program;
+mod resolver;
 mod response;
 pub mod sasl;
 pub mod server;
@@ -34,6 +39,7 @@ pub use clock::Clock;
 pub use connection::{CallError, Connection, Watch};
 pub use framed::{FrameError, FrameReader};
 pub use log_limiter::LogLimiter;
+pub use resolver::Resolver;
 pub use response::FilePart;
 pub use server::{
     ConnectionLimits, MemoryBudget, Outcome, Peer, Response, Server, ServerConfig, Service,

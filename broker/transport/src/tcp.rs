@@ -12,11 +12,15 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::lookup_host;
 pub use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout};
 
 use crate::connection::{CallError, Connection};
+use crate::resolver::Resolver;
+
+/// How long [`connect`] lets a lookup run before it uses the last good answer. Kafka's requests do
+/// not name their recipient, so an address that has passed to another broker is worth avoiding.
+const LOOKUP_PATIENCE: Duration = Duration::from_millis(500);
 
 /// After rejecting a client, the server keeps reading and discarding its input for up to this long
 /// before closing the socket. Closing with unread input would reset the connection, and the client
@@ -132,31 +136,14 @@ pub(crate) async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
     let _ = timeout(LINGER, discard).await;
 }
 
-/// Connects to `host:port` with `TCP_NODELAY`. Tries each resolved address, IPv4 first, because
-/// `localhost` is often served only over IPv4. Returns "connection refused" only if every address
-/// refused.
+/// Connects to `host:port` with `TCP_NODELAY`, trying every address as [`Resolver::connect`] does.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
-    let mut candidates: Vec<SocketAddr> = lookup_host(address).await?.collect();
-    candidates.sort_by_key(SocketAddr::is_ipv6);
-    let mut failed: Option<io::Error> = None;
-    for candidate in candidates {
-        match TcpStream::connect(candidate).await {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                return Ok(stream);
-            }
-            Err(error) => {
-                let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-                if failed.as_ref().is_none_or(refused) {
-                    failed = Some(error);
-                }
-            }
-        }
-    }
-    Err(failed.unwrap_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::NotFound,
-            format!("{address} does not resolve to any address"),
-        )
-    }))
+    connect_with(&Resolver::system().with_patience(LOOKUP_PATIENCE), address).await
+}
+
+pub(crate) async fn connect_with(resolver: &Resolver, address: &str) -> io::Result<TcpStream> {
+    // Boxed, because the size of this future would be added to that of every caller's.
+    let stream = Box::pin(resolver.connect(address, TcpStream::connect)).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }

@@ -18,9 +18,9 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use http_body_util::{BodyExt, Full};
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
-use hyper::http::{self, Method, Request, Response, Uri};
+use hyper::http::{self, Method, Request, Response, StatusCode, Uri};
 use hyper_util::client::legacy as pooled;
-use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::client::legacy::connect::{Connected, Connection, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use serde::Serialize;
@@ -28,7 +28,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 use crate::tcp::{self, TcpStream};
-use crate::tls;
+use crate::{Resolver, tls};
 
 /// Servers close a connection after a minute of idleness. The pool drops it sooner, so that a
 /// request never races with the close.
@@ -93,6 +93,11 @@ pub trait Transport: Debug + Send + Sync + 'static {
     /// Sends a request to the host and port of its URI. Resolves when the response headers arrive,
     /// whatever the status.
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'static, Result<Response<Body>, Error>>;
+
+    /// Returns the resolver through which this transport connects.
+    fn resolver(&self) -> &Resolver {
+        Resolver::system()
+    }
 }
 
 /// An HTTP/1.1 client that keeps connections alive for reuse. Clones share the connections.
@@ -124,6 +129,11 @@ impl Client {
         Self {
             transport: Arc::new(transport),
         }
+    }
+
+    /// Returns the resolver through which this client connects.
+    pub fn resolver(&self) -> &Resolver {
+        self.transport.resolver()
     }
 
     /// Starts a request to the node at `host:port`. `path` is sent as is, and may include a query.
@@ -234,9 +244,18 @@ struct Pool(pooled::Client<Dialer, Full<Bytes>>);
 
 impl Transport for Pool {
     fn send(&self, request: Request<Bytes>) -> BoxFuture<'static, Result<Response<Body>, Error>> {
-        let response = self.0.request(request.map(Full::new));
+        let mut request = request.map(Full::new);
+        let connection = capture_connection(&mut request);
+        let response = self.0.request(request);
         Box::pin(async move {
             let response = response.await.map_err(classify)?;
+            // A node forbids what is meant for another. The connection may have been opened to an
+            // outdated address, so the next request must not reuse it.
+            if response.status() == StatusCode::FORBIDDEN
+                && let Some(connection) = &*connection.connection_metadata()
+            {
+                connection.poison();
+            }
             Ok(response.map(|body| {
                 let chunks = body.into_data_stream();
                 chunks.map_err(|error| Error::Body(error.into())).boxed()
@@ -311,8 +330,8 @@ impl Dialer {
         {
             return Ok(TokioIo::new(socket));
         }
-        let connect = tokio::time::timeout(self.connect_timeout, tcp::connect(address));
-        let stream = connect.await??;
+        let connect = tcp::connect_with(Resolver::system(), address);
+        let stream = tokio::time::timeout(self.connect_timeout, connect).await??;
         if let Err(error) = detect_dead_peer(&stream) {
             tracing::warn!(address, "cannot enable TCP keepalive: {error}");
         }
