@@ -1,17 +1,24 @@
 //! Logging for brokers and controllers: filtering, formatting and the suppression of repeated
 //! warnings.
 //!
-//! Invariant: the first occurrence of a line is written immediately. Only exact repetitions are
-//! suppressed, and their count is reported.
+//! Invariant: only a dedicated thread writes to stderr, so an output that fails or stalls costs
+//! nothing but log lines. Lost lines and suppressed repetitions are counted.
 
+mod queue;
+
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::panic::PanicHookInfo;
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::Duration;
 
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
+
+use self::queue::Queue;
 
 /// How often repetitions are reported.
 const FOLD_INTERVAL: Duration = Duration::from_secs(10);
@@ -20,7 +27,22 @@ const MAX_LINES: usize = 1024;
 /// The maximum length of a warning that is checked for repetition. Longer ones are written every
 /// time.
 const MAX_LINE_BYTES: usize = 4096;
+/// How long a process that is about to end waits for stderr.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
+static QUEUE: LazyLock<Queue> = LazyLock::new(Queue::default);
+/// The result of spawning the thread that writes the queue to stderr.
+static WRITER: LazyLock<io::Result<()>> = LazyLock::new(|| {
+    let write = || {
+        loop {
+            QUEUE.write_next(&mut io::stderr());
+        }
+    };
+    thread::Builder::new()
+        .name("log-writer".to_owned())
+        .spawn(write)?;
+    Ok(())
+});
 static REPEATS: Mutex<Repeats> = Mutex::new(Repeats(BTreeMap::new()));
 
 /// A function that replaces the log level filter while the process is running.
@@ -30,8 +52,10 @@ pub type SetFilter = Box<dyn Fn(EnvFilter) + Send + Sync>;
 /// filter and a function that replaces it. Call [`flush`] before the process exits.
 ///
 /// # Errors
-/// If the background thread cannot be spawned.
+/// If a background thread cannot be spawned.
 pub fn start(default: &str, json: bool) -> io::Result<(String, SetFilter)> {
+    WRITER.as_ref().map_err(io::Error::kind)?;
+    std::panic::set_hook(Box::new(log_panic));
     let requested = std::env::var("KUORUM_LOG").unwrap_or_default();
     let invalid = EnvFilter::try_new(&requested).err();
     let levels = match requested.is_empty() || invalid.is_some() {
@@ -57,28 +81,80 @@ pub fn start(default: &str, json: bool) -> io::Result<(String, SetFilter)> {
     if let Some(cause) = invalid {
         tracing::warn!(%cause, "KUORUM_LOG is invalid; using {default}");
     }
-    let thread = std::thread::Builder::new().name("log-repeats".to_owned());
-    thread.spawn(|| {
-        loop {
-            std::thread::sleep(FOLD_INTERVAL);
-            flush();
-        }
-    })?;
+    thread::Builder::new()
+        .name("log-repeats".to_owned())
+        .spawn(report_periodically)?;
     Ok((levels, set_filter))
 }
 
-/// Logs the counts of suppressed repetitions.
+/// Logs the counts of suppressed repetitions, and waits briefly until all lines are written.
 pub fn flush() {
+    report_repeats();
+    QUEUE.drain(FLUSH_TIMEOUT);
+}
+
+/// How many lines were lost because stderr failed or was not read.
+pub fn dropped() -> u64 {
+    QUEUE.dropped()
+}
+
+/// Whether stderr currently fails or is not being read.
+pub fn is_blocked() -> bool {
+    QUEUE.is_blocked()
+}
+
+/// Writes the reason why the process ends, ahead of any backlog. Works before [`start`] too.
+pub(crate) fn write_fatal(line: &str) {
+    if WRITER.is_ok() {
+        QUEUE.push_urgent(line.as_bytes());
+        QUEUE.drain(FLUSH_TIMEOUT);
+    } else {
+        // There is nowhere to report a failure of stderr.
+        let _ = io::stderr().write_all(line.as_bytes());
+    }
+}
+
+/// Replaces the default panic hook, in which a stalled stderr would block the thread before the
+/// supervisor learns of its panic.
+fn log_panic(panic: &PanicHookInfo<'_>) {
+    let (thread, backtrace) = (thread::current(), Backtrace::capture());
+    let name = thread.name().unwrap_or("<unnamed>");
+    write_fatal(&match backtrace.status() {
+        BacktraceStatus::Captured => format!("thread '{name}' {panic}\n{backtrace}"),
+        _ => format!("thread '{name}' {panic}\n"),
+    });
+}
+
+fn report_periodically() {
+    let mut reported = 0;
+    loop {
+        thread::sleep(FOLD_INTERVAL);
+        QUEUE.tick();
+        report_repeats();
+        let total = dropped();
+        // While stderr fails, this line is lost too. Its retries notice when stderr works again.
+        if total > reported {
+            tracing::warn!(
+                total,
+                "log lines were lost, because stderr failed or was not read"
+            );
+            reported = total;
+        }
+    }
+}
+
+fn report_repeats() {
     let summary = repeats().summarize();
-    // There is nowhere to report a failure of stderr.
-    let _ = io::stderr().write_all(summary.as_bytes());
+    for line in summary.split_inclusive('\n') {
+        QUEUE.push(line.as_bytes());
+    }
 }
 
 fn repeats() -> MutexGuard<'static, Repeats> {
     REPEATS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Writes log events to stderr. It relies on the formatter to pass each event in a single `write`
+/// Queues log events for stderr. It relies on the formatter to pass each event in a single `write`
 /// call.
 #[derive(Clone, Copy)]
 struct Stderr {
@@ -102,7 +178,7 @@ impl MakeWriter<'_> for Stderr {
 impl Write for Stderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if !self.folds || repeats().admit(&String::from_utf8_lossy(line)) {
-            io::stderr().write_all(line)?;
+            QUEUE.push(line);
         }
         Ok(line.len())
     }

@@ -9,11 +9,14 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::logging;
 
-/// The signals that ask a server to stop: SIGTERM and SIGINT.
+/// The signals that ask a server to stop: SIGTERM and SIGINT. SIGHUP is ignored, because log
+/// rotation and closing terminals send it.
 #[derive(Debug)]
 pub struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
+    hangup: Signal,
+    stops_on_hangup: bool,
 }
 
 impl StopSignals {
@@ -25,14 +28,27 @@ impl StopSignals {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
+            hangup: signal(SignalKind::hangup())?,
+            stops_on_hangup: false,
         })
     }
 
-    /// Waits for the next signal.
+    /// Makes SIGHUP a stop signal too, for a process that should end with its terminal.
+    pub fn stop_on_hangup(&mut self) {
+        self.stops_on_hangup = true;
+    }
+
+    /// Waits for the next stop signal.
     pub async fn recv(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => return,
+                _ = self.interrupt.recv() => return,
+                _ = self.hangup.recv() => match self.stops_on_hangup {
+                    true => return,
+                    false => tracing::info!("SIGHUP is ignored; SIGTERM stops this node"),
+                },
+            }
         }
     }
 }
@@ -50,16 +66,12 @@ pub fn print_line(text: &str) -> io::Result<()> {
 }
 
 /// Flushes the log, prints the error with its causes if there is one, and returns the exit code.
-#[allow(clippy::print_stderr)] // Logging may not be set up yet.
 pub fn exit(program: &str, result: Result<(), impl Display>) -> ExitCode {
     logging::flush();
     let Err(error) = result else {
         return ExitCode::SUCCESS;
     };
-    // Print the line with a single write, so that a panic message from another thread cannot split
-    // it.
-    let line = format!("{program}: {error:#}\n");
-    eprint!("{line}");
+    logging::write_fatal(&format!("{program}: {error:#}\n"));
     ExitCode::FAILURE
 }
 
