@@ -10,7 +10,7 @@ kuorum-mutations: kuorum-mutation-macros
 kuorum-protocol:
 kuorum-sled:
 kuorum-security:
-kuorum-transport: kuorum-protocol kuorum-security
+kuorum-transport: kuorum-protocol kuorum-security kuorum-mutations
 kuorum-storage: kuorum-protocol kuorum-mutations
 kuorum-coordinator: kuorum-protocol kuorum-mutations
 kuorum-metadata: kuorum-protocol kuorum-mutations kuorum-security

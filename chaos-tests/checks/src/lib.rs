@@ -24,3 +24,10 @@ pub const MUTATIONS_OF_REAL_PROCESSES: &[Mutation] = &[
     Mutation::FailedSyncIsRepeated,
     Mutation::ReplaysAreForgotten,
 ];
+
+/// Rules that need whole nodes. For each, a case of `make faults` must fail when it is disabled.
+pub const MUTATIONS_OF_FAULTS: &[Mutation] = &[
+    Mutation::NewControllerWaitsLong,
+    Mutation::RaftRequestsTimeOutEarly,
+    Mutation::LookupsInDeadlines,
+];

@@ -89,6 +89,12 @@ pub enum Mutation {
     MissingPartsGoUnnoticed,
     /// A controller that takes office does not know whom it has to miss (KIP-631).
     DeadBrokersForgotten,
+    /// A new controller ignores what it heard from the brokers as a standby.
+    NewControllerWaitsLong,
+    /// Votes and appends time out before a slow disk can complete them.
+    RaftRequestsTimeOutEarly,
+    /// Every connection waits for a name lookup of its own.
+    LookupsInDeadlines,
     /// A follower that must cut below its own log start keeps its start, and a hole where the
     /// leader has records.
     CutStopsAtLogStart,
@@ -231,6 +237,9 @@ impl Mutation {
         Self::PartsApplyAlone,
         Self::MissingPartsGoUnnoticed,
         Self::DeadBrokersForgotten,
+        Self::NewControllerWaitsLong,
+        Self::RaftRequestsTimeOutEarly,
+        Self::LookupsInDeadlines,
         Self::CutStopsAtLogStart,
         Self::MoveCompletesTooSoon,
         Self::MoveKeepsLeaderEpoch,

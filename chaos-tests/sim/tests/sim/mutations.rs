@@ -389,6 +389,7 @@ fn every_rule_has_a_row() {
         .chain(SPARE.iter().copied())
         .chain(TOLD.iter().copied())
         .chain(MUTATIONS_OF_REAL_PROCESSES.iter().copied())
+        .chain(kuorum_checks::MUTATIONS_OF_FAULTS.iter().copied())
         .map(|rule| format!("{rule:?}"))
         .collect();
     let all: BTreeSet<String> = Mutation::ALL
