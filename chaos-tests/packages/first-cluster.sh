@@ -2,8 +2,8 @@
 # Runs the commands of docs/first-cluster.md from a file:// clone of HEAD, and checks what the page
 # promises. The page itself is read from the working tree. It needs no privileges.
 #
-#   chaos-tests/packages/first-cluster.sh      builds with the page's `cargo install`, in CARGO_TARGET_DIR if set
-#   chaos-tests/packages/first-cluster.sh DIR  takes the three programs from DIR instead
+#   chaos-tests/packages/first-cluster.sh      builds with the page's `make dist`, in CARGO_TARGET_DIR if set
+#   chaos-tests/packages/first-cluster.sh DIR  takes the four programs from DIR instead
 #
 # Machine n is a temporary directory and the address 127.0.0.1n; PORT_BASE moves the ports. The
 # functions below stand in for sudo, useradd, chown, scp and systemctl, so file ownership is not tested.
@@ -16,7 +16,7 @@ built=${1:+$(realpath -m "$1")}
 base=${PORT_BASE:-9092}
 REPO=file://$checkout
 [[ $base =~ ^[1-9][0-9]{0,4}$ ]] && ((base <= 65495)) || die "PORT_BASE must be 1 to 65495"
-for program in kuorum{,-broker,-controller}; do
+for program in kuorum{,-server,-broker,-controller}; do
     [[ -z $built || -x $built/$program ]] || die "$built/$program is missing: run 'make build'"
 done
 if [[ -z $built && -n ${CARGO_TARGET_DIR:-} ]]; then
@@ -83,22 +83,25 @@ scp() { # options source host:path
     local home=$work/${host: -1}
     local target=$home/${3#*:}
     cp "$1" "$2" "$target"
+    [[ -d $target ]] || return 0
     FROM=$root/ TO=$home/ perl -pi -e 's/\Q$ENV{FROM}/$ENV{TO}/' "$target/security.properties"
 }
 
-# Only machine 1 builds. The others copy its programs, as the page allows.
-cargo() {
+make() {
     local file program
-    if [[ -z $built && $machine == 1 ]]; then
+    if [[ -z $built ]]; then
         # With the checkout's modification times, cargo reuses what it has built for the checkout.
-        git ls-files -z | while IFS= read -rd '' file; do
-            if cmp -s "$checkout/$file" "$file"; then touch -r "$checkout/$file" "$file"; fi
+        git -C kuorum ls-files -z | while IFS= read -rd '' file; do
+            if cmp -s "$checkout/$file" "kuorum/$file"; then touch -r "$checkout/$file" "kuorum/$file"; fi
         done
-        CARGO_INSTALL_ROOT=$root/.cargo command cargo "$@" 2>&3
+        command make "$@" DIST_DIR=target/dist 2>&3
     else
-        [[ $# == 4 && "$1 $2 $3" == 'install --locked --path' ]] || die "unexpected: cargo $*"
-        program=$(sed -n '/^\[\[bin\]\]/{n;s/name = "\(.*\)"/\1/p}' "$4/Cargo.toml")
-        ln -s "${built:-$work/1/.cargo/bin}/$program" "$root/.cargo/bin/$program"
+        # Unoptimised programs take long to compress, so the archive gets scripts that start them.
+        for program in kuorum{,-server,-broker,-controller}; do
+            printf '#!/usr/bin/env bash\nexec %q "$@"\n' "$built/$program" >"$work/$program"
+            chmod +x "$work/$program"
+        done
+        ALLOW_DYNAMIC=1 command make "$@" DIST_DIR=target/dist FROM="$work"
     fi
 }
 
@@ -169,19 +172,17 @@ printed() { # times pattern
     [[ $(grep -cE "$2" "$work/output") == "$1" ]] || die "expected $1 line(s) that match: $2"
 }
 
-if grep '^```.' "$page" | grep -vE '^```sh (every|one)-machine$' >"$work/output"; then
-    die "label each code block 'sh every-machine' or 'sh one-machine'"
+if grep '^```.' "$page" | grep -vE '^```sh (build|every|one)-machine$' >"$work/output"; then
+    die "label each code block 'sh build-machine', 'sh every-machine' or 'sh one-machine'"
 fi
 
 [[ $(grep -c '^## ' "$page") == 7 ]] || die "the page no longer has the seven steps that this script runs"
 
-for machine in 1 2 3; do
-    root=$work/$machine
-    mkdir -p "$root"/{.cargo/bin,usr/local/bin,etc/systemd/system,var/lib}
-    cd "$root"
-    run 1 every-machine
-done
-for number in 2 3 4 5; do step "$number"; done
+mkdir -p "$work"/{1,2,3}/{usr/local,etc/systemd/system,var/lib}
+machine=1 root=$work/1
+cd "$root"
+run 1 build-machine
+for number in 1 2 3 4 5; do step "$number"; done
 await healthy
 
 step 6
