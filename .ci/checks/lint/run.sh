@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Lints the Python, shell and JavaScript files that exempt.txt does not list, and type-checks the
-# Python and the web page. The tools are installed into .lint on first use; shellcheck must be in PATH.
+# Lints the Python, shell, JavaScript, C, Go and Java files that exempt.txt does not list, and
+# type-checks the Python and the web page. The linters are installed into .lint on first use. It needs
+# the program shellcheck, librdkafka's headers, Go, a JDK and Maven.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 config=.ci/checks/lint
@@ -31,3 +32,12 @@ files '*.js' | NODE_PATH=$tools/node_modules xargs $tools/node_modules/.bin/esli
 $tools/node_modules/.bin/tsc --project $config
 files {controller,chaos-tests}/page/'*'.{js,ts,css} |
     xargs $tools/node_modules/.bin/prettier --config $config/prettier.json --log-level warn --check
+
+files '*.c' | xargs gcc -fsyntax-only -Wall -Wextra -Werror
+for module in $(files '*/go.mod' | xargs dirname); do
+    (cd "$module" && go vet ./...)
+done
+chaos-tests/conformance/install.sh streams
+# The jars' manifests and annotations name optional libraries, which `path` and `classfile` report.
+files '*.java' | xargs javac -Xlint:all,-path,-classfile -Werror -proc:none -d $tools/classes \
+    -cp "${CONFORMANCE_DIR:-.conformance}/programs-jars/*"
