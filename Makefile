@@ -22,11 +22,10 @@ export CLUSTER_DIR PORT_BASE SET SET_CLEARED SECURE BIN_DIR
 CLUSTER := deploy/cluster.sh
 
 .PHONY: help
-help: ## this list
-	@grep -hE '^[a-z%-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/; s/\$$\$$/$$/' | expand -t 24
-	@echo 'The local cluster takes CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", and SECURE=1 for TLS, passwords and ACLs'
+help:
+	@grep -hE '^([a-z%-]+:.*## |##@ )' $(MAKEFILE_LIST) | sed '1!s/^##@/\n&/; s/##@ //; s/^\([a-z%-]*\):[^#]*## /  \1\t/; s/\$$\$$/$$/' | expand -t 24
 
-# --- the local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …" -------------------------------------------
+##@ The local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", and SECURE=1 for TLS, passwords and ACLs
 
 .PHONY: build product up down clean status logs env demo
 # Always the same packages together: other sets would share features differently, and compile the dependencies anew.
@@ -77,7 +76,7 @@ demo: product ## kill a leader under 100,000 bank transfers, and count what was 
 	$(RELEASE_BUILD) --bin harness
 	@$(BIN_DIR)/harness demo
 
-# --- installing and packaging: FROM=directory takes finished programs instead of building them ------------------------
+##@ Installing and packaging: FROM=directory takes finished programs instead of building them
 
 PREFIX ?= /usr/local
 DIST_DIR ?= $(TARGET_DIR)/dist
@@ -117,7 +116,14 @@ image-check: $(STATIC) ## the images under buildah, with the variables of the Co
 chart-check: $(STATIC) ## the Helm chart against a real API server, with its pods under buildah; needs root
 	@chaos-tests/packages/run.sh chart "$(STATIC_DIR)"
 
-# --- proofs -----------------------------------------------------------------------------------------------------------
+.PHONY: first-cluster first-cluster-smoke
+first-cluster: ## the commands of docs/first-cluster.md, from a clone and with make dist
+	CARGO_TARGET_DIR="$(TARGET_DIR)" chaos-tests/packages/first-cluster.sh
+
+first-cluster-smoke: ## the same in seconds, with the programs in BIN_DIR; after `make build`
+	chaos-tests/packages/first-cluster.sh "$(BIN_DIR)"
+
+##@ Tests and simulations
 
 .PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-client bench-failover bench-security fuzz chaos chaos-smoke chaos-mutations chaos-build smoke-build
 # Databases that effects of events can be kept in. The programs are built without them.
@@ -155,6 +161,11 @@ sim-shells: shells-build ## controllers with openraft, brokers and clients on a 
 shells-build:
 	cargo build --release --locked -p kuorum-shell-tests --bins
 
+fuzz: ## every decoder against hostile bytes: SECONDS=n for each target
+	broker/protocol/fuzz/run.sh $(SECONDS)
+
+##@ Real processes and other clients
+
 # The programs of `chaos` are others: their disks forget what was not synced, and fail by order. They lie in a folder of their own.
 CHAOS := $(TARGET_DIR)/chaos/harness chaos
 CHAOS_BINS := $(addprefix --bin ,kuorum-controller kuorum-broker kuorum harness)
@@ -163,8 +174,8 @@ CHAOS_BUILD := cargo build --profile chaos --locked -p kuorum-controller -p kuor
 chaos-build:
 	$(CHAOS_BUILD)
 
-# The same programs without optimisation, from the dependencies that `test` has compiled. Naming an
-# example gives those dependencies the features that they have in tests.
+# The same programs without optimisation, as `test` has compiled them. Naming an example gives their
+# dependencies the features that they have in tests.
 smoke-build:
 	cargo build --locked --workspace $(STORES) $(CHAOS_BINS) --bin kuorum-server $(CHAOS_FEATURES) --example group_commit
 
@@ -183,7 +194,8 @@ chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back
 	chaos-tests/conformance/install.sh librdkafka
 	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/upgrade/upgrade.py --programs $(BIN_DIR) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
 
-chaos-smoke: smoke-build ## the scenarios that CI runs, in four minutes; SECURE=1 runs them with TLS, logins and ACLs
+chaos-smoke: smoke-build ## the scenarios that CI runs, five fixed and four that SAMPLE=n selects; SECURE=1 runs them with TLS, logins and ACLs
+	-@chaos-tests/conformance/install.sh older-librdkafka java
 	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
 
 conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster; DEV=1: against kuorum dev
@@ -203,9 +215,6 @@ page-smoke: $(PROGRAMS) ## the one of those tests that CI runs: a failover appea
 screenshot: $(PROGRAMS) ## docs/page.png, the README's picture of a failover
 	chaos-tests/page/run.sh screenshot
 
-bench-page: build ## the web page's size, speed and cost, with 10,000 partitions and 5,000 groups; a missed limit is an error
-	chaos-tests/page/run.sh bench
-
 .PHONY: parity parity-replay
 parity: $(PROGRAMS) ## the same requests to Kuorum and to Apache Kafka, with the answers compared: SEEDS=n, or SEED=s to replay one
 	chaos-tests/parity/run.sh live $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(ARGS)
@@ -213,7 +222,9 @@ parity: $(PROGRAMS) ## the same requests to Kuorum and to Apache Kafka, with the
 parity-replay: $(PROGRAMS) ## a few of those sequences against recorded answers, without a Kafka
 	chaos-tests/parity/run.sh replay
 
-bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security, the client and the web page, where a missed limit is an error; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
+##@ Benchmarks, which fail on a regression
+
+bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security, the client and the web page; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
 	PEER="$(PEER)" chaos-tests/bench/run.sh $(PEER_ARGS)
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
@@ -226,7 +237,7 @@ endif
 bench-peer: build ## bulk, small, transactional and secured loads beside Apache Kafka: BEFORE=directory of older programs, ARGS=--help
 	chaos-tests/bench/peer/comparison.py $(PEER_ARGS)
 
-bench-long: build ## writes at 60 % of the disk's speed; a gap over 100 ms or growing memory is an error: MINUTES=10, ARGS=--help; ARGS=--tail: the slowest small writes during retention and compaction
+bench-long: build ## writes at 60 % of the disk's speed; counts gaps over 100 ms and watches memory: MINUTES=10, ARGS=--help; ARGS=--tail: the slowest small writes during retention and compaction
 	chaos-tests/bench/peer/long_run.py $(addprefix --minutes ,$(MINUTES)) $(ARGS)
 
 bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error: MINUTES=60, ARGS=--help
@@ -236,11 +247,11 @@ bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.m
 	chaos-tests/bench/peer/limits.py $(ARGS)
 
 .PHONY: bench-mirror
-bench-mirror: build ## a mirror beside MirrorMaker 2: catching up, lag and promotion; a missed limit is an error: ARGS=--help
+bench-mirror: build ## a mirror beside MirrorMaker 2: catching up, lag and promotion: ARGS=--help
 	chaos-tests/bench/peer/mirroring.py $(ARGS)
 
 .PHONY: bench-dev
-bench-dev: build ## how soon kuorum dev is usable and what it takes when idle, beside one Kafka node; a missed limit is an error: ARGS=--help
+bench-dev: build ## how soon kuorum dev is usable and what it takes when idle, beside one Kafka node: ARGS=--help
 	$(BIN_DIR)/bench dev --peer chaos-tests/bench/peer/kafka.sh $(ARGS)
 
 bench-client: build ## the last part of bench alone: our client beside librdkafka, ordered workers, dedup
@@ -250,23 +261,16 @@ bench-client: build ## the last part of bench alone: our client beside librdkafk
 bench-metadata: build ## the controllers with 100,000 partitions, and with 20,000 topics created and deleted (part of bench): ARGS=--help
 	$(BIN_DIR)/bench metadata $(ARGS)
 
-bench-security: build ## TLS as a share of plaintext per CPU-second, an ACL check and a storm of logins; a missed limit is an error: ARGS=--help
+bench-security: build ## TLS as a share of plaintext per CPU-second, an ACL check and a storm of logins: ARGS=--help
 	$(BIN_DIR)/bench security $(ARGS)
 
 bench-failover: build ## how long writes stop when a leader dies or freezes, for our producer, librdkafka and Java: KILLS=50 PAUSES=5 STOCK_KILLS=50 STOCK_PAUSES=1; picture in .bench/failover.html
 	$(BIN_DIR)/bench failover
 
-.PHONY: first-cluster first-cluster-smoke
-first-cluster: ## the commands of docs/first-cluster.md, from a clone and with cargo install
-	CARGO_TARGET_DIR="$(TARGET_DIR)" chaos-tests/packages/first-cluster.sh
+bench-page: build ## the web page's size, speed and cost, with 10,000 partitions and 5,000 groups
+	chaos-tests/page/run.sh bench
 
-first-cluster-smoke: ## the same in seconds, with the programs in BIN_DIR; after `make build`
-	chaos-tests/packages/first-cluster.sh "$(BIN_DIR)"
-
-fuzz: ## every decoder against hostile bytes: SECONDS=n for each target
-	broker/protocol/fuzz/run.sh $(SECONDS)
-
-# --- the code ---------------------------------------------------------------------------------------------------------
+##@ Checking the code
 
 .PHONY: verify fmt-check clippy lint alerts deny layers links doc fix
 verify: fmt-check layers links clippy doc test ## the quick part of what CI runs (.ci/run is all of it); never edits a file
@@ -278,7 +282,7 @@ clippy:
 	cargo clippy --locked --workspace --all-targets $(STORES) -- -D warnings
 	cargo clippy --locked --workspace --all-targets $(STORES),kuorum-broker/mutations,kuorum-sim/mutations,kuorum-chaos-tests/mutations -- -D warnings
 
-lint: ## ruff, mypy, shellcheck, ESLint, tsc and Prettier; needs Python 3, Node.js and shellcheck
+lint: ## the linters of Python, shell, JavaScript, C, Go and Java; needs what .ci/install installs
 	.ci/checks/lint/run.sh
 
 alerts: ## test the Prometheus alert rules; needs promtool
