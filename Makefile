@@ -188,7 +188,7 @@ chaos-mutations: ## every scenario with each rule it guards removed from the pro
 	$(CHAOS) --mutations --scale 10 $(addprefix --scenario ,$(SCENARIO))
 
 .PHONY: chaos-upgrade
-PREVIOUS := ca4311f
+PREVIOUS := 1c4acd4
 chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize; it is built from git history unless BEFORE=directory of its programs
 	$(if $(BEFORE),,chaos-tests/upgrade/build-release.sh $(PREVIOUS) $(TARGET_DIR)/$(PREVIOUS))
 	chaos-tests/conformance/install.sh librdkafka

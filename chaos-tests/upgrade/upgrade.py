@@ -30,6 +30,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 SCRIPT = Path(__file__).resolve().parents[2] / "deploy" / "cluster.sh"
 TIMEOUT = 120
 LOAD_PARTITIONS = 3
+# The kuorum.version of the clusters that each release creates.
+LEVELS = {"78cc046": 0, "ca4311f": 0, "1c4acd4": 3}
+NEWEST_LEVEL = 4
 PROTOCOLS = ("classic", "consumer")
 # Frequent snapshots, so that each release has to read the other's.
 SETTINGS = (
@@ -116,6 +119,13 @@ class Cluster:
                 raise KafkaException(error)
         consumer.close()
         return sorted(records, key=lambda record: record[:2])
+
+    def refuses_writes(self, topic: str) -> bool:
+        errors: list[KafkaError | None] = []
+        producer = Producer(self.client | {"retries": 0})
+        producer.produce(topic, "refused", on_delivery=lambda error, _: errors.append(error))
+        producer.flush(TIMEOUT)
+        return any(error is not None for error in errors)
 
     def committed(self, group: str, topic: str, partitions: list[int]) -> list[list[Any]]:
         options = {"group.id": group, "isolation.level": "read_uncommitted"}
@@ -314,15 +324,17 @@ def upgrade_and_roll_back(cluster: Cluster, before: Path, stage: Callable[[str],
     after = cluster.programs
     stage("the older release")
     cluster.roll(after, "controller")
+    level = cluster.level()
+    expect("kuorum.version is that of a release", level in LEVELS.values(), True)
     cluster.roll(after, "broker", "1")
     stage("mixed releases")
     refusal = cluster.kuorum("features", "upgrade", "--yes").stderr
     expect(f"an older broker blocks the upgrade: {refusal}", "broker 2" in refusal, True)
     cluster.roll(after, "broker", "23")
-    # This decision would be cut into parts at a higher level, which the older release cannot read.
+    # This decision is cut into parts from level 3 on, which release 0.2.0 cannot read.
     cluster.ask("topics", "create", "up-wide-before", "--partitions", "200")
     stage("upgraded")
-    expect("kuorum.version after the upgrade", cluster.level(), 0)
+    expect("kuorum.version after the upgrade", cluster.level(), level)
     cluster.roll(before, "broker")
     cluster.roll(before, "controller")
     stage("rolled back")
@@ -344,7 +356,7 @@ def upgrade_and_finalize(cluster: Cluster, before: Path, stage: Callable[[str], 
     expect(f"an older controller blocks the upgrade: {refusal}", "controller 3" in refusal, True)
     cluster.roll(after, "controller", "3")
     cluster.ask("features", "upgrade", "--yes")
-    expect("kuorum.version after raising it", cluster.level(), 3)
+    expect("kuorum.version after raising it", cluster.level(), NEWEST_LEVEL)
     cluster.ask("topics", "create", "up-wide-after", "--partitions", "200")
     stage("feature levels raised")
 
@@ -379,6 +391,10 @@ def check_expected(cluster: Cluster, expected: dict[str, Any]) -> None:
         expect(name, cluster.committed(name, group["offsets"][0][0], partitions), group["offsets"])
     for name, state in expected["transactions"].items():
         expect(name, cluster.get(f"/transactions/{name}")["state"], state)
+    for path, items in expected.get("lists", {}).items():
+        expect(path, cluster.get(path)["items"], items)
+    for name in expected.get("read_only", []):
+        expect(f"{name} refuses writes", cluster.refuses_writes(name), True)
     item = expected["salvage"]["item"]
     found = cluster.get("/salvage")["items"]
     expect("salvage", [{key: it[key] for key in item} for it in found], [item])
@@ -395,7 +411,7 @@ def stored(cluster: Cluster, archive: Path, before: Path | None) -> None:
     workload = Workload(cluster)
     cluster.script(cluster.programs, "up")
     check(cluster, expected)
-    expect("kuorum.version", cluster.level(), 0)
+    expect("kuorum.version", cluster.level(), LEVELS[release])
     workload.stage(f"{archive.name} opens whole")
     if before is not None:
         cluster.script(cluster.programs, "down")
