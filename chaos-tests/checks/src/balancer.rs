@@ -14,7 +14,7 @@ pub const NAME: &str = "balancer-keeps-its-rules";
 /// Follows the metadata log, one applied entry at a time.
 #[derive(Debug, Default)]
 pub struct BalancerAudit {
-    /// How long each broker has been out in all, under the current active controller.
+    /// Each broker's total time inactive under the current active controller.
     out_for: BTreeMap<BrokerId, Duration>,
     at: Duration,
 }
@@ -117,8 +117,8 @@ impl BalancerAudit {
         let Some(broker) = image.broker(id) else {
             return true;
         };
-        // The controller starts its clock when it decides to fence a broker, and this one starts when
-        // that is committed, which can take most of a simulation's short delay.
+        // Require only a quarter of the delay. The controller starts counting when it decides to
+        // fence a broker, but this audit only when that commits, which can be much later.
         let delay = image
             .cluster_number("balancer.replace.after.ms")
             .unsigned_abs();

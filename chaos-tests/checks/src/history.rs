@@ -12,10 +12,10 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-/// How much later than it happened something may be noted, in milliseconds.
+/// The longest delay between an event and its recording, in milliseconds.
 const NOTED_LATE: f64 = 5_000.0;
 
-/// One entry.
+/// An event and its time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Entry {
     /// Milliseconds since the run began.
@@ -28,15 +28,15 @@ pub struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It is there, at the offset that was told.
+    /// The record was acknowledged, with its offset.
     Acked,
-    /// It is certainly not there.
+    /// The record was definitely not written.
     Failed,
-    /// It may be there.
+    /// The record may have been written.
     Unknown,
 }
 
-/// What happened.
+/// An observation made during a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub enum Event {
@@ -48,15 +48,15 @@ pub enum Event {
         /// Whether each node is a host of its own.
         hosts: bool,
     },
-    /// A step of the story, in words.
+    /// A description of the scenario's next step.
     Step { text: String },
-    /// Something is broken from now on, or is mended.
+    /// A fault was injected or healed.
     Fault {
         fault: String,
         target: String,
         begins: bool,
     },
-    /// A write ended.
+    /// A write completed, with any outcome.
     Wrote {
         stream: Arc<str>,
         topic: Arc<str>,
@@ -65,12 +65,12 @@ pub enum Event {
         /// When it was handed to the producer, in milliseconds since the run began.
         sent: f64,
         outcome: Outcome,
-        /// Where it is, if that was told; with acks=1 too, although the outcome is then unknown.
+        /// The offset in the response. With acks=1 there is one, although the outcome is `Unknown`.
         offset: Option<i64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         error: Option<String>,
     },
-    /// A reader begins at some place; what it reads next does not follow from what it read before.
+    /// A consumer got a new position, so its next offset need not follow its previous one.
     Assigned { reader: Arc<str>, topic: Arc<str> },
     /// A reader received a record.
     Polled {
@@ -81,22 +81,22 @@ pub enum Event {
         leader_epoch: i32,
         id: u64,
     },
-    /// A reader was told that what it had read is gone.
+    /// A consumer was told that records it had read were truncated.
     Told {
         reader: Arc<str>,
         topic: Arc<str>,
         partition: i32,
         position: i64,
-        /// Where the log that it read ends now, if that was told.
+        /// The offset at which the log was truncated, if known.
         end: Option<i64>,
     },
-    /// A client was told where a partition ends.
+    /// A client received a partition's latest offset.
     Latest {
         topic: Arc<str>,
         partition: i32,
         offset: i64,
     },
-    /// A partition is found to be like this; only told when it changed.
+    /// A partition's observed state has changed.
     Partition {
         topic: Arc<str>,
         partition: i32,
@@ -104,17 +104,17 @@ pub enum Event {
         leader_epoch: i32,
         isr: Vec<i32>,
         elr: Vec<i32>,
-        /// As its leader tells it.
+        /// As reported by the leader.
         high_watermark: Option<i64>,
     },
-    /// A broker began to lead, by its own log.
+    /// A broker logged that it became leader.
     Led {
         broker: i32,
         topic: Arc<str>,
         partition: i32,
         leader_epoch: i32,
     },
-    /// The controllers decided something about a partition, by their log.
+    /// The metadata log recorded a change to a partition.
     Decided {
         topic: Arc<str>,
         partition: i32,
@@ -124,9 +124,9 @@ pub enum Event {
         isr: Vec<i32>,
         cause: String,
     },
-    /// At the end: what one process makes of the metadata log, as one number.
+    /// A hash of one process's metadata image at the end of the run.
     Digest { process: String, digest: String },
-    /// At the end, of a stopped broker: every batch of a replica.
+    /// The batches of a replica, read from a stopped broker's disk at the end of the run.
     Replica {
         broker: i32,
         topic: Arc<str>,
@@ -134,13 +134,13 @@ pub enum Event {
         high_watermark: i64,
         batches: Vec<Batch>,
     },
-    /// Money was moved in transactions, between the accounts that a topic holds.
+    /// An event of the bank transfer workload, whose accounts are in `topic`.
     Accounts {
         topic: Arc<str>,
         #[serde(flatten)]
         happened: Booking,
     },
-    /// Something happened in a consumer group.
+    /// A consumer group event.
     Group {
         group: Arc<str>,
         #[serde(flatten)]
@@ -148,28 +148,26 @@ pub enum Event {
     },
 }
 
-/// What happens to accounts. Each transfer is booked twice: what one account loses another one
-/// gets.
+/// An event of the bank transfer workload. Each transfer has two sides: a debit and a credit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "happened", rename_all = "snake_case")]
 pub enum Booking {
-    /// Whoever reads what is committed was given one side of a transfer.
+    /// The `read_committed` consumer received one side of a transfer.
     Booked {
         partition: i32,
         offset: i64,
         id: u64,
         amount: i64,
     },
-    /// The same reader has everything that is decided of a partition, up to here.
+    /// The `read_committed` consumer has read all committed records of a partition up to `offset`.
     Settled { partition: i32, offset: i64 },
-    /// A transaction ended that booked transfers of one number, so many sides of them.
+    /// A transaction ended after writing `sides` records with this `id`.
     Ended {
         id: u64,
         sides: usize,
         outcome: Outcome,
     },
-    /// At the end: so far the transfers of another topic's partition are consumed, as it is
-    /// committed.
+    /// The committed offset of an input partition at the end of the run.
     Consumed {
         from: Arc<str>,
         partition: i32,
@@ -177,8 +175,7 @@ pub enum Booking {
     },
 }
 
-/// What happens in a consumer group. Who a member is follows from its name; it reads under the same
-/// one.
+/// A consumer group event. A member has the same name here as in its `Polled` events.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "happened", rename_all = "snake_case")]
 pub enum Membership {
@@ -188,48 +185,48 @@ pub enum Membership {
         session_timeout: f64,
         rebalance_timeout: f64,
     },
-    /// A member wants partitions, and has none until it owns some.
+    /// A member begins to join, and has no partitions until its next `Owns`.
     Joins { member: Arc<str> },
-    /// A member was told which partitions are its own in this generation.
+    /// A member received its assignment for this generation.
     Owns {
         member: Arc<str>,
         generation: i32,
         partitions: Vec<i32>,
     },
-    /// A member goes on where the group had stopped, as it was told. It had asked at `asked`.
+    /// A member received the committed offsets at which it resumes. It requested them at `asked`.
     Begins {
         member: Arc<str>,
         asked: f64,
         offsets: Vec<(i32, i64)>,
     },
-    /// A member wants no partitions any more, or is dead.
+    /// A member left the group or died.
     Left { member: Arc<str> },
-    /// A member is told by a broker that it is none. It had partitions, and that same broker took
-    /// it for a member at `heard`.
+    /// A broker rejected a member that had partitions as unknown. The same broker last accepted a
+    /// request of that member at `heard`.
     Expelled {
         member: Arc<str>,
         broker: i32,
         heard: f64,
     },
-    /// A member was told that its commit is taken.
+    /// An offset commit was acknowledged.
     Committed {
         member: Arc<str>,
         generation: i32,
         partition: i32,
         offset: i64,
     },
-    /// At the end: a commit as the log has it, in the log's order.
+    /// An offset commit read from `__consumer_offsets` at the end of the run, in log order.
     Logged { partition: i32, offset: i64 },
 }
 
-/// A batch as it lies in a log.
+/// A record batch in a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     pub first: i64,
-    /// Exclusive.
+    /// The offset after the last record.
     pub end: i64,
     pub leader_epoch: i32,
-    /// Of all its bytes.
+    /// A hash of the whole batch.
     pub hash: u64,
 }
 
@@ -256,7 +253,7 @@ impl History {
         self.start.elapsed().as_secs_f64() * 1e3
     }
 
-    /// Notes what has just happened.
+    /// Records an event at the current time.
     pub fn note(&self, event: Event) {
         let entry = Entry {
             at: self.now(),
@@ -265,12 +262,12 @@ impl History {
         self.lock().push(entry);
     }
 
-    /// Notes what happened at another moment.
+    /// Records an event at the time `at`.
     pub fn note_at(&self, at: f64, event: Event) {
         self.lock().push(Entry { at, event });
     }
 
-    /// Everything so far, by time.
+    /// Returns the entries so far, sorted by time.
     #[must_use]
     pub fn entries(&self) -> Vec<Entry> {
         let mut entries = self.lock().clone();
@@ -278,12 +275,12 @@ impl History {
         entries
     }
 
-    /// Looks at everything so far, in the order in which it was noted.
+    /// Calls `look` with the entries so far, in the order in which they were recorded.
     pub fn look<R>(&self, look: impl FnOnce(&[Entry]) -> R) -> R {
         look(&self.lock())
     }
 
-    /// When something first happened, not before `since`.
+    /// Returns the time of the first matching event at or after `since`.
     #[must_use]
     pub fn first(&self, since: f64, matches: impl Fn(&Event) -> bool) -> Option<f64> {
         let entries = self.lock();

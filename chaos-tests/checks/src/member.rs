@@ -15,7 +15,7 @@ use kuorum_protocol::wire::{Decoder, Encoder};
 
 use crate::history::Membership;
 
-/// What all members of a group have in common.
+/// The settings that all members of a group share.
 #[derive(Clone, Debug)]
 pub struct Subscription {
     pub group: Arc<str>,
@@ -27,24 +27,24 @@ pub struct Subscription {
     pub commit_interval: Duration,
 }
 
-/// What a member asks.
+/// A request to the group coordinator.
 #[derive(Clone, Debug)]
 pub enum MemberRequest {
     Join(Join),
     Sync(Sync),
-    /// How far the group has read these partitions.
+    /// OffsetFetch for these partitions.
     Offsets(Vec<i32>),
     Heartbeat(Committer),
     Commit(Committer, Vec<(i32, i64)>),
     Leave(Leaving),
 }
 
-/// What it is told.
+/// The result of a [`MemberRequest`].
 #[derive(Clone, Debug)]
 pub enum MemberResponse {
-    /// An answer of the coordinator, or why there is none.
+    /// The coordinator's response, or an error.
     Outcome(Outcome),
-    /// For each partition that was asked for, where to go on.
+    /// The offset at which to resume, for each requested partition.
     Offsets(Vec<(i32, i64)>),
 }
 
@@ -68,19 +68,18 @@ impl From<Outcome> for MemberResponse {
 #[derive(Clone, Debug)]
 enum Phase {
     Joins,
-    /// With everybody's assignment, if it leads.
+    /// Sends SyncGroup. The group leader includes all members' assignments.
     Syncs(Vec<(String, Bytes)>),
     Fetches(Vec<i32>),
-    /// It is in no group, and only asks where it would begin.
+    /// Fetches the committed offsets without joining the group.
     Looks,
     Reads,
-    /// It was told to join again and first commits what it has read.
+    /// Commits its positions before it rejoins for a rebalance.
     Revokes,
     Leaves,
     Left,
 }
 
-/// A member.
 #[derive(Clone, Debug)]
 pub struct Member {
     pub name: Arc<str>,
@@ -88,23 +87,23 @@ pub struct Member {
     member_id: String,
     generation: i32,
     phase: Phase,
-    /// Where it goes on reading.
+    /// The next offset to read in each assigned partition.
     positions: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
     next_heartbeat: Monotonic,
     next_commit: Monotonic,
-    /// How often it has shared out partitions.
+    /// How many assignments it has computed as group leader.
     shared_out: usize,
-    /// The broker that last took it for a member while it had partitions, and when.
+    /// The broker that last confirmed its membership while it had partitions, and when.
     heard: Option<(i32, f64)>,
-    /// Its last heartbeat got no answer, so a rebalance may go on that it does not know of.
+    /// Whether its last heartbeat got no response, so that it may have missed a rebalance.
     missed_heartbeat: bool,
-    /// What has happened to it, for the history.
+    /// Events that the caller has yet to add to the history.
     pub happened: Vec<Membership>,
 }
 
 impl Member {
-    /// One that has not joined yet.
+    /// Creates a member that has not joined yet.
     #[must_use]
     pub fn new(name: &str, subscription: Subscription) -> Self {
         let name: Arc<str> = name.into();
@@ -128,8 +127,7 @@ impl Member {
         }
     }
 
-    /// One that takes partitions without asking the group, and is gone when it knows where to
-    /// begin.
+    /// Creates a consumer that fetches the committed offsets without joining, and then stops.
     #[must_use]
     pub fn outsider(name: &str, subscription: Subscription) -> Self {
         Self {
@@ -139,7 +137,7 @@ impl Member {
         }
     }
 
-    /// The partitions that it reads now, and where.
+    /// Returns its position in each assigned partition, or `None` unless it is consuming.
     #[must_use]
     pub fn reads(&self) -> Option<&BTreeMap<i32, i64>> {
         matches!(self.phase, Phase::Reads).then_some(&self.positions)
@@ -151,20 +149,20 @@ impl Member {
         self.reads() == Some(&self.committed)
     }
 
-    /// Up to where it knows the group to have committed.
+    /// Returns the last committed offset that it knows for the partition.
     #[must_use]
     pub fn committed(&self, partition: i32) -> i64 {
         self.committed.get(&partition).copied().unwrap_or_default()
     }
 
-    /// It has read up to here, exclusively.
+    /// Sets its position in the partition to `until`.
     pub fn has_read(&mut self, partition: i32, until: i64) {
         if let Some(position) = self.positions.get_mut(&partition) {
             *position = until;
         }
     }
 
-    /// What it says to be taken for alive, while it has partitions.
+    /// Returns a heartbeat request, or `None` unless it is consuming.
     #[must_use]
     pub fn heartbeat(&self) -> Option<MemberRequest> {
         let who = || MemberRequest::Heartbeat(self.who());
@@ -181,21 +179,21 @@ impl Member {
         }
     }
 
-    /// It says goodbye next.
+    /// Makes LeaveGroup its next request.
     pub fn leave(&mut self) {
         self.phase = Phase::Leaves;
     }
 
-    /// Whether it has said goodbye.
+    /// Whether it has left the group.
     #[must_use]
     pub fn has_left(&self) -> bool {
         matches!(self.phase, Phase::Left)
     }
 
-    /// What it asks now.
+    /// Returns the next request.
     ///
     /// # Errors
-    /// Until when it has nothing to ask.
+    /// If no request is due, the time of the next one.
     pub fn next(&mut self, now: Monotonic) -> Result<MemberRequest, Monotonic> {
         match &self.phase {
             Phase::Joins => Ok(MemberRequest::Join(self.join())),
@@ -210,7 +208,8 @@ impl Member {
                 (0..self.subscription.partitions).collect(),
             )),
             Phase::Revokes => Ok(MemberRequest::Commit(self.who(), self.uncommitted())),
-            // Who has stood still commits before it hears that it is no member any more.
+            // Commit before the heartbeat, so that a member that expired during a pause attempts a
+            // stale commit.
             Phase::Reads if self.next_commit <= now && !self.is_committed() => {
                 self.next_commit = now + self.subscription.commit_interval;
                 Ok(MemberRequest::Commit(self.who(), self.uncommitted()))
@@ -257,8 +256,8 @@ impl Member {
         new.map(|(partition, at)| (*partition, *at)).collect()
     }
 
-    /// What became of a question, which `broker` has answered or did not. `sent` is when it was
-    /// asked, by the history's clock. Returns whether the coordinator is to be looked for anew.
+    /// Handles the result of a request that was sent to `broker` at `sent`, on the history's clock.
+    /// Returns whether the coordinator must be looked up again.
     pub fn hear(
         &mut self,
         asked: &MemberRequest,
@@ -309,7 +308,8 @@ impl Member {
             }
             (MemberRequest::Heartbeat(_), Ok(_)) => self.heard = Some((broker, sent)),
             (MemberRequest::Commit(_, offsets), Ok(_)) => {
-                // Commits do not keep a member that fails to join within the rebalance timeout.
+                // After a missed heartbeat a rebalance may be under way, and commits do not extend
+                // the rebalance timeout.
                 if !self.missed_heartbeat {
                     self.heard = Some((broker, sent));
                 }
@@ -361,8 +361,8 @@ impl Member {
                 }
                 _ => self.again(),
             },
-            // Nobody has said that it is no member any more. What a rebalance was waiting for is
-            // not worth more patience.
+            // Other errors leave the membership valid. A failed SyncGroup or final commit is not
+            // retried: the member rejoins instead.
             _ => {
                 if matches!(self.phase, Phase::Syncs(_) | Phase::Revokes) {
                     self.again();
@@ -373,7 +373,7 @@ impl Member {
         false
     }
 
-    /// It has to join again and has no partitions until then.
+    /// Drops its partitions and prepares to rejoin.
     fn again(&mut self) {
         if !matches!(self.phase, Phase::Joins | Phase::Syncs(_)) {
             self.happened.push(Membership::Joins {
@@ -385,8 +385,7 @@ impl Member {
         self.phase = Phase::Joins;
     }
 
-    /// As the leader: in turns, and each time beginning with somebody else, so that partitions
-    /// move.
+    /// Assigns partitions round-robin. The starting member rotates, so that partitions move.
     fn share_out(&mut self, members: Vec<String>) -> Vec<(String, Bytes)> {
         self.shared_out += 1;
         let count = members.len();
@@ -399,7 +398,7 @@ impl Member {
     }
 }
 
-/// Partitions of one topic, as consumers tell each other.
+/// Encodes an assignment in the consumer protocol's format.
 fn assignment(topic: &str, partitions: Vec<i32>) -> Bytes {
     let mut out = Encoder::new();
     out.put_i16(0);

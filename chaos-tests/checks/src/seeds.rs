@@ -30,7 +30,7 @@ macro_rules! tally {
     };
 }
 
-/// An FNV-1a hash of a run's events. Two runs of one seed have the same.
+/// An FNV-1a hash of a run's events. Two runs of one seed have the same hash.
 #[derive(Clone, Copy, Debug)]
 pub struct Digest(u64);
 

@@ -1,4 +1,4 @@
-//! Nothing is read that was refused, or that nobody wrote ("G1a" in Jepsen's words).
+//! No consumer reads a record that was rejected or never produced (Jepsen's "G1a").
 
 use std::collections::HashMap;
 

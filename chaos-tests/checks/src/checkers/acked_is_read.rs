@@ -1,5 +1,4 @@
-//! Every acknowledged record is read at the end, at the offset that was told ("unseen" in Jepsen's
-//! words).
+//! The final read finds every acknowledged record at its acknowledged offset (Jepsen's "unseen").
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -27,7 +26,7 @@ fn check(run: &Run<'_>) -> Vec<String> {
     let mut wrong = Vec::new();
     for write in run.writes().filter(|write| write.outcome == Outcome::Acked) {
         let (topic, partition, offset) = (write.topic, write.partition, write.offset);
-        // Of a story that ended early nothing was read at the end.
+        // A scenario that ended early has no final read.
         if !read.contains(topic) || run.may_lose(topic, partition, offset) {
             continue;
         }

@@ -1,4 +1,4 @@
-//! Of a transaction everything is read, in all partitions, or nothing.
+//! Transactions are atomic: consumers read all of a transaction's records, or none.
 
 use std::collections::HashMap;
 

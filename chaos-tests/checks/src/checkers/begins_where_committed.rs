@@ -1,4 +1,4 @@
-//! Who takes a partition over goes on where the group had stopped.
+//! A member that is assigned a partition resumes at the group's committed offset.
 
 use std::collections::BTreeMap;
 

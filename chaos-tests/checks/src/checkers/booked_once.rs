@@ -1,5 +1,5 @@
-//! Consume, transform, produce: what was consumed, as it is committed, and what came of it agree in
-//! the end.
+//! Exactly-once processing: each input transfer below the committed offsets has one debit and one
+//! credit in the output, and other transfers have none.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -25,7 +25,7 @@ fn check(run: &Run<'_>) -> Vec<String> {
             _ => {}
         }
     }
-    // Of a story that ended early it is not known.
+    // A scenario that ended early has not recorded its committed offsets.
     if consumed.is_empty() {
         return Vec::new();
     }

@@ -1,4 +1,4 @@
-//! A commit that was acknowledged is in the log, and the next one goes on from there.
+//! Every acknowledged offset commit is in `__consumer_offsets`, where offsets never decrease.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ fn check(run: &Run<'_>) -> Vec<String> {
         }
     }
     for (at, group, happened) in run.groups() {
-        // Of a story that ended early no log was read.
+        // A scenario that ended early has not read the log.
         if let Membership::Committed {
             member,
             partition,

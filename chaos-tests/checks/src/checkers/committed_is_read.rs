@@ -1,5 +1,5 @@
-//! A group commits only what its members have read, from the first record on: what it would pass
-//! over nobody would ever read.
+//! A group commits an offset only after its members have read all records before it. Otherwise the
+//! group would skip records.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,7 +11,7 @@ pub(super) const CHECKER: Checker = Checker {
     check,
 };
 
-/// What a group has read of a partition: all below `until`, and some above it.
+/// The offsets that a group has read in a partition: all below `until`, and those in `beyond`.
 #[derive(Default)]
 struct Seen {
     until: i64,

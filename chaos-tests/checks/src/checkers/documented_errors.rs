@@ -1,5 +1,5 @@
-//! Clients are told errors that mean something: never that the server does not know, nor that data
-//! is corrupt.
+//! Clients never receive errors that indicate a bug, such as UNKNOWN_SERVER_ERROR or
+//! CORRUPT_MESSAGE.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ pub(super) const CHECKER: Checker = Checker {
     check,
 };
 
-/// What no fault of a minority explains.
+/// Errors that the failure of a minority of nodes must never cause.
 const NEVER: [&str; 5] = [
     "UNKNOWN_SERVER_ERROR",
     "CORRUPT_MESSAGE",

@@ -1,5 +1,4 @@
-//! No record is in the log twice ("duplicate" in Jepsen's words), but for those of producers that
-//! are not idempotent.
+//! No record of an idempotent producer is in the log twice (Jepsen's "duplicate").
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,15 +1,15 @@
-//! Nobody is taken for dead who was heard of less than a session ago. Time in which the coordinator
-//! itself stood still does not count.
+//! A coordinator expires a member only after a full session timeout without contact. Time during
+//! which the coordinator was paused does not count.
 
 use std::collections::BTreeMap;
 
 use super::{Broken, Checker, Membership, Run};
 
-/// A shorter pause is none: a coordinator may take it for its members' silence.
+/// The shortest pause of its own process that a coordinator must detect, in milliseconds.
 const A_PAUSE: f64 = 3_500.0;
-/// A pause is noted a little longer than it is.
+/// Tolerance in milliseconds, because the history slightly overstates a pause.
 const ROOM: f64 = 500.0;
-/// So long after a cut a broker may learn that another one leads.
+/// How long after a network partition a broker may take to learn of a new leader, in milliseconds.
 const NEWS: f64 = 3_500.0;
 
 pub(super) const CHECKER: Checker = Checker {
@@ -21,7 +21,7 @@ pub(super) const CHECKER: Checker = Checker {
 fn check(run: &Run<'_>) -> Vec<String> {
     let faults = run.faults();
     let mut sessions: BTreeMap<&str, f64> = BTreeMap::new();
-    // When each generation was first seen, and the last one of each member.
+    // When each generation was first seen, and each member's latest generation.
     let mut generations: BTreeMap<(&str, i32), f64> = BTreeMap::new();
     let mut last: BTreeMap<&str, i32> = BTreeMap::new();
     let mut wrong = Vec::new();
@@ -43,15 +43,15 @@ fn check(run: &Run<'_>) -> Vec<String> {
                 broker,
                 heard,
             } => {
-                // A coordinator that still loads says yes to everybody, also to a member whom the
-                // others have gone on without. One that is cut off from the other brokers may have
-                // a successor, which hears nothing of whom it hears.
+                // An accepted heartbeat proves nothing in two cases. A loading coordinator accepts
+                // all heartbeats, even from an old generation. An isolated coordinator may have a
+                // successor that never received them.
                 let own = last.get(&**member).copied().unwrap_or_default();
                 let mut later = generations.range((group, own + 1)..=(group, i32::MAX));
                 let is_cut = |fault: &Broken<'_>| {
                     fault.fault == "cut" && fault.from < *heard && *heard < fault.until + NEWS
                 };
-                // Who stands still while the others join is given up for that.
+                // A member that is delayed during a rebalance is rightly removed for not rejoining.
                 let is_late = |fault: &Broken<'_>| {
                     fault.target == &**member && fault.from < at && *heard < fault.until
                 };

@@ -1,5 +1,5 @@
-//! An offset holds one value for whoever reads it and whenever ("inconsistent-offsets" in Jepsen's
-//! words). Only what an unclean election took away may be replaced, and then under another epoch.
+//! All consumers read the same record at an offset (Jepsen's "inconsistent-offsets"). Only records
+//! lost in an unclean election may be replaced, and then in a different leader epoch.
 
 use std::collections::HashMap;
 

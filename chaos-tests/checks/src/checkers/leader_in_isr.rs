@@ -1,4 +1,4 @@
-//! Whoever the controllers let lead is in sync.
+//! Every leader that the controllers elect is in the ISR.
 
 use super::{Checker, Event, Run};
 

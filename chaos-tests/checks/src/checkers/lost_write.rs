@@ -1,5 +1,5 @@
-//! No reader has passed an acknowledged record that nobody has ever read ("lost-write" in Jepsen's
-//! words).
+//! If a consumer has read past an acknowledged record, some consumer has read that record (Jepsen's
+//! "lost-write").
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,4 @@
-//! Every process makes the same of the metadata log: the controllers' decisions are facts, not
-//! opinions.
+//! Every process builds the same metadata image from the metadata log.
 
 use super::{Checker, Event, Run};
 

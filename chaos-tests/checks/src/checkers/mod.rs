@@ -37,10 +37,10 @@ mod right_partition;
 mod send_order;
 mod totals_stay;
 
-/// The reader that reads everything once the cluster is whole again.
+/// The name of the consumer that reads all records after the cluster has recovered.
 pub const FINAL: &str = "final";
 
-/// Offsets of a partition that an unclean election may take away, acknowledged or not.
+/// Offsets of a partition that an unclean election may lose, even if they were acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     pub topic: Arc<str>,
@@ -48,18 +48,18 @@ pub struct Loss {
     pub offsets: Range<i64>,
 }
 
-/// A history, and what it may have lost.
+/// A history and the anomalies that its scenario permits.
 #[derive(Debug)]
 pub struct Run<'a> {
     pub entries: &'a [Entry],
     pub allowed: &'a [Loss],
-    /// Streams of producers that are not idempotent: what they send again may be there twice, and
-    /// out of turn.
+    /// Streams whose producers are not idempotent, so that retries may duplicate or reorder
+    /// records.
     pub repeating: &'a [Arc<str>],
 }
 
 impl Run<'_> {
-    /// Whether this offset may have been taken away.
+    /// Whether the record at this offset may be lost.
     #[must_use]
     pub fn may_lose(&self, topic: &str, partition: i32, offset: i64) -> bool {
         self.allowed.iter().any(|loss| {
@@ -67,14 +67,14 @@ impl Run<'_> {
         })
     }
 
-    /// Whether anything of this partition may have been taken away.
+    /// Whether any record of this partition may be lost.
     #[must_use]
     pub fn may_lose_of(&self, topic: &str, partition: i32) -> bool {
         let mut losses = self.allowed.iter();
         losses.any(|loss| &*loss.topic == topic && loss.partition == partition)
     }
 
-    /// Whether this stream's producer may write a record twice, and out of turn.
+    /// Whether this stream's producer may duplicate or reorder records.
     #[must_use]
     pub fn may_repeat(&self, stream: &str) -> bool {
         self.repeating.iter().any(|one| &**one == stream)
@@ -102,7 +102,7 @@ impl Run<'_> {
         })
     }
 
-    /// What happened in consumer groups: when, in which, and what.
+    /// The consumer group events, each with its time and group id.
     pub(crate) fn groups(&self) -> impl Iterator<Item = (f64, &str, &Membership)> {
         self.entries.iter().filter_map(|entry| match &entry.event {
             Event::Group { group, happened } => Some((entry.at, &**group, happened)),
@@ -110,7 +110,7 @@ impl Run<'_> {
         })
     }
 
-    /// What happened to accounts: which, and what.
+    /// The events of the bank transfer workload, each with its topic.
     pub(crate) fn accounts(&self) -> impl Iterator<Item = (&str, &Booking)> {
         self.entries.iter().filter_map(|entry| match &entry.event {
             Event::Accounts { topic, happened } => Some((&**topic, happened)),
@@ -118,7 +118,7 @@ impl Run<'_> {
         })
     }
 
-    /// What was broken, and from when to when; without an end if it was not mended.
+    /// The injected faults. A fault that was never healed lasts until infinity.
     pub(crate) fn faults(&self) -> Vec<Broken<'_>> {
         let mut all: Vec<Broken<'_>> = Vec::new();
         for entry in self.entries {
@@ -148,7 +148,7 @@ impl Run<'_> {
         all
     }
 
-    /// Every write that ended.
+    /// Every completed write, whatever its outcome.
     pub(crate) fn writes(&self) -> impl Iterator<Item = Wrote<'_>> {
         self.entries.iter().filter_map(|entry| match &entry.event {
             Event::Wrote {
@@ -174,7 +174,7 @@ impl Run<'_> {
     }
 }
 
-/// A fault, in milliseconds since the run began.
+/// A fault with its start and end, in milliseconds since the run began.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Broken<'a> {
     pub fault: &'a str,
@@ -194,7 +194,7 @@ pub(crate) struct Poll<'a> {
     pub id: u64,
 }
 
-/// A write that ended.
+/// A completed write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wrote<'a> {
     pub stream: &'a str,
@@ -207,12 +207,12 @@ pub(crate) struct Wrote<'a> {
     pub error: Option<&'a str>,
 }
 
-/// One property: its name, what it says, and what is wrong with a history by it.
+/// A property of a history: its name, its description and the function that checks it.
 #[derive(Clone, Copy, Debug)]
 pub struct Checker {
     pub name: &'static str,
     pub says: &'static str,
-    /// Everything that is wrong; empty when the property holds.
+    /// Returns the violations of the property.
     pub check: fn(&Run<'_>) -> Vec<String>,
 }
 
@@ -262,10 +262,10 @@ pub const OF_LOSSLESS_RUNS: &[Checker] = &[
 /// A further checker for runs in which one producer at a time writes.
 pub const OF_ONE_PRODUCER: Checker = ids_ascend::CHECKER;
 
-/// Those that say what transactions promise.
+/// The names of the checkers for transactions.
 pub const OF_TRANSACTIONS: &[&str] = &["totals-stay", "booked-once", "all-or-nothing"];
 
-/// Those that say what a consumer group may rely on.
+/// The names of the checkers for consumer groups.
 pub const OF_GROUPS: &[&str] = &[
     "one-owner-per-generation",
     "committed-is-read",
@@ -275,7 +275,7 @@ pub const OF_GROUPS: &[&str] = &[
     "heard-members-stay",
 ];
 
-/// What one property makes of a run.
+/// The result of one checker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
     pub name: &'static str,
@@ -289,7 +289,7 @@ pub fn of_groups() -> impl Iterator<Item = &'static Checker> {
     ALL.iter().filter(named)
 }
 
-/// Asks every checker.
+/// Runs every checker in [`ALL`].
 #[must_use]
 pub fn check(run: &Run<'_>) -> Vec<Verdict> {
     ALL.iter()

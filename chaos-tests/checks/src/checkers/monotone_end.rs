@@ -1,5 +1,4 @@
-//! The end of a partition, as clients are told it, never goes back: what has been visible stays
-//! visible.
+//! The latest offset that clients are given for a partition never decreases.
 
 use std::collections::BTreeMap;
 

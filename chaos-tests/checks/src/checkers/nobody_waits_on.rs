@@ -1,11 +1,11 @@
-//! Members that die hold up the others for their session, those that do not join again for the
-//! rebalance timeout. Each fault begins that anew.
+//! A joining member gets its assignment within the session timeout plus the rebalance timeout. Each
+//! fault restarts that deadline.
 
 use std::collections::BTreeMap;
 
 use super::{Broken, Checker, Membership, Run};
 
-/// For a question to be answered, and the next one asked.
+/// Extra time for a round trip and the next request, in milliseconds.
 const ROOM: f64 = 1_500.0;
 
 pub(super) const CHECKER: Checker = Checker {
@@ -48,7 +48,7 @@ fn check(run: &Run<'_>) -> Vec<String> {
     wrong
 }
 
-/// The longest time between two moments in which nothing was broken and nothing broke.
+/// Returns the longest period without a fault between `from` and `until`.
 fn longest_calm(faults: &[Broken<'_>], from: f64, until: f64) -> f64 {
     let mut near: Vec<_> = faults
         .iter()

@@ -1,5 +1,5 @@
-//! What was read at an offset under one epoch is what is there for ever, over restarts, truncations
-//! and elections of every kind.
+//! An offset and a leader epoch always identify the same record, across restarts, truncations and
+//! even unclean elections.
 
 use std::collections::HashMap;
 

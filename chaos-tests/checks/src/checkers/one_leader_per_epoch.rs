@@ -1,4 +1,5 @@
-//! An epoch has one leader, by the brokers' own logs; by the controllers' log epochs only rise.
+//! At most one broker reports leading in each leader epoch, and leader epochs never decrease in the
+//! metadata log.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! In one generation of a group nobody but one member is told that a partition is its own.
+//! In each generation of a group, a partition is assigned to at most one member.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,5 @@
-//! A reader receives every offset in turn ("poll-skip" and "nonmonotonic-poll" in Jepsen's words).
-//! There are no markers in these logs, so offsets have no holes.
+//! A consumer receives consecutive offsets (Jepsen's "poll-skip" and "nonmonotonic-poll"). These
+//! logs have no transaction markers, so their offsets have no gaps.
 
 use std::collections::HashMap;
 

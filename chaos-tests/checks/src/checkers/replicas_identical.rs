@@ -1,4 +1,4 @@
-//! Replicas are the same, byte for byte, below every high watermark, and have all of it.
+//! Each replica's log reaches its high watermark, and below it the replicas are byte-identical.
 
 use std::collections::BTreeMap;
 

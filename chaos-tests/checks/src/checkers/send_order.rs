@@ -1,5 +1,5 @@
-//! What one producer sends into one partition lies there in the order in which it was sent
-//! ("nonmonotonic-send" in Jepsen's words).
+//! A producer's records are in each partition in the order in which it sent them (Jepsen's
+//! "nonmonotonic-send").
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(super) const CHECKER: Checker = Checker {
 fn check(run: &Run<'_>) -> Vec<String> {
     let mut sent: BTreeMap<(&str, &str, i32), BTreeMap<u64, i64>> = BTreeMap::new();
     for write in run.writes().filter(|write| write.outcome == Outcome::Acked) {
-        // Offsets that were taken away come again.
+        // Offsets are reused after an unclean election, so they say nothing about order there.
         if !run.may_lose_of(write.topic, write.partition) && !run.may_repeat(write.stream) {
             let place = (write.stream, write.topic, write.partition);
             sent.entry(place)

@@ -109,7 +109,7 @@ fn group(at: f64, happened: Membership) -> Entry {
     Entry { at, event }
 }
 
-/// A session and a rebalance of a second each.
+/// A subscription whose session and rebalance timeouts are one second.
 fn subscribes() -> Entry {
     let subscribes = Membership::Subscribes {
         topic: "t".into(),
@@ -223,7 +223,7 @@ fn complaints_of(run: &Run<'_>) -> Vec<&'static str> {
         .collect()
 }
 
-/// All is well: two records, read by two readers, on two replicas.
+/// A valid history with two acknowledged records, two consumers and two replicas.
 fn good() -> Vec<Entry> {
     vec![
         acked(1, 0),

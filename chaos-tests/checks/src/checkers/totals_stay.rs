@@ -1,5 +1,5 @@
-//! Transactions move money, and none comes or goes: at every moment at which a reader has all that
-//! is committed, it finds the same total.
+//! Transfers preserve the total balance: a `read_committed` consumer finds the same total whenever
+//! it has caught up.
 
 use std::collections::HashMap;
 
