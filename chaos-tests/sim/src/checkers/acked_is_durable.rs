@@ -1,6 +1,5 @@
-//! What was acknowledged with acks=all is in every replica at the end, at the offset it was
-//! acknowledged with; an idempotent producer's records are there once and in the order it sent
-//! them.
+//! At the end, every record acknowledged with acks=all is in every replica at its acknowledged
+//! offset. An idempotent producer's records appear once, in the order in which they were sent.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! What was visible at an offset is what is visible there for ever, whoever leads and whoever
-//! reads; as far as unclean elections have kept it.
+//! A committed offset always holds the same record, for every leader and consumer, unless an
+//! unclean election lost it.
 
 use std::collections::BTreeMap;
 

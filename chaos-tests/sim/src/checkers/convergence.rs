@@ -1,5 +1,5 @@
-//! Once healed, every partition has a leader, all replicas in sync, the same end everywhere, and
-//! all of it visible; no move is under way, and nobody has a log who is no replica.
+//! After healing, every partition has a leader, a full ISR, and equal log end offsets that the high
+//! watermark has reached. No reassignment or stray log remains.
 
 use super::{Checker, State, Verdict};
 
@@ -16,10 +16,10 @@ impl Checker for Convergence {
     }
 }
 
-/// Whether everything has come together, or what has not.
+/// Checks that the cluster has converged.
 ///
 /// # Errors
-/// The first thing that has not.
+/// The first condition that does not hold.
 pub fn converged(state: &State<'_>) -> Verdict {
     for partition in &state.partitions {
         let number = partition.number;

@@ -1,5 +1,5 @@
-//! An unclean election by the topic's setting takes no replica whose log began with nothing while
-//! another may have more: all others would cut what they have.
+//! An automatic unclean election never picks a replica that restarted empty while another may have
+//! records, because the others would then truncate their whole logs.
 
 use super::{Checker, Event, Verdict};
 

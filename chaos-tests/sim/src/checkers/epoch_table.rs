@@ -1,5 +1,5 @@
-//! What a leader says of the end of an epoch is true of everything that was visible, and a caller
-//! with another leader epoch than the leader's is told so.
+//! OffsetsForLeaderEpoch responses agree with the committed records, and a request with the wrong
+//! current leader epoch is rejected.
 
 use kuorum_protocol::ErrorCode;
 
@@ -45,8 +45,8 @@ impl Checker for EpochTable {
                 "the current epoch ends at {end}, the log at {log_end}"
             )),
             (None, Ok(Some((_, end)))) => {
-                // Where the first visible record of a later epoch lies, or where the log starts if
-                // that is later.
+                // The epoch ends at the first committed record of a later epoch, or at the log
+                // start offset if that is higher.
                 let next = epochs.iter().find(|(known, _)| known > asked);
                 let earliest = next
                     .map_or(*committed_end, |(_, start)| *start)

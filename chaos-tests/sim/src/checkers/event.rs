@@ -9,31 +9,30 @@ use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 
 use super::{Logged, PartitionNumber, SetAside};
 
-/// Something that happened.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A process began to lead.
+    /// A broker became leader.
     Led {
         partition: PartitionNumber,
         broker: BrokerId,
-        /// Which run of the broker's process.
+        /// The number of the broker's process, which increases with each restart.
         run: u64,
         leader_epoch: LeaderEpoch,
     },
-    /// A leader's high watermark was found at another place than before.
+    /// A leader's high watermark changed.
     HighWatermark {
         partition: PartitionNumber,
         broker: BrokerId,
         leader_epoch: LeaderEpoch,
         from: Offset,
         to: Offset,
-        /// Members of the ISR as that leader knows it decided.
+        /// The size of the committed ISR, as known to this leader.
         committed_isr: usize,
         min_isr: usize,
-        /// Replicas that have everything below `to`, as durably as it counts.
+        /// How many replicas hold all records below `to`, as durably as `acks.durability` requires.
         holders: usize,
     },
-    /// What became visible at an offset, told by the leader whose high watermark passed it.
+    /// A leader's high watermark passed this record.
     Committed {
         partition: PartitionNumber,
         broker: BrokerId,
@@ -41,7 +40,7 @@ pub enum Event {
         offset: Offset,
         record: Logged,
     },
-    /// A broker told a producer that its record is there.
+    /// A broker acknowledged a record.
     Acked {
         partition: PartitionNumber,
         broker: BrokerId,
@@ -49,17 +48,17 @@ pub enum Event {
         producer: Option<u64>,
         value: u64,
         offset: Offset,
-        /// acks=all.
+        /// Whether the request had acks=all.
         all: bool,
         appended_under: LeaderEpoch,
-        /// The epoch this very process led in when it answered.
+        /// The epoch in which this process led when it responded, if it still led.
         led_under: Option<LeaderEpoch>,
     },
-    /// An idempotent producer that has lost nothing itself was told that its sequence does not fit.
+    /// An idempotent producer that had skipped no sequence number got a sequence error.
     SequenceRefused {
         partition: PartitionNumber,
         client: usize,
-        /// acks=all.
+        /// Whether the request had acks=all.
         all: bool,
         code: ErrorCode,
     },
@@ -67,65 +66,63 @@ pub enum Event {
     Read {
         partition: PartitionNumber,
         broker: BrokerId,
-        /// The leader epoch the consumer's request named.
+        /// The current leader epoch in the Fetch request.
         asked_under: LeaderEpoch,
-        /// The leader epoch of the one who answered.
+        /// The leader epoch of the broker that responded.
         answered_under: LeaderEpoch,
         offset: Offset,
         value: u64,
-        /// Which consumer, if it is one that reads everything in order and compares epochs
-        /// (KIP-320).
+        /// The consumer's number, if it reads sequentially and detects truncation (KIP-320).
         consumer: Option<usize>,
     },
-    /// A consumer that compares epochs was told that the history it has read ends at `to`.
+    /// A consumer detected that the log was truncated to `to` (KIP-320).
     CutTold {
         partition: PartitionNumber,
         consumer: usize,
         to: Offset,
     },
-    /// A leader was elected that may lack records.
+    /// An unclean election took place.
     UncleanElection {
         partition: PartitionNumber,
         leader: BrokerId,
         leader_epoch: LeaderEpoch,
-        /// How much of what was ever visible the elected leader held.
+        /// The end of the committed records that the new leader holds.
         keeps: Offset,
-        /// What was visible, and not deleted by request, and is not kept.
+        /// The committed records that are lost, except those removed by DeleteRecords.
         gives_up: Vec<(Offset, Logged)>,
-        /// Whether the topic's policy, or somebody by hand, allowed it.
+        /// Whether the topic allows unclean elections, or an operator requested this one.
         allowed: bool,
-        /// If the leader has nothing, and nobody asked for it by hand: replicas that were in sync
-        /// once and have records.
+        /// If an automatic election chose an empty replica: the former ISR members with records.
         passed_over: Vec<BrokerId>,
     },
-    /// A leader deleted records by request.
+    /// A leader executed DeleteRecords.
     RecordsDeleted {
         partition: PartitionNumber,
         below: Offset,
-        /// The epochs of its log before that.
+        /// Its leader epoch cache before the deletion.
         epochs: Vec<(LeaderEpoch, Offset)>,
     },
-    /// A replica cut off `[first, end)` of its log, or is about to be deleted with it.
+    /// A replica truncated `[first, end)`, or is about to be deleted with that range.
     Cut {
         partition: PartitionNumber,
         broker: BrokerId,
         first: Offset,
         end: Offset,
-        /// It was written before the partition's last unclean election.
+        /// Whether the range was written before the partition's last unclean election.
         unclean: bool,
-        /// `None` if nothing was tried.
+        /// The result of salvaging the range, if that was attempted.
         aside: Option<SetAside>,
     },
-    /// All that a broker's disk held is gone.
+    /// A broker lost all data on its disk.
     DiskLost { broker: BrokerId },
-    /// The controllers decided other replicas: a move began, completed or was taken back.
+    /// A reassignment began, completed or was cancelled.
     ReplicasChanged {
         partition: PartitionNumber,
         before: Arc<PartitionImage>,
         after: Arc<PartitionImage>,
-        /// Somebody asked to take the move back.
+        /// Whether an operator cancelled the reassignment.
         cancelled: bool,
-        /// The topic prefers being there to being complete.
+        /// Whether the topic allows unclean elections.
         may_lose: bool,
     },
     /// An entry of the metadata log was applied, in a run with the balancer.
@@ -134,14 +131,14 @@ pub enum Event {
         records: Vec<MetadataRecord>,
         at: Duration,
     },
-    /// A consumer that had read up to `position` was told that there is nothing there.
+    /// A consumer got OFFSET_OUT_OF_RANGE at `position`.
     OutOfRange {
         partition: PartitionNumber,
         broker: BrokerId,
         position: Offset,
         log_start: Offset,
     },
-    /// A client was told where the partition ends.
+    /// A client received the partition's latest offset.
     Latest {
         partition: PartitionNumber,
         client: usize,
@@ -149,34 +146,34 @@ pub enum Event {
         answered_under: LeaderEpoch,
         offset: Offset,
     },
-    /// The controllers decided another ISR.
+    /// The controllers changed the ISR.
     IsrChanged {
         partition: PartitionNumber,
         from: Vec<BrokerId>,
         to: Vec<BrokerId>,
-        /// New members that are fenced or shutting down, as the controllers know it.
+        /// New members that are fenced or shutting down in the controllers' metadata.
         not_admissible: Vec<BrokerId>,
         cause: String,
     },
-    /// A leader asked for another ISR.
+    /// A leader sent AlterPartition.
     IsrProposed {
         partition: PartitionNumber,
         leader: BrokerId,
         /// Members that its own metadata show as fenced or shutting down.
         not_admissible: Vec<BrokerId>,
     },
-    /// The controllers let a broker go that had asked to shut down.
+    /// The controllers approved a broker's controlled shutdown.
     LeaveGiven {
         broker: BrokerId,
-        /// What it still leads, as the controllers know it.
+        /// The partitions that it still leads in the controllers' metadata.
         leads: Vec<PartitionNumber>,
-        /// Where it is still in sync although somebody else leads.
+        /// The partitions in whose ISR it remains as a follower.
         in_sync: Vec<PartitionNumber>,
     },
     /// A leader was asked to shut down in a healthy cluster, under load.
     ShutdownProbe {
         broker: BrokerId,
-        /// `None` if it was not let go at all.
+        /// How long the shutdown took, or `None` if it was never approved.
         waited: Option<Duration>,
         /// The longest a produce waited meanwhile.
         longest_pause: Duration,
@@ -185,20 +182,20 @@ pub enum Event {
     /// A leader and the active controller died together.
     FailoverProbe {
         partition: PartitionNumber,
-        /// `None` if nobody took over.
+        /// How long the failover took, or `None` if no leader was elected.
         waited: Option<Duration>,
         allowed: Duration,
     },
-    /// From now on nothing is written and nothing is broken; or that is over.
+    /// A period without writes or faults begins (`true`) or ends.
     Quiet(bool),
-    /// A produce waited for a follower that had stopped to fetch.
+    /// A produce request waited for a follower that had stopped fetching.
     ShrinkProbe {
         partition: PartitionNumber,
         /// `None` if it was not acknowledged at all.
         waited: Option<Duration>,
         allowed: Duration,
     },
-    /// A leader was asked where an epoch ends.
+    /// A leader answered OffsetsForLeaderEpoch.
     EpochAnswer {
         partition: PartitionNumber,
         leader_epoch: LeaderEpoch,

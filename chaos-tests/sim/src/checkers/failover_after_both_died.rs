@@ -1,5 +1,5 @@
-//! When a leader and the active controller die together, the next controller misses the broker all
-//! the same, and somebody takes over.
+//! If a leader and the active controller die together, the next controller still detects the dead
+//! broker and elects a new leader in time.
 
 use super::{Checker, Event, Verdict};
 

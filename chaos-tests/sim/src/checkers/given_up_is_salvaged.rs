@@ -1,7 +1,7 @@
-//! What an unclean election gives up is not lost: a replica sets aside exactly what it cuts off,
-//! once; and at the end every record that was ever visible, and was not deleted by request, is in
-//! the log or set aside on some broker. Whose disk was taken away, or would not take it, has
-//! nothing to set aside.
+//! Records lost in an unclean election are salvaged: a replica saves exactly the range that it
+//! truncates, once. At the end, every committed record is in the log or salvaged on some broker.
+//!
+//! The exceptions are records removed by DeleteRecords, and disks that were lost or failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,9 @@ use super::{Checker, Event, Logged, PartitionNumber, PartitionState, SetAside, S
 #[derive(Debug, Default)]
 pub struct GivenUpIsSalvaged {
     given_up: BTreeMap<PartitionNumber, Vec<(Offset, Logged)>>,
-    /// How far what a broker has set aside reaches.
+    /// The end offset of each replica's salvaged records.
     aside: BTreeMap<(PartitionNumber, BrokerId), Offset>,
-    /// A disk would not take what was to be set aside.
+    /// The partitions for which a disk error prevented salvaging.
     failed: BTreeSet<PartitionNumber>,
     disk_lost: bool,
 }
@@ -120,8 +120,8 @@ fn epoch_at(epochs: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEp
         .map(|(epoch, _)| *epoch)
 }
 
-/// Whether the right thing became of a cut. What this broker has set aside before reaches to
-/// `before`: only so far may the beginning of an item be missing, and at rest it must be there.
+/// Checks that the truncated range `[first, end)` was salvaged if and only if it had to be. The
+/// item may omit records below `before`, the end of this broker's earlier items.
 fn judge(
     first: Offset,
     end: Offset,
@@ -152,7 +152,7 @@ fn judge(
     }
 }
 
-/// No broker holds the same record in two items: it would come back twice.
+/// Checks that no broker has a record in two items, because replaying both would duplicate it.
 fn once(partition: &PartitionState<'_>) -> Verdict {
     let mut seen: BTreeSet<(BrokerId, Place)> = BTreeSet::new();
     for item in &partition.salvaged {

@@ -1,5 +1,5 @@
-//! When a follower stops fetching, a produce that waits for it is acknowledged soon after
-//! replica.lag.time.max.ms, with no other traffic.
+//! If a follower stops fetching, a waiting acks=all request is acknowledged soon after
+//! `replica.lag.time.max.ms`, even without other traffic.
 
 use super::{Checker, Event, Verdict};
 

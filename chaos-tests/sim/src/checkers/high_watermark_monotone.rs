@@ -1,4 +1,5 @@
-//! A leader's high watermark never falls, and no client is ever told an earlier end than before.
+//! A leader's high watermark never decreases, and neither does the latest offset that a client
+//! sees.
 
 use std::collections::BTreeMap;
 

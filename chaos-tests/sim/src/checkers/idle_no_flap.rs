@@ -1,4 +1,4 @@
-//! While nothing is written and nothing is broken, no ISR changes and nobody takes over.
+//! Without writes or faults, no ISR or leader changes.
 
 use super::{Checker, Event, Verdict};
 

@@ -1,5 +1,5 @@
-//! Leader completeness: whoever is in the ISR or ELR, and so may be elected, has every record that
-//! was ever visible, as durably as it counts, with the history it was visible with.
+//! Leader completeness: every member of the ISR or ELR holds all committed records, with their
+//! original leader epochs and as durably as `acks.durability` requires.
 
 use kuorum_protocol::Offset;
 

@@ -1,24 +1,22 @@
-//! The records that were ever visible. All of them must stay, except those that an unclean election
-//! truncated.
+//! The committed records: those that were ever below a high watermark. Only an unclean election may
+//! lose them.
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::Logged;
 use super::state::epoch_at;
 
-/// The unclean elections of one partition: the leader epoch each began, and how much of the history
-/// it kept.
+/// A partition's unclean elections, each with its leader epoch and the end of the records it kept.
 #[derive(Clone, Debug, Default)]
 pub struct Cuts(Vec<(LeaderEpoch, Offset)>);
 
 impl Cuts {
-    /// An unclean election began `leader_epoch` and kept what lies before `keeps`.
+    /// Records an unclean election that began `leader_epoch` and kept the records below `keeps`.
     pub fn add(&mut self, leader_epoch: LeaderEpoch, keeps: Offset) {
         self.0.push((leader_epoch, keeps));
     }
 
-    /// Up to where what a leader of `epoch` says still holds: as much as every later unclean
-    /// election has kept.
+    /// Returns the offset below which the log of `epoch` survived all later unclean elections.
     #[must_use]
     pub fn firm_below(&self, epoch: LeaderEpoch) -> Offset {
         self.0
@@ -29,21 +27,20 @@ impl Cuts {
             .unwrap_or(Offset(i64::MAX))
     }
 
-    /// Whether there was none.
+    /// Whether there was no unclean election.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Up to where every history there ever was agrees.
+    /// Returns the offset below which records survived every unclean election.
     #[must_use]
     pub fn shared_by_all(&self) -> Offset {
         self.firm_below(LeaderEpoch::UNKNOWN)
     }
 }
 
-/// Everything that was ever visible in one partition, by offset; without what unclean elections
-/// have abandoned.
+/// A partition's committed records by offset, except those lost in unclean elections.
 #[derive(Debug, Default)]
 pub struct Ledger {
     records: Vec<Logged>,
@@ -52,13 +49,13 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// The offset after the last visible record.
+    /// The offset after the last committed record.
     #[must_use]
     pub fn end(&self) -> Offset {
         Offset(self.records.len() as i64)
     }
 
-    /// Every epoch with a visible record, and the first such offset.
+    /// Each leader epoch that has committed records, with its start offset.
     #[must_use]
     pub fn epochs(&self) -> &[(LeaderEpoch, Offset)] {
         &self.epochs
@@ -70,15 +67,15 @@ impl Ledger {
         self.records.get(usize::try_from(offset.0).ok()?).copied()
     }
 
-    /// The unclean elections there were.
+    /// The partition's unclean elections.
     #[must_use]
     pub fn cuts(&self) -> &Cuts {
         &self.cuts
     }
 
-    /// How much of it a replica with these epochs, whose log lies in `[start, end)`, holds. What it
-    /// has deleted at its start it once held, unless that is of a later epoch than what it has
-    /// there.
+    /// Returns the offset up to which a replica's log `[start, end)` matches the committed records.
+    /// A record below `start` counts as held, unless its epoch is later than the replica's at
+    /// `start`.
     #[must_use]
     pub fn held_by(&self, epochs: &[(LeaderEpoch, Offset)], end: Offset, start: Offset) -> Offset {
         let mut held = self.end().min(end);
@@ -98,15 +95,14 @@ impl Ledger {
         held
     }
 
-    /// An unclean election began `leader_epoch` and kept what lies before `keeps`: the rest is no
-    /// more.
+    /// Drops the records from `keeps` on, which the unclean election of `leader_epoch` lost.
     pub fn abandon(&mut self, leader_epoch: LeaderEpoch, keeps: Offset) {
         self.cuts.add(leader_epoch, keeps);
         self.records.truncate(usize::try_from(keeps.0).unwrap_or(0));
         self.epochs.retain(|(_, start)| *start < keeps);
     }
 
-    /// The record that became visible at the end.
+    /// Appends a newly committed record.
     pub fn push(&mut self, record: Logged) {
         if self.epochs.last().map(|last| last.0) != Some(record.epoch) {
             self.epochs.push((record.epoch, self.end()));

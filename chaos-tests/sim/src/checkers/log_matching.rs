@@ -1,5 +1,5 @@
-//! Below the lower of their high watermarks two replicas have the same history; at rest they are
-//! the same, record by record.
+//! Two replicas have the same leader epochs below the lower of their high watermarks. At the end of
+//! the run, they have identical records.
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 
@@ -71,8 +71,8 @@ fn matches_below_high_watermark(
         .log_start
         .max(other.log_start)
         .max(partition.deleted_below);
-    // A replica that has not yet come to the history of the last unclean election agrees with it
-    // only so far.
+    // A replica that has not yet truncated after an unclean election matches only the records that
+    // the election kept.
     let cuts = partition.committed.cuts();
     let end = [one, other]
         .iter()

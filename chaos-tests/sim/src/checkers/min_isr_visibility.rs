@@ -1,5 +1,5 @@
-//! Nothing becomes visible while fewer than min.insync.replicas are in sync, and whatever becomes
-//! visible lies, as durably as it counts, on that many replicas.
+//! The high watermark advances only while the ISR has `min.insync.replicas` members, and only over
+//! records that so many replicas hold as durably as `acks.durability` requires.
 
 use super::{Checker, Event, Verdict};
 

@@ -1,10 +1,9 @@
 //! Properties of the replication world, during faults and after healing, one per file. A checker
 //! sees events and snapshots, and never changes the cluster.
 //!
-//! An unclean election may lose what the elected leader did not have at that moment, and nothing
-//! else. From then on that end of the history is abandoned: what leaders of earlier epochs said or
-//! say of it is no promise, and is shown only to the checkers that ask for it. All that lies before
-//! is held to the same rules as ever.
+//! An unclean election may lose only the records that the new leader lacked. Those records are
+//! *abandoned*: events about them reach only the checkers that ask for such events. All rules still
+//! apply to the records before them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -51,9 +50,8 @@ pub type PartitionNumber = usize;
 /// The value of a record that was deleted before anybody saw it, or of an offset without a value.
 pub const NOT_SEEN: u64 = u64::MAX;
 
-/// Properties that no single rule, switched off, is sure to break first. That they refuse is shown
-/// by histories (`tests.rs`), of all others by the simulation without the rule
-/// (`tests/mutations.rs`).
+/// The checkers that no mutation reliably triggers first. `tests.rs` proves that they can fail, and
+/// `tests/sim/mutations.rs` does so for all others.
 pub const SHOWN_BY_HISTORIES: &[&str] = &[
     "acked-is-durable",
     "log-matching",
@@ -68,7 +66,7 @@ pub const SHOWN_BY_HISTORIES: &[&str] = &[
     "empty-logs-lead-last",
 ];
 
-/// A property was found broken.
+/// A violation of a property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// Which checker found it.
@@ -83,7 +81,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Whether a checker is content; if not, what is wrong.
+/// The result of a check. An error describes the violation.
 pub type Verdict = Result<(), String>;
 
 /// One property.
@@ -91,32 +89,31 @@ pub trait Checker: fmt::Debug {
     /// Its name, as reports show it.
     fn name(&self) -> &'static str;
 
-    /// Whether it is also to see what leaders say of an end of the history that an unclean election
-    /// has abandoned.
+    /// Whether it also receives events about records that an unclean election lost.
     fn sees_abandoned(&self) -> bool {
         false
     }
 
-    /// Something happened.
+    /// Checks an event.
     ///
     /// # Errors
-    /// What is wrong about it.
+    /// A description of the violation.
     fn on_event(&mut self, _event: &Event) -> Verdict {
         Ok(())
     }
 
-    /// How things stand, every now and then and after every decision of the controller.
+    /// Checks a snapshot. Called periodically and after every controller decision.
     ///
     /// # Errors
-    /// What is wrong about it.
+    /// A description of the violation.
     fn on_state(&mut self, _state: &State<'_>) -> Verdict {
         Ok(())
     }
 
-    /// How things stand at the end: healed, caught up, and with the records of every replica.
+    /// Checks the final snapshot of the healed cluster, which includes every replica's records.
     ///
     /// # Errors
-    /// What is wrong about it.
+    /// A description of the violation.
     fn at_rest(&mut self, _state: &State<'_>) -> Verdict {
         Ok(())
     }
@@ -184,7 +181,7 @@ impl Checkers {
         self.found.get_or_insert(violation);
     }
 
-    /// Shows every checker what happened.
+    /// Passes an event to the checkers.
     pub fn event(&mut self, event: &Event) {
         if let Event::UncleanElection {
             partition,
@@ -203,7 +200,7 @@ impl Checkers {
         });
     }
 
-    /// Whether it is said of an end of the history that is no more.
+    /// Whether the event concerns a record that an unclean election lost.
     fn is_abandoned(&self, event: &Event) -> bool {
         let (partition, epoch, last) = match event {
             Event::Acked {
@@ -243,12 +240,12 @@ impl Checkers {
             .is_some_and(|cuts| last >= cuts.firm_below(*epoch))
     }
 
-    /// Shows every checker how things stand.
+    /// Passes a snapshot to the checkers.
     pub fn state(&mut self, state: &State<'_>) {
         self.each(|checker| checker.on_state(state));
     }
 
-    /// Shows every checker how things stand at the end.
+    /// Passes the final snapshot to the checkers.
     pub fn rest(&mut self, state: &State<'_>) {
         self.each(|checker| checker.at_rest(state));
     }

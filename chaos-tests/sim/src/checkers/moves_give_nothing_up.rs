@@ -1,7 +1,7 @@
-//! A replica leaves with a move only when all that are to stay are in sync, or when the move is
-//! taken back to the replicas there were, one of whom has all there is. Either way it leaves with a
-//! new leader epoch, and wholly. Who is in sync and shuts down may leave the ISR in that very
-//! moment: it has all there is.
+//! A reassignment removes replicas only when all target replicas are in sync, just before or after
+//! the change. A cancellation restores the original replicas, one of which must be in the ISR or
+//! ELR unless the topic allows unclean elections. Both bump the leader epoch, and a removed replica
+//! is no longer the leader or in the ISR or ELR.
 
 use kuorum_metadata::image::PartitionImage;
 use kuorum_protocol::BrokerId;
@@ -43,7 +43,7 @@ impl Checker for MovesGiveNothingUp {
     }
 }
 
-/// Some of the replicas have left.
+/// Checks a change that removed replicas.
 fn judge(
     before: &PartitionImage,
     after: &PartitionImage,

@@ -1,5 +1,5 @@
-//! No leader proposes a member that it knows to be fenced or shutting down, and none ever enters an
-//! ISR (KIP-841).
+//! A fenced or shutting-down broker never joins an ISR, and no leader knowingly proposes one
+//! (KIP-841).
 
 use super::{Checker, Event, Verdict};
 

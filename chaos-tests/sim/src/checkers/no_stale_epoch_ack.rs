@@ -1,4 +1,4 @@
-//! An acknowledgement is given by the process, and in the leader epoch, that appended the record.
+//! A record is acknowledged only by the process that appended it, in the same leader epoch.
 
 use super::{Checker, Event, Verdict};
 

@@ -1,5 +1,5 @@
-//! Whatever was lost on the way, once the cluster has healed every ISR is full again and every
-//! produce ends.
+//! After healing, every ISR is full again and every produce request completes, whichever messages
+//! were lost.
 
 use super::{Checker, Event, Verdict};
 

@@ -1,4 +1,4 @@
-//! A client that knows a leader epoch is answered in that epoch, or not at all.
+//! A fetch that names a leader epoch returns records only from a broker in that epoch.
 
 use super::{Checker, Event, Verdict};
 

@@ -1,5 +1,5 @@
-//! A consumer that compares epochs (KIP-320) never holds other records than the partition does
-//! without having been told that what it had read was cut off; and it is never led past any.
+//! A consumer that validates leader epochs (KIP-320) detects every truncation of records that it
+//! has read, and never skips a record.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Whoever the controllers may elect is someone the current leader waits for: the leader's maximal
-//! ISR holds the decided ISR and ELR.
+//! The leader waits for every replica that could be elected: its maximal ISR includes the
+//! controllers' ISR and ELR.
 
 use super::{Checker, State, Verdict};
 

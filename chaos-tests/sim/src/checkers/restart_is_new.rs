@@ -1,5 +1,5 @@
-//! A leader epoch belongs to one run of one broker's process. A broker that comes back, however
-//! fast, leads only in a new epoch; and no two brokers ever lead in the same one.
+//! A leader epoch belongs to one process. A restarted broker leads only in a new epoch, however
+//! quickly it returns.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,5 @@
-//! What idempotence knows of a producer is part of the log: a producer whose records were all
-//! acknowledged with acks=all is never told that its sequence does not fit, whoever leads; unless
-//! an unclean election has given records up.
+//! Producer state survives leader changes: an idempotent producer with acks=all never gets a
+//! sequence error, unless an unclean election lost records.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! A broker is let go only when it leads nothing and no live leader counts on it; in a healthy
-//! cluster that is soon, and nobody who writes has to wait for it.
+//! A controlled shutdown is approved only after the broker has given up its leaderships and left
+//! the ISRs of other leaders. In a healthy cluster this is quick, and barely delays producers.
 
 use super::{Checker, Event, Verdict};
 

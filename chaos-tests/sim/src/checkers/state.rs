@@ -8,7 +8,7 @@ use kuorum_protocol::{BrokerId, LeaderEpoch, Offset};
 
 use super::{Ledger, PartitionNumber};
 
-/// What became of what was to be set aside.
+/// The result of salvaging a range before its truncation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetAside {
     Kept {
@@ -16,17 +16,17 @@ pub enum SetAside {
         end: Offset,
         complete: bool,
     },
-    /// By an earlier process, which ended before it could cut.
+    /// An earlier process salvaged the range, but died before truncating it.
     KeptBefore {
         first: Offset,
         end: Offset,
     },
     OutOfBounds,
-    /// The disk did not take it.
+    /// Salvaging failed with a disk error.
     Failed,
 }
 
-/// An item of salvage.
+/// A salvaged range of records.
 #[derive(Clone, Debug)]
 pub struct Salvaged {
     pub broker: BrokerId,
@@ -42,50 +42,49 @@ pub struct Logged {
     pub value: u64,
 }
 
-/// How things stand.
+/// A snapshot of the cluster.
 #[derive(Debug)]
 pub struct State<'a> {
     pub partitions: Vec<PartitionState<'a>>,
 }
 
-/// How one partition stands.
+/// A snapshot of one partition.
 #[derive(Debug)]
 pub struct PartitionState<'a> {
     pub number: PartitionNumber,
-    /// As the controllers have decided it.
+    /// The partition in the controllers' metadata.
     pub decided: Arc<PartitionImage>,
     pub min_isr: usize,
-    /// Records below this were deleted by request. What replicas still have there, and know of it,
-    /// is no promise.
+    /// DeleteRecords removed the records below this offset, so they are not checked.
     pub deleted_below: Offset,
-    /// Everything any leader has ever made visible.
+    /// The committed records.
     pub committed: &'a Ledger,
     pub replicas: Vec<ReplicaState>,
-    /// Brokers that have a log of it and are none of its replicas.
+    /// Brokers that have a log of the partition but are not among its replicas.
     pub strays: Vec<BrokerId>,
-    /// At rest: everything that was set aside of it.
+    /// The partition's salvaged items. Only in the final snapshot.
     pub salvaged: Vec<Salvaged>,
 }
 
-/// How one replica stands; of a dead one, what its disk holds.
+/// A snapshot of one replica. If its broker is down, this describes the disk.
 #[derive(Clone, Debug)]
 pub struct ReplicaState {
     pub broker: BrokerId,
     pub alive: bool,
-    /// Its disk was taken away, and the controllers do not know yet.
+    /// Whether it has lost data that the controllers believe it has.
     pub lost: bool,
     pub log_start: Offset,
     pub log_end: Offset,
-    /// Everything before this is there as durably as it counts.
+    /// Records below this offset are as durable as `acks.durability` requires.
     pub durable_end: Offset,
     pub high_watermark: Offset,
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     pub leading: Option<Leading>,
-    /// At rest: every record from `log_start` on.
+    /// Every record from `log_start` on. Only in the final snapshot.
     pub records: Vec<(Offset, Logged)>,
 }
 
-/// What a leading replica believes.
+/// A leader's own view of its epoch and ISR.
 #[derive(Clone, Debug)]
 pub struct Leading {
     pub leader_epoch: LeaderEpoch,
@@ -96,7 +95,7 @@ pub struct Leading {
 }
 
 impl ReplicaState {
-    /// Nothing is left of its log.
+    /// Resets the replica to an empty log.
     pub fn forget_all(&mut self) {
         self.log_start = Offset::ZERO;
         self.log_end = Offset::ZERO;
@@ -112,7 +111,7 @@ impl ReplicaState {
     }
 }
 
-/// The epoch of the record at `offset`, by where each epoch begins.
+/// Returns the epoch of the record at `offset`, given each epoch's start offset.
 pub(super) fn epoch_at(epochs: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEpoch> {
     let mut known = epochs.iter().rev();
     known

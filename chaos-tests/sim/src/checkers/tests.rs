@@ -9,7 +9,7 @@ use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId};
 
 use super::*;
 
-/// What happened to one partition, which brokers 1 and 2 have, and how it stands in the end.
+/// The events and final state of one partition on brokers 1 and 2.
 struct History {
     events: Vec<Event>,
     decided: PartitionImage,
@@ -18,7 +18,8 @@ struct History {
 }
 
 impl History {
-    /// Broker 1 leads in epoch 5; both have 10, 11 and 12, and all of it is visible.
+    /// A valid history: broker 1 leads in epoch 5, and both logs hold the committed values 10 to
+    /// 12.
     fn sound() -> Self {
         let both = vec![BrokerId(1), BrokerId(2)];
         let record = PartitionRecord {
@@ -50,7 +51,7 @@ impl History {
         }
     }
 
-    /// Both logs hold these (epoch, value).
+    /// Sets both logs to these `(epoch, value)` records.
     fn all_have(&mut self, records: &[(i32, u64)]) {
         for replica in &mut self.replicas {
             let end = Offset(records.len() as i64);
@@ -71,8 +72,8 @@ impl History {
         self
     }
 
-    /// An unclean election kept `keeps` of it; since then broker 1 leads in epoch 6, and the logs
-    /// hold these.
+    /// Adds an unclean election of broker 1 in epoch 6 that keeps the offsets below `keeps`. Both
+    /// logs then hold `records`.
     fn cut(self, keeps: i64, records: &[(i32, u64)]) -> Self {
         self.with(|history| {
             history.events.push(Event::UncleanElection {
@@ -95,7 +96,7 @@ impl History {
         self.with(|history| history.events.extend(events))
     }
 
-    /// Whom it is shown to and who refuses it, each asked by itself.
+    /// Runs each checker separately, and returns the names of those that reject the history.
     fn refused_by(&self) -> Vec<&'static str> {
         let committed = Ledger::default();
         let state = State {
@@ -142,7 +143,7 @@ fn replica(broker: BrokerId) -> ReplicaState {
     }
 }
 
-/// All of it becomes visible, where two must have it.
+/// The high watermark passes all three records, with `min.insync.replicas=2`.
 fn visible(committed_isr: usize, holders: usize) -> Event {
     Event::HighWatermark {
         partition: 0,
@@ -177,7 +178,7 @@ fn acked_when_it_led_in(now: Option<i32>) -> Event {
     event
 }
 
-/// Asked and answered under this epoch; `consumer` reads everything in order and compares epochs.
+/// A read whose request and response are both in `epoch`.
 fn read(consumer: Option<usize>, epoch: i32, value: u64, offset: i64) -> Event {
     Event::Read {
         partition: 0,

@@ -1,5 +1,4 @@
-//! A leader that may lack records is elected only where the topic's own policy, or somebody by
-//! hand, says so.
+//! An unclean election happens only if the topic allows it or an operator requests it.
 
 use super::{Checker, Event, Verdict};
 
