@@ -31,73 +31,73 @@ use transactions::{Processed, Transactions};
 const GROUP: &str = "readers";
 const TOPIC: &str = "records";
 const MEMBERS: usize = 3;
-/// After them comes one that is in no group, and asks now and then how far this one is.
+/// The index of a client that never joins, and occasionally fetches the group's offsets.
 const OUTSIDER: usize = MEMBERS;
 const PARTITIONS: i32 = 12;
 const SESSION: Duration = Duration::from_secs(6);
 const REBALANCE: Duration = Duration::from_secs(10);
 
-/// Until then things break.
+/// When faults stop.
 const HURT: Duration = Duration::from_secs(90);
-/// Until then all must be read and committed.
+/// The deadline for reading and committing all records.
 const HEALED: Duration = Duration::from_secs(150);
-/// How long a client waits for an answer that waits for nobody else.
+/// The timeout of requests that do not wait for a rebalance.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What is yet to happen.
+/// A scheduled event.
 #[derive(Debug)]
 enum Event {
-    /// A member does what it wants next.
+    /// A member takes its next step.
     Step { member: usize, life: u32 },
-    /// A question arrives at a broker, perhaps as part of a transaction.
+    /// A request reaches a broker, possibly as part of a transaction.
     Arrives {
         to: ProcessId,
         question: u64,
         ask: MemberRequest,
         producer: Option<Producer>,
     },
-    /// An answer arrives at a member.
+    /// A response reaches a member.
     Answered { question: u64, told: MemberResponse },
-    /// A member waits for this answer no longer.
+    /// A request times out.
     GivesUp { question: u64 },
-    /// Something happens at a broker, or between brokers.
+    /// An event at a broker.
     Broker {
         at: ProcessId,
         what: coordinators::Event,
     },
-    /// Transactions run out of time, and markers are sent.
+    /// The transaction coordinator expires transactions and sends markers.
     Transactions,
-    /// The controllers look whether the leader is there.
+    /// The controllers check that the leader is alive.
     Controllers,
     /// A record is written.
     Produce,
-    /// Something breaks.
+    /// A fault is injected.
     Breaks,
 }
 
-/// A process: which broker, and which of its lives.
+/// One incarnation of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ProcessId {
     broker: usize,
     life: u32,
 }
 
-/// A member and what it waits for.
+/// A member and its request in flight.
 struct Client {
     member: Member,
     life: u32,
     paused: Duration,
     coordinator: Option<ProcessId>,
-    /// Which connection to it this is.
+    /// The number of its current connection to the coordinator.
     connection: u64,
-    /// Who it is in its next transaction.
+    /// The producer id and epoch of its next transaction.
     producer: Option<Producer>,
     asked: Option<PendingRequest>,
 }
 
 struct PendingRequest {
-    /// The transaction that it commits in, what that has processed, and whether its offsets are
-    /// part of it yet.
+    /// For a transactional commit: the producer, the processed ranges, and whether the offsets have
+    /// been written yet.
     transaction: Option<(Producer, Processed, bool)>,
     question: u64,
     ask: MemberRequest,
@@ -125,10 +125,10 @@ struct World {
     random: Random,
     clients: Vec<Client>,
     coordinators: Coordinators,
-    /// If members commit in them.
+    /// Set if members commit offsets in transactions.
     transactions: Option<Transactions>,
     questions: u64,
-    /// Where each partition of the topic ends.
+    /// The end offset of each partition.
     ends: BTreeMap<i32, i64>,
     entries: Vec<Entry>,
     tally: Tally,
@@ -198,7 +198,7 @@ impl World {
         });
     }
 
-    /// So long does a message take; now and then very long.
+    /// Returns a message's latency, which during faults is occasionally very high.
     fn latency(&mut self, question: u64) -> Duration {
         let usual = 100 + self.random.below(3_000) as u64;
         match self.random.below(200) {
@@ -211,7 +211,7 @@ impl World {
         }
     }
 
-    /// A member that joins hears nothing for so long, at most until it gives up.
+    /// Records a delayed JoinGroup or SyncGroup as a fault, so that checkers excuse the wait.
     fn keeps_waiting(&mut self, fault: &str, question: u64, long: Duration) {
         let Some(member) = self.who_asked(question) else {
             return;
@@ -240,14 +240,14 @@ impl World {
             let group = GROUP.into();
             self.note(Noted::Group { group, happened });
         }
-        // Some ends of faults were noted ahead of time.
+        // The ends of some faults were recorded in advance.
         self.entries.sort_by(|a, b| a.at.total_cmp(&b.at));
         let run = Run {
             entries: &self.entries,
             allowed: &[],
             repeating: &[],
         };
-        // What was done wrong says more than that it did not end well.
+        // Prefer a safety violation, which explains more than a failure to finish.
         let wrong = checkers::of_groups().find_map(|rule| {
             let what = (rule.check)(&run).into_iter().next()?;
             let checker = rule.name;
@@ -273,7 +273,7 @@ impl World {
         digest.value()
     }
 
-    /// After a minute in peace all members have partitions, and all is read and committed.
+    /// Checks that all records are read and committed a minute after the last fault.
     fn unfinished(&self) -> Option<Violation> {
         let mut owned = BTreeMap::new();
         for client in &self.clients {
@@ -290,7 +290,7 @@ impl World {
     }
 
     fn happens(&mut self, event: Event) {
-        // What a broker should do while it stands still it does afterwards, in turn.
+        // A paused broker handles its events in order when it resumes.
         if let Event::Arrives { to: place, .. } | Event::Broker { at: place, .. } = &event
             && let Some(rest) = self
                 .coordinators
@@ -379,7 +379,7 @@ impl World {
         }
     }
 
-    /// Reads what is there, or some of it.
+    /// Consumes a random number of the available records.
     fn read(&mut self, number: usize) {
         let member = &self.clients[number].member;
         let name = Arc::clone(&member.name);
@@ -432,7 +432,7 @@ impl World {
         }
     }
 
-    /// Notes the end of a fault ahead of time: it is sure to come.
+    /// Records in advance that a fault ends after `after`.
     fn later(&mut self, fault: &str, target: String, after: Duration) {
         let at = self.at() + after.as_secs_f64() * 1e3;
         self.entries.push(Entry {
@@ -445,7 +445,7 @@ impl World {
         });
     }
 
-    /// A member dies without a word, and another one takes its place later.
+    /// Kills a member without a LeaveGroup, and starts a replacement after `after`.
     fn replace(&mut self, number: usize, after: Duration) {
         let life = self.clients[number].life + 1;
         let member = Arc::clone(&self.clients[number].member.name);

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use kuorum_protocol::{Monotonic, Now, Timestamp};
 
-/// Where the wall clock stands when a run begins, in milliseconds since 1970.
+/// The wall clock at the start of a run, in epoch milliseconds.
 const WALL_START: i64 = 1_750_000_000_000;
 
-/// What is yet to happen.
+/// The scheduled events.
 #[derive(Debug)]
 pub(super) struct Queue<E> {
     now: Duration,
@@ -58,7 +58,7 @@ impl<E> Queue<E> {
         self.now
     }
 
-    /// What both clocks say.
+    /// Returns the monotonic and wall clock times.
     pub(super) fn now(&self) -> Now {
         Now {
             monotonic: Monotonic(self.now),
@@ -66,7 +66,7 @@ impl<E> Queue<E> {
         }
     }
 
-    /// Plans `event` for `delay` from now.
+    /// Schedules `event` after `delay`.
     pub(super) fn plan(&mut self, delay: Duration, event: E) {
         self.planned += 1;
         self.heap.push(Reverse(Due {
@@ -76,7 +76,7 @@ impl<E> Queue<E> {
         }));
     }
 
-    /// The next event that is due before `until`; otherwise time goes on to `until`.
+    /// Pops the next event that is due by `until`. If there is none, advances the time to `until`.
     pub(super) fn next(&mut self, until: Duration) -> Option<E> {
         if self.heap.peek().is_none_or(|due| due.0.at > until) {
             self.now = self.now.max(until);
@@ -87,8 +87,7 @@ impl<E> Queue<E> {
         Some(due.event)
     }
 
-    /// Puts off, by what `by` says of each, some of what is planned; the order among the rest
-    /// stays.
+    /// Delays each scheduled event by the duration that `by` returns for it.
     pub(super) fn put_off(&mut self, mut by: impl FnMut(&E) -> Duration) {
         let mut planned = std::mem::take(&mut self.heap).into_vec();
         planned.sort_by_key(|due| due.0.number);

@@ -2,7 +2,6 @@
 
 use uuid::Uuid;
 
-/// A stream of numbers.
 #[derive(Clone, Debug)]
 pub(super) struct Random(u64);
 
@@ -11,12 +10,12 @@ impl Random {
         Self(seed)
     }
 
-    /// Where the stream stands.
+    /// Returns the generator's internal state.
     pub(super) fn state(&self) -> u64 {
         self.0
     }
 
-    /// Any number.
+    /// Returns the next random number.
     pub(super) fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -25,7 +24,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub(super) fn below(&mut self, bound: usize) -> usize {
         (self.number() % bound as u64) as usize
     }

@@ -2,9 +2,9 @@
 //! leaders that verify with it, and producers that follow the protocol.
 //!
 //! Coordinators change, and the old one learns of it late. Messages are lost or arrive after a
-//! retry. Producers pause beyond their timeout, and others take over their ids. After healing, each
-//! transaction must count in all its partitions or in none, as its producer was told, and none may
-//! stay open.
+//! retry. Producers pause beyond their timeout, and others take over their transactional ids. After
+//! healing, no transaction may be open, and each must have the outcome that its producer was told
+//! in all its partitions.
 
 mod coordinator;
 mod partitions;
@@ -30,34 +30,33 @@ const TOPIC: &str = "records";
 const PARTITIONS: i32 = 4;
 const IDS: usize = 3;
 
-/// Until then things break.
+/// When faults stop.
 const HURT: Duration = Duration::from_secs(60);
-/// Until then transactions begin.
+/// When producers stop beginning transactions.
 const BUSY: Duration = Duration::from_secs(75);
-/// By then all have ended.
+/// The deadline for all transactions to end.
 const HEALED: Duration = Duration::from_secs(110);
 /// How long a producer waits for an answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// When a partition that did not take an outcome is told again.
+/// The backoff before a marker is sent again.
 const RETRY: Duration = Duration::from_millis(100);
 
 type Told = Result<Response, ErrorCode>;
 
-/// What is yet to happen.
+/// A scheduled event.
 #[derive(Debug)]
 enum Event {
-    /// A producer does what it wants next.
+    /// A producer takes its next step.
     Step {
         client: usize,
     },
-    /// A question arrives at a coordinator, or at the leader of a partition.
+    /// A request reaches a coordinator or a partition leader.
     Arrives {
         question: u64,
         of: usize,
         want: Want,
     },
-    /// The leader of a partition has heard whether the transaction may write there. Meanwhile so
-    /// many have ended.
+    /// A partition leader receives the result of verifying a transaction.
     Verified {
         of: PendingVerification,
         verdict: Result<(), ErrorCode>,
@@ -66,34 +65,34 @@ enum Event {
         question: u64,
         told: Told,
     },
-    /// A producer waits for this answer no longer.
+    /// A request times out.
     GivesUp {
         question: u64,
     },
     Coordinator(coordinator::Event),
-    /// An outcome arrives at a partition.
+    /// A transaction marker reaches a partition.
     Outcome {
         markers: Arc<Markers>,
         partition: i32,
         epoch: u32,
     },
-    /// The coordinator hears that the partition has taken it.
+    /// The coordinator learns that a marker was written.
     Taken {
         markers: Arc<Markers>,
         partition: i32,
         epoch: u32,
     },
-    /// Something breaks.
+    /// A fault is injected.
     Breaks,
 }
 
-/// A leader that has asked a coordinator for a producer.
+/// A write that waits for the coordinator to verify its transaction.
 #[derive(Clone, Debug)]
 struct PendingVerification {
     question: u64,
     partition: i32,
     written: Written,
-    /// Outcomes that had come to the partition before it asked.
+    /// How many of the producer's markers the partition had when verification began.
     markers: usize,
 }
 
@@ -111,7 +110,7 @@ pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
     runner::run(seed, options, || World::new(seed, options.trace).play())
 }
 
-/// A producer's question that has no answer yet.
+/// A producer's request in flight.
 struct PendingRequest {
     question: u64,
     want: Want,
@@ -122,17 +121,17 @@ struct World {
     random: Random,
     clients: Vec<Client>,
     asked: Vec<Option<PendingRequest>>,
-    /// Until then a producer stands still.
+    /// When each producer's pause ends.
     paused: Vec<Duration>,
     /// The epoch of the coordinator that each producer asked last.
     known: Vec<u32>,
     coordinators: Coordinators,
     partitions: Vec<Partition>,
-    /// Leaders that wait for a coordinator, by the number of their question.
+    /// Verifications that wait for a coordinator, by request number.
     leaders: BTreeMap<u64, PendingVerification>,
     questions: u64,
     numbers: u64,
-    /// What producers were told of their transactions.
+    /// Whether each transaction committed, according to its producer's response.
     told: BTreeMap<u64, bool>,
     /// The clients that were given each producer id and epoch.
     holders: BTreeMap<(i64, i16), BTreeSet<usize>>,
@@ -169,7 +168,7 @@ impl World {
         world
     }
 
-    /// A producer takes over an id, whoever else has it.
+    /// Starts a producer with this transactional id, which fences any previous one.
     fn begin(&mut self, id: usize, after: Duration) {
         let version = match id {
             0 => 0,
@@ -187,7 +186,7 @@ impl World {
         self.queue.elapsed() < HURT
     }
 
-    /// So long does a message take; now and then very long.
+    /// Returns a message's latency, which during faults is occasionally very high.
     fn latency(&mut self) -> Duration {
         let usual = Duration::from_micros(100 + self.random.below(3_000) as u64);
         match self.random.below(100) {
@@ -348,8 +347,8 @@ impl World {
         let client = &self.clients[of];
         let waits = self.asked[of].as_ref();
         if client.version < RAISES_EPOCHS && waits.is_none_or(|asked| asked.question != question) {
-            // In the first version nothing tells what is late from what is next: that is why there
-            // is another (KAFKA-17754).
+            // Drop the late request. Before transaction version 2, it cannot be told from a request
+            // of the next transaction (KAFKA-17754).
             return;
         }
         match want {
@@ -377,7 +376,7 @@ impl World {
         }
     }
 
-    /// Returns the epoch of who was asked.
+    /// Sends a request to a coordinator, and returns that coordinator's epoch.
     fn ask(&mut self, question: u64, id: &str, ask: Request, known: u32) -> u32 {
         let epoch = self.coordinators.find(known, &mut self.random);
         let mut heard = Heard::default();
@@ -396,8 +395,7 @@ impl World {
         epoch
     }
 
-    /// A leader asks the coordinator whether the partition is part of the transaction, or makes it
-    /// so.
+    /// Asks the coordinator to verify that the partition is in the transaction, or to add it.
     fn verify(&mut self, of: PendingVerification) {
         let Written { id, producer, .. } = of.written.clone();
         if of.written.adds {
@@ -431,8 +429,8 @@ impl World {
         let known = &mut self.partitions[of.partition as usize];
         let told = match verdict {
             Err(error) => Err(error),
-            // The transaction may have been the one that has just ended. With an epoch of its own
-            // it would be known by that.
+            // A marker arrived during verification, and may have ended this transaction. With
+            // transaction version 2, the epoch bump would reveal that instead.
             Ok(()) if !of.written.adds && known.markers(of.written.producer) != of.markers => {
                 Err(ErrorCode::TransactionAbortable)
             }
@@ -476,7 +474,7 @@ impl World {
             return;
         }
         let known = &mut self.partitions[partition as usize];
-        // Its leader may not be there, or the answer is lost.
+        // Sometimes the leader is unavailable, or its response is lost.
         let is_there = self.random.below(20) > 0;
         let is_taken = is_there && known.mark(&markers, epoch);
         let (after, event) = match is_taken && self.random.below(20) > 0 {
@@ -547,7 +545,7 @@ impl World {
         self.queue.plan(rest, Event::Step { client });
     }
 
-    /// Somebody begins anew with the id of a producer that is over, unless somebody has it.
+    /// Replaces a fenced producer, unless another one already uses its transactional id.
     fn replace(&mut self, over: usize) {
         let id = self.clients[over].id.clone();
         let mut clients = self.clients.iter();

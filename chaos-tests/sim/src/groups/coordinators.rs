@@ -18,20 +18,20 @@ use kuorum_checks::member::{MemberRequest, MemberResponse};
 const BROKERS: usize = 3;
 const TICK: Duration = Duration::from_millis(100);
 
-/// What happens at a broker.
+/// An event at a broker.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
-    /// The process is there again.
+    /// The broker starts.
     Starts,
     Tick,
-    /// It hears who leads.
+    /// The broker learns of a leader change.
     Learns(Leadership),
-    /// It has read the log.
+    /// The coordinator finishes loading the log.
     Loaded {
         epoch: u32,
         began: Now,
     },
-    /// The other replicas have so much of the log.
+    /// The followers have replicated the log up to `until`.
     Replicated {
         epoch: u32,
         until: usize,
@@ -44,7 +44,7 @@ pub(super) struct Leadership {
     leader: Option<usize>,
 }
 
-/// The groups of a broker that leads, as far as it knows.
+/// The coordinator state of a broker that believes it leads.
 struct Led {
     epoch: u32,
     /// `None` while it loads.
@@ -55,11 +55,11 @@ struct Led {
 struct Broker {
     life: u32,
     is_up: bool,
-    /// Until then it stands still.
+    /// When its pause ends.
     paused: Duration,
-    /// Until then no other broker and no controller reaches it; members do.
+    /// When its isolation from brokers and controllers ends. Members can still reach it.
     cut: Duration,
-    /// Since when the controllers have not heard of it, if it is paused or cut off.
+    /// When its heartbeats stopped, if it is paused or isolated.
     silent_since: Duration,
     knows: Leadership,
     led: Option<Led>,
@@ -73,24 +73,24 @@ impl Broker {
 
 struct Batch {
     what: What,
-    /// It was appended by a leader whom no replica reached.
+    /// Whether an isolated leader appended it, so that no follower can have it.
     is_alone: bool,
 }
 
 enum What {
     Write(Write),
-    /// The marker of a transaction, and whether that was committed.
+    /// A transaction marker: `true` for commit, `false` for abort.
     End(Producer, bool),
 }
 
 pub(super) struct Coordinators {
     brokers: Vec<Broker>,
-    /// What is agreed on.
+    /// The leader and epoch according to the controllers.
     agreed: Leadership,
     log: Vec<Batch>,
-    /// So many batches are committed.
+    /// The number of committed batches.
     committed: usize,
-    /// A broker that is not heard of for so long does not lead.
+    /// The broker session timeout.
     session: Duration,
     settings: Settings,
 }
@@ -109,8 +109,8 @@ impl Coordinators {
             agreed: Leadership::default(),
             log: Vec::new(),
             committed: 0,
-            // With the longer one a leader may stand still for longer than its members' sessions
-            // and go on.
+            // With 9 seconds, a leader can pause for longer than its members' sessions and remain
+            // leader.
             session: Duration::from_secs([3, 9][random.below(2)]),
             settings: Settings {
                 initial_rebalance_delay: Duration::from_millis(500),
@@ -147,8 +147,7 @@ impl Coordinators {
         led.is_some_and(|led| led.shard.is_none())
     }
 
-    /// How long something has to wait because the broker stands still, or does not hear of the
-    /// others.
+    /// Returns how long an event must wait because the broker is paused or isolated.
     pub(super) fn stands_still(
         &self,
         place: ProcessId,
@@ -167,7 +166,7 @@ impl Coordinators {
         (self.is_up(place) && until > now).then(|| until - now)
     }
 
-    /// Where a member finds the coordinator: some broker tells it, as far as it knows.
+    /// Simulates FindCoordinator at a random broker, whose metadata may be stale.
     pub(super) fn find(&self, random: &mut Random, now: Duration) -> Option<ProcessId> {
         let asked = &self.brokers[random.below(BROKERS)];
         if !asked.is_up || asked.paused > now {
@@ -176,7 +175,7 @@ impl Coordinators {
         asked.knows.leader.map(|leader| self.place(leader))
     }
 
-    /// The controllers' look at the leader.
+    /// Elects a new leader if the current one is down or its session has expired.
     pub(super) fn look_after(&mut self, queue: &mut Plan, random: &mut Random) {
         let now = queue.elapsed();
         let is_lost = self.agreed.leader.is_none_or(|leader| {
@@ -188,7 +187,8 @@ impl Coordinators {
         }
     }
 
-    /// Another broker leads, if there is one. What was not committed it may have or not.
+    /// Elects another broker, if one is available. It keeps a random prefix of the uncommitted
+    /// batches.
     fn elect(&mut self, queue: &mut Plan, random: &mut Random) {
         let now = queue.elapsed();
         let others: Vec<usize> = (0..BROKERS)
@@ -214,7 +214,7 @@ impl Coordinators {
         }
     }
 
-    /// Something happens at a broker. Returns who is answered.
+    /// Handles an event at a broker, and returns the responses to send.
     pub(super) fn happens(
         &mut self,
         at: ProcessId,
@@ -252,7 +252,7 @@ impl Coordinators {
                 if leadership.leader == Some(at.broker) {
                     let epoch = leadership.epoch;
                     broker.led = Some(Led { epoch, shard: None });
-                    // A long log, or replicas that are behind: longer than a session.
+                    // Loading sometimes outlasts a session, as with a long log or lagging replicas.
                     let after = match random.below(12) {
                         0 => millis(random, 1_000, 9_000),
                         _ => millis(random, 5, 200),
@@ -303,7 +303,7 @@ impl Coordinators {
         led.shard = Some(shard);
     }
 
-    /// The marker of a transaction is on its way to whoever leads. Returns whether it is committed.
+    /// Sends a transaction marker to the leader. Returns whether the marker is replicated.
     pub(super) fn end_transaction(
         &mut self,
         producer: Producer,
@@ -327,7 +327,7 @@ impl Coordinators {
         false
     }
 
-    /// Puts a batch into the log. Its replicas have it later.
+    /// Appends a batch and schedules its replication.
     fn append(
         &mut self,
         broker: usize,
@@ -348,7 +348,7 @@ impl Coordinators {
         self.plan(broker, after, replicated, queue);
     }
 
-    /// A member asks, perhaps in a transaction. Returns who is answered.
+    /// Handles a member's request, and returns the responses to send.
     pub(super) fn ask(
         &mut self,
         to: ProcessId,
@@ -387,7 +387,7 @@ impl Coordinators {
         answers
     }
 
-    /// Appends what the shard writes. Returns whom it answers.
+    /// Appends the shard's writes, and returns its responses.
     fn carry_out(
         &mut self,
         broker: usize,
@@ -407,7 +407,7 @@ impl Coordinators {
                     break;
                 };
                 if led.epoch != self.agreed.epoch {
-                    // It ends in the log of a broker that does not know yet that it does not lead.
+                    // The write of a deposed leader is never replicated.
                     continue;
                 }
                 if random.below(400) == 0 {
@@ -423,7 +423,7 @@ impl Coordinators {
         answers
     }
 
-    /// Something breaks for so long. Returns what, and which broker.
+    /// Injects a fault that lasts for `long`. Returns its name and the broker.
     pub(super) fn breaks(
         &mut self,
         long: Duration,
@@ -431,7 +431,7 @@ impl Coordinators {
         random: &mut Random,
     ) -> (&'static str, usize) {
         let now = queue.elapsed();
-        // Mostly the one that matters.
+        // Usually target the leader.
         let leader = self.agreed.leader.filter(|_| random.below(4) > 0);
         let number = leader.unwrap_or_else(|| random.below(BROKERS));
         let broker = &mut self.brokers[number];
@@ -464,7 +464,7 @@ impl Coordinators {
         }
     }
 
-    /// Every commit in the log that counts, in its order.
+    /// Returns the offset commits in log order, except those of open or aborted transactions.
     pub(super) fn logged(&self) -> Vec<Membership> {
         let counts = |producer: Producer| {
             let mut log = self.log.iter();

@@ -23,45 +23,45 @@ use kuorum_checks::member::{Member, MemberRequest, MemberResponse, Subscription}
 
 const MEMBERS: usize = 2;
 const PARTITIONS: i32 = 2;
-/// In each partition.
+/// The number of records in each partition.
 const RECORDS: i64 = 2;
 const SESSION: Duration = Duration::from_secs(6);
 const REBALANCE: Duration = Duration::from_secs(8);
 /// Longer than a session.
 const LONG: Duration = Duration::from_secs(9);
 const TICK: Duration = Duration::from_secs(1);
-/// By then every mishap is over, and what it held up.
+/// The deadline by which the group must have recovered from all faults.
 const OVER: Duration = Duration::from_secs(120);
 
-/// What can happen next.
+/// A state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
-    /// A member reads a record of each of its partitions, if it has committed all before them, and
-    /// asks what it wants to know next.
+    /// A member sends its next request. If its positions are committed, it first reads one record
+    /// from each of its partitions.
     Asks(usize),
-    /// A member says that it is there.
+    /// A member sends a heartbeat.
     Beats(usize),
-    /// The other replicas have the oldest batch that is not committed yet.
+    /// The oldest uncommitted batch is replicated.
     Replicated,
-    /// The coordinator that was replaced hears of it.
+    /// The old coordinator learns that it was replaced.
     Resigns,
-    /// Nobody has anything to do until a session or a rebalance has lasted too long.
+    /// Time advances, because only a session or rebalance timeout can make progress.
     Passes,
-    /// Another broker coordinates, with so many of the batches that were not committed.
+    /// Another broker becomes coordinator, and keeps this many uncommitted batches.
     FailsOver(usize),
-    /// A member does not hear the answer to its question.
+    /// A member sends a request whose response is lost.
     Unheard(usize),
-    /// A member dies, and another one begins.
+    /// A member dies and is replaced.
     Dies(usize),
-    /// A member says goodbye, and another one begins.
+    /// A member sends LeaveGroup and is replaced.
     Leaves(usize),
-    /// A member stands still for longer than its session.
+    /// A member pauses for longer than its session timeout.
     Sleeps(usize),
-    /// The coordinator stands still for longer than a session.
+    /// The coordinator pauses for longer than the session timeout.
     Freezes,
 }
 
-/// One question of a member.
+/// Identifies a member's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Question {
     member: usize,
@@ -72,13 +72,13 @@ struct Question {
 struct Client {
     member: Member,
     life: u32,
-    /// Rises when an answer may still come that nobody waits for.
+    /// Incremented when a request is abandoned, so that its late response is ignored.
     round: u32,
-    /// So many ids were given to it.
+    /// How many member ids it has requested.
     ids: u32,
     asked: Option<MemberRequest>,
     sent: Duration,
-    /// The coordinator that it asks.
+    /// The index of the coordinator that it sends requests to.
     knows: usize,
     sleeps_until: Duration,
 }
@@ -93,25 +93,25 @@ struct Batch {
 #[derive(Clone)]
 struct State {
     now: Duration,
-    /// The first and its successor.
+    /// The original coordinator and its successor.
     coordinators: [Option<Shard<Question>>; 2],
     leader: usize,
     log: Vec<Arc<Batch>>,
     committed: usize,
-    /// So many answers were given.
+    /// The number of responses sent.
     answered: usize,
     clients: [Client; MEMBERS],
-    /// So many may still happen.
+    /// How many more faults may be injected.
     mishaps: usize,
     history: Vec<Entry>,
 }
 
-/// What was looked at.
+/// The size of an exploration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Explored {
     pub states: usize,
     pub events: usize,
-    /// States in which nothing more can happen: all is read and committed.
+    /// The number of final states, in which all records are read and committed.
     pub ends: usize,
 }
 
@@ -125,13 +125,13 @@ impl fmt::Display for Explored {
     }
 }
 
-/// How one came to a state, to tell it when something is wrong there.
+/// The transition that led to a state, kept to report the path to a violation.
 struct Step {
     before: usize,
     event: Event,
 }
 
-/// Looks at every order of events with so many mishaps. One makes millions of states.
+/// Explores every order of events with up to `mishaps` faults. One fault gives millions of states.
 ///
 /// # Errors
 /// The first violation, with the events that lead to it.
@@ -242,15 +242,15 @@ impl State {
         shard
     }
 
-    /// What may happen; some of it may turn out to be nothing.
+    /// Returns the candidate events. Some may turn out to have no effect.
     fn events(&self) -> Vec<Event> {
         if self.history.len() == 1 + MEMBERS && self.clients.iter().all(|one| one.ids == 0) {
-            // Whoever is first is called the first.
+            // The members are symmetric, so member 0 can always go first.
             return vec![Event::Asks(0)];
         }
         let mut events: Vec<Event> = (0..MEMBERS).map(Event::Asks).collect();
         events.extend((0..MEMBERS).map(Event::Beats));
-        // Time last: it passes if nothing of these can happen.
+        // `Passes` must follow the other ordinary events: it applies only if none of them does.
         events.extend([Event::Replicated, Event::Resigns, Event::Passes]);
         if self.leader == 0 {
             let pending = self.log.len() - self.committed;
@@ -270,7 +270,7 @@ impl State {
         events
     }
 
-    /// Everything is read and committed, and everybody knows.
+    /// Whether all records are read and all their commits acknowledged.
     fn is_settled(&self) -> bool {
         let reads = self.clients.iter().flat_map(|client| client.member.reads());
         let read = reads.flatten().filter(|(_, until)| **until == RECORDS);
@@ -282,7 +282,7 @@ impl State {
                 .all(|client| client.member.is_committed() && client.sleeps_until <= self.now)
     }
 
-    /// Lets something happen. Returns whether anything did.
+    /// Applies an event, and returns whether it had any effect.
     fn happens(&mut self, event: Event) -> bool {
         match event {
             Event::Asks(number) => return self.asks(number, true),
@@ -421,7 +421,7 @@ impl State {
             round: client.round,
         };
         if !is_heard {
-            // The answer comes to nobody.
+            // Ignore the response.
             client.round += 1;
         }
         if matches!(&ask, MemberRequest::Join(join) if join.member_id.is_empty()) {
@@ -438,7 +438,7 @@ impl State {
         }
     }
 
-    /// One more record of each partition.
+    /// Reads one record from each assigned partition.
     fn read(&mut self, number: usize) {
         let member = &self.clients[number].member;
         let name = Arc::clone(&member.name);
@@ -454,7 +454,7 @@ impl State {
                 leader_epoch: 0,
                 id: 0,
             };
-            // What is read again is nothing new.
+            // Record only the first read of each record by this member.
             if self.history.iter().all(|entry| entry.event != polled) {
                 self.note(polled);
             }
@@ -475,7 +475,7 @@ impl State {
         self.clients[number].round += 1;
     }
 
-    /// Lets a coordinator act, if it is there, and appends what it writes.
+    /// Runs `act` on a coordinator, if it exists, and appends its writes.
     fn act(
         &mut self,
         which: usize,
@@ -487,7 +487,7 @@ impl State {
         };
         let mut fx = Effects::default();
         act(shard, now, &mut fx);
-        // What the first one writes when it does not lead any more ends in its own log.
+        // The writes of a deposed coordinator are never replicated.
         if which == self.leader {
             let batches = fx.writes.into_iter().map(|write| {
                 Arc::new(Batch {
@@ -534,7 +534,7 @@ impl State {
         self.tell(number);
     }
 
-    /// Takes over into the history what has happened to a member.
+    /// Moves a member's events into the history.
     fn tell(&mut self, number: usize) {
         for happened in std::mem::take(&mut self.clients[number].member.happened) {
             let group = GROUP.into();
@@ -566,7 +566,7 @@ impl State {
         }
     }
 
-    /// What is wrong now and was not before.
+    /// Returns a violation that the step from `before` introduced.
     fn wrong(&self, before: &Self, rules: &[&Checker]) -> Option<(&'static str, String)> {
         if self.now > OVER {
             return Some(("no-wedge", "the group does not come to rest".to_owned()));
@@ -595,9 +595,9 @@ impl State {
         })
     }
 
-    /// What of the past a rule may yet hold against what comes: who had what in the last
-    /// generations, what was read, and who waits since when. Acknowledged commits have been looked
-    /// for in the log already, which keeps what is committed.
+    /// Returns the part of the history that can affect later checks: recent assignments, the
+    /// records read, and since when members have waited. Acknowledged commits are left out, because
+    /// they were already found in the committed log.
     fn remembered(&self) -> impl fmt::Debug {
         let mut owners: BTreeSet<(i32, i32, Arc<str>)> = BTreeSet::new();
         let mut read = BTreeSet::new();
@@ -638,7 +638,7 @@ impl State {
         (owners, read, waiting, calm_since)
     }
 
-    /// The same for states from which the same follows.
+    /// Returns a hash that is equal for states with the same possible futures.
     fn fingerprint(&self) -> u64 {
         let log: Vec<u64> = self.log.iter().map(|batch| batch.hash).collect();
         hash(&(
@@ -650,7 +650,7 @@ impl State {
     }
 }
 
-/// FNV-1a of what something looks like.
+/// Returns the FNV-1a hash of a value's `Debug` output.
 fn hash(what: &impl fmt::Debug) -> u64 {
     struct Hash(u64);
     impl fmt::Write for Hash {
@@ -673,7 +673,7 @@ fn new_client(number: usize, life: u32, round: u32, knows: usize) -> Client {
         partitions: PARTITIONS,
         session_timeout: SESSION,
         rebalance_timeout: REBALANCE,
-        // It beats by an event of its own.
+        // Heartbeats are sent by `Event::Beats`, not by a timer.
         heartbeat_interval: Duration::from_secs(3600),
         commit_interval: Duration::ZERO,
     };

@@ -69,16 +69,16 @@ impl World {
         ask: MemberRequest,
         producer: Option<Producer>,
     ) {
-        // Of a connection that was closed, a broker that stood still finds the requests all the
-        // same. The others change nothing that lasts.
+        // A broker that resumes still reads requests from connections that the client has closed.
+        // Simulate only commits, because the others have no lasting effect.
         if self.who_asked(question).is_none() && !matches!(ask, MemberRequest::Commit(..)) {
             return;
         }
         if !self.coordinators.is_up(to) {
-            // Its host says that nobody listens.
+            // The connection is refused.
             return self.queue.plan(Duration::ZERO, Event::GivesUp { question });
         }
-        // Who still loads says yes to everybody, and has heard of nobody.
+        // A loading coordinator accepts every heartbeat, but renews no session.
         if self.coordinators.is_loading(to)
             && let Some(number) = self.who_asked(question)
             && let Some(asked) = &mut self.clients[number].asked
@@ -98,7 +98,7 @@ impl World {
         self.send(answers);
     }
 
-    /// Who waits for the answer to this question.
+    /// Returns the member that waits for this request's response.
     pub(super) fn who_asked(&self, question: u64) -> Option<usize> {
         let waits = |client: &Client| {
             let asked = client.asked.as_ref();
@@ -140,7 +140,7 @@ impl World {
             if let MemberResponse::Outcome(Ok(_)) = told
                 && !*is_staged
             {
-                // Its transaction stays open while it still has something to write.
+                // Keep the transaction open for a while, as if it had more to write.
                 *is_staged = true;
                 client.asked = Some(asked);
                 let more = Duration::from_millis(self.random.below(300) as u64);
@@ -151,10 +151,10 @@ impl World {
             let ended = transactions.and_then(|all| all.end(*producer, is_ok.then_some(processed)));
             client.producer = ended;
             if ended.is_none() {
-                // It was given up: what it has read since its last commit is to be read again.
+                // The transaction was aborted, so the member must resume from its last commit.
                 told = MemberResponse::Outcome(Err(ErrorCode::IllegalGeneration));
             }
-            // The group does not take a commit of a transaction for a sign of life.
+            // A transactional commit does not renew the session.
             asked.sent = 0.0;
         }
         let broker = asked.to.broker as i32 + 1;
@@ -171,7 +171,7 @@ impl World {
         self.wake(number, rest);
     }
 
-    /// Takes over into the history what has happened to a member.
+    /// Moves a member's events into the history.
     fn tell(&mut self, number: usize) {
         let happened = std::mem::take(&mut self.clients[number].member.happened);
         for happened in happened {
@@ -205,8 +205,8 @@ pub(super) fn commits(offsets: Vec<(i32, i64)>) -> Vec<Commit> {
     commits.collect()
 }
 
-/// Puts a member's question to a shard. Returns the answer, unless it has to wait or is among the
-/// effects.
+/// Passes a member's request to a shard. Returns `None` if the response comes through `fx`, now or
+/// later.
 pub(super) fn put<T>(
     shard: &mut Shard<T>,
     ask: MemberRequest,
@@ -245,7 +245,7 @@ pub(super) fn put<T>(
     Some(MemberResponse::Outcome(outcome.map(|()| Response::Done)))
 }
 
-/// The commits among records of the groups' partition.
+/// Decodes the offset commits among records of `__consumer_offsets`.
 pub(super) fn commits_in<'a>(
     records: impl Iterator<Item = &'a (Bytes, Option<Bytes>)>,
 ) -> Vec<Membership> {

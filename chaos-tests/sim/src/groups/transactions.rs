@@ -10,33 +10,33 @@ use kuorum_protocol::{ProducerEpoch, ProducerId};
 
 use crate::checkers::Violation;
 
-/// A transaction that is open for so long is given up.
+/// The transaction timeout.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a transaction has processed: from where to where of each partition.
+/// The ranges that a transaction processed: partition, start offset and end offset.
 pub(super) type Processed = Vec<(i32, i64, i64)>;
 
-/// What a member's place in the group writes under, whoever takes it.
+/// The state of a transactional id, which a member shares with its replacements.
 #[derive(Clone, Copy, Debug, Default)]
 struct Standing {
     epoch: i16,
-    /// Since when a transaction is open.
+    /// When the open transaction began.
     open: Option<Duration>,
-    /// The epoch of the transaction that has ended and not all have heard of, and how it did.
+    /// The epoch of a transaction whose marker is pending, and whether it committed.
     ends: Option<(i16, bool)>,
 }
 
 #[derive(Default)]
 pub(super) struct Transactions {
     standings: BTreeMap<ProducerId, Standing>,
-    /// How far each partition is processed.
+    /// The offset up to which each partition is processed.
     processed: BTreeMap<i32, i64>,
     pub(super) wrong: Option<Violation>,
 }
 
 impl Transactions {
-    /// Who takes a place begins with a new epoch. What was open is given up, and has to be over
-    /// before.
+    /// InitProducerId: aborts any open transaction and bumps the epoch. Returns `None` while a
+    /// marker is pending.
     pub(super) fn begin(&mut self, member: usize) -> Option<Producer> {
         let id = ProducerId(member as i64);
         let standing = self.standings.entry(id).or_default();
@@ -49,7 +49,7 @@ impl Transactions {
         Some(Producer { id, epoch })
     }
 
-    /// The groups' partition becomes part of a transaction.
+    /// AddOffsetsToTxn.
     pub(super) fn add(&mut self, producer: Producer, now: Duration) -> Result<(), ErrorCode> {
         let standing = self.standings.entry(producer.id).or_default();
         if standing.epoch != producer.epoch.0 {
@@ -62,8 +62,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// A member ends its transaction. Returns who it is in the next one, unless it was given up
-    /// before.
+    /// EndTxn. Returns the producer with its next epoch, or `None` if it was fenced.
     pub(super) fn end(
         &mut self,
         producer: Producer,
@@ -95,7 +94,8 @@ impl Transactions {
         }
     }
 
-    /// Gives up what is open for too long, and sends markers. `mark` says whether one is committed.
+    /// Aborts expired transactions and sends markers. `mark` returns whether a marker is
+    /// replicated.
     pub(super) fn tick(&mut self, now: Duration, mut mark: impl FnMut(Producer, bool) -> bool) {
         for (id, standing) in &mut self.standings {
             if standing.open.is_some_and(|since| now >= since + TIMEOUT) {

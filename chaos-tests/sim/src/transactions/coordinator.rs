@@ -16,26 +16,26 @@ use crate::random::Random;
 
 const TICK: Duration = Duration::from_millis(100);
 
-/// What happens to coordinators.
+/// An event at a coordinator.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
     Tick,
-    /// It has read the log.
+    /// The coordinator finishes loading the log.
     Loaded {
         epoch: u32,
     },
-    /// It hears that another one leads.
+    /// The coordinator learns that it was replaced.
     Deposed {
         epoch: u32,
     },
-    /// The other replicas have so much of the log.
+    /// The followers have replicated the log up to `until`.
     Replicated {
         epoch: u32,
         until: usize,
     },
 }
 
-/// Somebody who leads, as far as he knows.
+/// A coordinator that believes it leads.
 struct Led {
     epoch: u32,
     /// `None` while it loads.
@@ -43,25 +43,25 @@ struct Led {
 }
 
 struct Batch {
-    /// The shard's number for it.
+    /// The number by which the shard identifies this write.
     number: u64,
     records: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// What the world is to hear of.
+/// The responses and markers that the world must deliver.
 #[derive(Default)]
 pub(super) struct Heard {
     pub answers: Vec<(u64, Result<Response, ErrorCode>)>,
-    /// With the epoch in which they were decided.
+    /// Markers, each with its coordinator epoch.
     pub outcomes: Vec<(u32, Markers)>,
 }
 
 pub(super) struct Coordinators {
-    /// The last is the one that was elected last.
+    /// The coordinators in the order of their election.
     led: Vec<Led>,
     epoch: u32,
     log: Vec<Batch>,
-    /// So many batches are committed.
+    /// The number of committed batches.
     committed: usize,
     /// The ids whose transaction was complete when the last coordinator was replaced.
     completed: Vec<(String, Producer)>,
@@ -98,12 +98,12 @@ impl Coordinators {
         self.completed_again
     }
 
-    /// Whether somebody still coordinates in that epoch.
+    /// Whether the coordinator of this epoch is still running.
     pub(super) fn is_led(&self, epoch: u32) -> bool {
         self.led.iter().any(|led| led.epoch == epoch)
     }
 
-    /// Another broker leads. What was not committed it may have or not.
+    /// Elects another coordinator, which keeps a random prefix of the uncommitted batches.
     pub(super) fn elect(&mut self, queue: &mut Plan, random: &mut Random) {
         let pending = self.log.len() - self.committed;
         self.log
@@ -193,8 +193,8 @@ impl Coordinators {
         }
     }
 
-    /// Whom somebody asks who has heard of coordinators up to the epoch `known`, or later: mostly
-    /// the right one.
+    /// Returns the epoch of the coordinator that a client finds: usually the current one, and never
+    /// one older than `known`.
     pub(super) fn find(&self, known: u32, random: &mut Random) -> u32 {
         let led = match random.below(10) {
             0 => self.led.iter().find(|led| led.epoch >= known),
@@ -203,8 +203,8 @@ impl Coordinators {
         led.map_or(self.epoch, |led| led.epoch)
     }
 
-    /// Lets the coordinator of that epoch act, and appends what it writes. Returns `None` if it is
-    /// none, or loads.
+    /// Runs `act` on the coordinator of `epoch`, and appends its writes. Returns `None` if that
+    /// coordinator has resigned or is loading.
     pub(super) fn act<R>(
         &mut self,
         epoch: u32,
@@ -233,7 +233,7 @@ impl Coordinators {
             } in std::mem::take(&mut fx.writes)
             {
                 if epoch != self.epoch {
-                    // It ends in the log of a broker that does not know yet that it does not lead.
+                    // The write of a deposed leader is never replicated.
                     continue;
                 }
                 if random.below(300) == 0 {

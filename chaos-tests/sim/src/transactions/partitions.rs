@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use kuorum_coordinator::transaction::{Markers, Producer};
 use kuorum_protocol::error_code::ErrorCode;
 
-/// What a producer writes, all of a transaction in this partition.
+/// A transaction's only write to one partition.
 #[derive(Clone, Debug)]
 pub(super) struct Written {
     pub id: String,
     pub producer: Producer,
     pub transaction: u64,
-    /// Whether the leader adds the partition for its client.
+    /// Whether the leader adds the partition to the transaction (transaction version 2).
     pub adds: bool,
 }
 
@@ -42,16 +42,16 @@ impl Partition {
         known.copied().unwrap_or_default()
     }
 
-    /// So many transactions of that producer have ended here.
+    /// Returns how many of the producer's transactions have ended in this partition.
     pub(super) fn markers(&self, producer: Producer) -> usize {
         self.known(producer).markers
     }
 
-    /// Whether the records go into a transaction that is open here already, or are here already. If
-    /// neither, its coordinator has to be asked.
+    /// Accepts a write that is a duplicate or belongs to an open transaction. Returns `false` if it
+    /// needs the coordinator's verification.
     ///
     /// # Errors
-    /// If a later producer has the id.
+    /// If the producer is fenced.
     pub(super) fn takes(&mut self, written: &Written) -> Result<bool, ErrorCode> {
         let known = self.known(written.producer);
         if written.producer.epoch.0 < known.epoch {
@@ -81,7 +81,8 @@ impl Partition {
         });
     }
 
-    /// Returns whether the outcome is known here now, or does not matter any more.
+    /// Applies a marker. Returns `false` if its coordinator is fenced, and `true` if the marker was
+    /// applied or is obsolete.
     pub(super) fn mark(&mut self, markers: &Markers, coordinator: u32) -> bool {
         let id = markers.producer.id.0;
         let epoch = markers.producer.epoch.0;
@@ -105,7 +106,7 @@ impl Partition {
         true
     }
 
-    /// How each transaction ended here: `None` if it did not.
+    /// Returns whether each transaction committed in this partition, or `None` if it is open.
     pub(super) fn fates(&self) -> BTreeMap<u64, Option<bool>> {
         let mut fates = BTreeMap::new();
         let mut open: BTreeMap<i64, Vec<u64>> = BTreeMap::new();

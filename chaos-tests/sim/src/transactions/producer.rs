@@ -13,7 +13,7 @@ use super::partitions::Written;
 use super::{PARTITIONS, TOPIC};
 use crate::random::Random;
 
-/// What it wants next.
+/// A producer's next request.
 #[derive(Clone, Debug)]
 pub(super) enum Want {
     Request(Request),
@@ -38,13 +38,13 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Client {
     pub id: String,
-    /// The version of transactions that it speaks.
+    /// Its `transaction.version`.
     pub version: i16,
-    /// Another one has its id, or must have it.
+    /// Whether it has stopped, so that another producer must take over its transactional id.
     pub is_over: bool,
     producer: Option<Producer>,
     phase: Phase,
-    /// The one that is under way, by a number that no other has.
+    /// The unique number of its current transaction.
     transaction: u64,
     added: BTreeSet<i32>,
 }
@@ -62,8 +62,8 @@ impl Client {
         }
     }
 
-    /// `numbers` makes transactions and producer ids. Without `begins` it does not begin anything
-    /// new.
+    /// Returns the next request. `numbers` supplies unique transaction numbers and producer ids. A
+    /// new transaction starts only if `begins` is set.
     pub(super) fn next(
         &mut self,
         begins: bool,
@@ -125,7 +125,7 @@ impl Client {
         })
     }
 
-    /// Takes an answer. Returns how a transaction ended, if that is what it says.
+    /// Handles a response. If it ends a transaction, returns its number and whether it committed.
     pub(super) fn hear(
         &mut self,
         want: &Want,
