@@ -11,3 +11,5 @@ pub(crate) mod health;
 pub(crate) mod open_files;
 mod reclaim;
 pub(crate) mod sim_dir;
+pub(crate) mod space;
+mod spare;

@@ -45,6 +45,7 @@ pub use disk::file_range::FileRange;
 pub use disk::health::DirHealth;
 pub use disk::open_files::OpenFiles;
 pub use disk::sim_dir::SimDir;
+pub use disk::space::{Space, SpaceGauge, SpaceLevel};
 pub use error::{AppendError, LogError, ReadError, StorageFailure};
 pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
 pub use log::read_plan::{ReadPlan, UnvalidatedRead};

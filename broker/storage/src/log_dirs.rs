@@ -494,7 +494,8 @@ impl<D: Dir> LogDirs<D> {
         let fewest = |directory: &&Directory<D>| {
             let partitions = directory.partitions.load(Ordering::Relaxed);
             let is_hung = directory.dir.is_hung();
-            (is_hung, !is_preferred(directory), partitions)
+            let is_full = directory.dir.space_level() >= crate::SpaceLevel::Full;
+            (is_hung, !is_preferred(directory), is_full, partitions)
         };
         let Some(directory) = working.min_by_key(fewest) else {
             let first = &self.directories[0];

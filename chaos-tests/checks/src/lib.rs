@@ -15,6 +15,7 @@ use kuorum_mutations::Mutation;
 pub const MUTATIONS_OF_REAL_PROCESSES: &[Mutation] = &[
     Mutation::DamageGoesUntold,
     Mutation::DiskFailureGoesUntold,
+    Mutation::DisksFillUp,
     Mutation::RecoveryElectsFirstReplica,
     Mutation::RecoveryReusesNumbers,
     Mutation::SessionsByWallClock,

@@ -70,6 +70,10 @@ pub enum Mutation {
     LeavingMayJoin,
     /// A broker that is shutting down hands nothing over.
     LeavingKeepsLeading,
+    /// A damaged, full or unreachable leader hands nothing over.
+    ImpairedKeepsLeading,
+    /// Brokers keep no reserve on their disks, and write until a write fails.
+    DisksFillUp,
     /// A leader that is shutting down keeps members that are out, and nobody may join it to take
     /// over.
     LeavingLeaderKeepsTheDead,
@@ -228,6 +232,8 @@ impl Mutation {
         Self::LeavingIsProposed,
         Self::LeavingMayJoin,
         Self::LeavingKeepsLeading,
+        Self::ImpairedKeepsLeading,
+        Self::DisksFillUp,
         Self::LeavingLeaderKeepsTheDead,
         Self::LetGoWhileCountedOn,
         Self::UncleanWhateverThePolicy,

@@ -4,7 +4,13 @@
 //! seeing that number.
 
 use std::fmt;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::space::SpaceGauge;
 
 /// The maximum number of concurrent disk operations that are tracked. Further ones go untracked,
 /// because the oldest are enough to detect a hung disk.
@@ -19,6 +25,9 @@ pub struct DiskActivity {
     /// completed sync proves that the disk responds.
     completed_syncs: AtomicU64,
     is_hung: AtomicBool,
+    space: SpaceGauge,
+    /// The total duration and the number of the flushes since `take_flush_time`.
+    flushes: Mutex<(Duration, u32)>,
 }
 
 impl Default for DiskActivity {
@@ -28,6 +37,8 @@ impl Default for DiskActivity {
             started: AtomicU64::new(0),
             completed_syncs: AtomicU64::new(0),
             is_hung: AtomicBool::new(false),
+            space: SpaceGauge::default(),
+            flushes: Mutex::default(),
         }
     }
 }
@@ -63,11 +74,34 @@ impl DiskActivity {
         operation()
     }
 
+    /// Runs and tracks an operation that needs disk space, and that is safe to repeat.
+    pub(crate) fn track_write<R>(&self, write: impl Fn() -> io::Result<R>) -> io::Result<R> {
+        self.track(|| super::spare::retry(write))
+    }
+
     /// Runs and tracks a sync. Its completion shows that the disk itself responds.
     pub(crate) fn track_sync<R>(&self, sync: impl FnOnce() -> R) -> R {
         let result = self.track(sync);
         self.completed_syncs.fetch_add(1, Ordering::Relaxed);
         result
+    }
+
+    /// Returns the tracker of the disk's free space.
+    pub fn space(&self) -> &SpaceGauge {
+        &self.space
+    }
+
+    /// Notes how long the disk took to flush a log.
+    pub fn flushed(&self, took: Duration) {
+        let (total, count) = &mut *self.flushes.lock();
+        *total += took;
+        *count = count.saturating_add(1);
+    }
+
+    /// Returns the mean duration of the flushes since the previous call, if there were any.
+    pub fn take_flush_time(&self) -> Option<Duration> {
+        let (total, count) = std::mem::take(&mut *self.flushes.lock());
+        total.checked_div(count)
     }
 
     /// Returns whether the watchdog considers the disk hung.

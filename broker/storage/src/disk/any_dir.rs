@@ -14,6 +14,8 @@ use kuorum_protocol::Timestamp;
 
 use crate::disk::activity::DiskActivity;
 use crate::disk::dir::{Dir, DirFile, Entry};
+use crate::disk::space::{Space, SpaceLevel};
+use crate::disk::spare;
 
 /// A type-erased directory. It shares its disk's `DiskActivity` with its subdirectories.
 #[derive(Clone, Debug)]
@@ -56,6 +58,7 @@ trait Directory: Send + Sync + Debug {
     fn sync_parent(&self) -> io::Result<()>;
     fn lock(&self, name: &str) -> io::Result<Option<AnyLock>>;
     fn boot_id(&self) -> io::Result<String>;
+    fn space(&self) -> io::Result<Space>;
     fn as_any(&self) -> &dyn Any;
 }
 
@@ -126,6 +129,10 @@ impl<D: Dir> Directory for D {
         Dir::boot_id(self)
     }
 
+    fn space(&self) -> io::Result<Space> {
+        Dir::space(self)
+    }
+
     fn as_any(&self) -> &dyn Any {
         self
     }
@@ -143,6 +150,20 @@ impl AnyDir {
     /// Returns the tracker of in-flight operations in this directory and its subdirectories.
     pub fn activity(&self) -> &Arc<DiskActivity> {
         &self.activity
+    }
+
+    /// Measures the disk, updates [`Dir::space_level`], and holds spare space if there is enough.
+    /// Without `reserve`, the reserve follows from the disk's size.
+    ///
+    /// # Errors
+    /// If the file system does not report its space.
+    pub fn check_space(&self, reserve: Option<u64>) -> io::Result<Space> {
+        let space = Dir::space(self)?;
+        self.activity.space().measured(space, reserve);
+        if let Some(path) = self.as_path() {
+            spare::hold(path, space);
+        }
+        Ok(space)
     }
 
     fn opened(&self, inner: Box<dyn DirFile>) -> AnyFile {
@@ -182,7 +203,7 @@ impl Dir for AnyDir {
     }
 
     fn create(&self) -> io::Result<bool> {
-        self.activity.track(|| self.inner.create())
+        self.activity.track_write(|| self.inner.create())
     }
 
     fn exists(&self) -> io::Result<bool> {
@@ -199,7 +220,7 @@ impl Dir for AnyDir {
     }
 
     fn create_file(&self, name: &str) -> io::Result<AnyFile> {
-        let opened = self.activity.track(|| self.inner.create_file(name))?;
+        let opened = self.activity.track_write(|| self.inner.create_file(name))?;
         Ok(self.opened(opened))
     }
 
@@ -214,11 +235,12 @@ impl Dir for AnyDir {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.activity.track(|| self.inner.rename(from, to))
+        self.activity.track_write(|| self.inner.rename(from, to))
     }
 
     fn link(&self, name: &str, to: &Self, as_name: &str) -> io::Result<()> {
-        self.activity.track(|| self.inner.link(name, to, as_name))
+        self.activity
+            .track_write(|| self.inner.link(name, to, as_name))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -231,6 +253,14 @@ impl Dir for AnyDir {
 
     fn lock(&self, name: &str) -> io::Result<Option<AnyLock>> {
         self.inner.lock(name)
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        self.activity.track(|| self.inner.space())
+    }
+
+    fn space_level(&self) -> SpaceLevel {
+        self.activity.space().level()
     }
 
     fn is_hung(&self) -> bool {
@@ -272,11 +302,13 @@ impl DirFile for AnyFile {
     }
 
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
-        self.activity.track(|| self.inner.write_at(buf, at))
+        self.activity.space().charge(buf.len() as u64);
+        self.activity.track_write(|| self.inner.write_at(buf, at))
     }
 
     fn write_hint_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
-        self.activity.track(|| self.inner.write_hint_at(buf, at))
+        self.activity
+            .track_write(|| self.inner.write_hint_at(buf, at))
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -292,6 +324,11 @@ impl DirFile for AnyFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
+        let (space, more) = (self.activity.space(), len.saturating_sub(self.len()?));
+        if space.level_after(more) > SpaceLevel::Ample {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        space.charge(more);
         self.activity.track(|| self.inner.allocate(len))
     }
 

@@ -602,6 +602,10 @@ impl Dir for ChaosDir {
         self.real.lock(name)
     }
 
+    fn space(&self) -> io::Result<crate::Space> {
+        self.real.space()
+    }
+
     fn boot_id(&self) -> io::Result<String> {
         let other = self
             .chaos

@@ -20,6 +20,7 @@ use rustix::fs::{Advice, FallocateFlags, FsWord, fadvise, fallocate, fstatfs, fs
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::disk::open_files::{CachedFile, OpenFiles};
+use crate::disk::space::{Space, SpaceLevel};
 
 /// Preallocation stops when less than `1 / MIN_FREE_DIVISOR` of the disk is free, because reserving
 /// the remaining space could make writes to other logs fail.
@@ -84,6 +85,14 @@ pub trait Dir: Clone + Send + Sync + Debug + 'static {
     /// Returns whether a watchdog considers the disk hung.
     fn is_hung(&self) -> bool {
         false
+    }
+    /// Measures the space of the directory's file system.
+    fn space(&self) -> io::Result<Space> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Returns how full the disk is known to be, without accessing it.
+    fn space_level(&self) -> SpaceLevel {
+        SpaceLevel::Ample
     }
     /// Returns the kernel's boot id. The page cache survives for as long as this is unchanged.
     fn boot_id(&self) -> io::Result<String>;
@@ -349,6 +358,21 @@ impl Dir for RealDir {
             Err(fs::TryLockError::WouldBlock) => Ok(None),
             Err(fs::TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        let stat = rustix::fs::statvfs(&self.path)?;
+        // Some virtual file systems report zeros, which must not be taken for a full disk.
+        if stat.f_blocks == 0 {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let used = stat.f_blocks.saturating_sub(stat.f_bfree);
+        Ok(Space {
+            total_bytes: used
+                .saturating_add(stat.f_bavail)
+                .saturating_mul(stat.f_frsize),
+            available_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+        })
     }
 
     fn boot_id(&self) -> io::Result<String> {

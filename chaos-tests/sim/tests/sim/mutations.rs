@@ -124,6 +124,7 @@ const ROWS: &[Row] = &[
     (Mutation::LeavingIsProposed, 30, &["no-leaving-member"]),
     (Mutation::LeavingMayJoin, 30, &["no-leaving-member"]),
     (Mutation::LeavingKeepsLeading, 30, &["shutdown-hands-over"]),
+    (Mutation::ImpairedKeepsLeading, 30, &["no-wedge"]),
     (
         Mutation::LeavingLeaderKeepsTheDead,
         30,

@@ -377,6 +377,7 @@ pub(super) const FAILING_DISKS: Scenario = Scenario {
     fails_without: &[
         Mutation::DiskFailureGoesUntold,
         Mutation::FailedSyncIsRepeated,
+        Mutation::DisksFillUp,
     ],
     checkers: &["acked-is-read"],
     needs: CHAOS_BUILD,
