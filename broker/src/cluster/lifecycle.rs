@@ -4,7 +4,7 @@
 //! Invariant: the broker only reports its state and makes requests. The controllers decide whether
 //! it may serve.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -13,9 +13,10 @@ use futures_util::StreamExt;
 use kuorum_metadata::LogStates;
 use kuorum_metadata::control::features;
 use kuorum_metadata::record::Listener;
+use kuorum_metadata::rpc::condition::{Condition, DiskCondition, MAX_DAMAGED};
 use kuorum_metadata::rpc::{HeartbeatRequest, RegisterRequest, SessionRequest};
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId};
+use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, PartitionIndex, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -48,6 +49,7 @@ pub struct Membership {
     offline: Mutex<Vec<DirectoryId>>,
     /// Directories whose disk is hung (`true`) or has recovered from a hang (`false`).
     hanging: Mutex<BTreeMap<DirectoryId, bool>>,
+    condition: Mutex<Condition>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
     wake: Notify,
@@ -71,6 +73,7 @@ impl Membership {
             phase: watch::Sender::new(Phase::default()),
             offline: Mutex::new(Vec::new()),
             hanging: Mutex::default(),
+            condition: Mutex::default(),
             wants_fence: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
             wake: Notify::new(),
@@ -111,6 +114,42 @@ impl Membership {
     pub fn directory_hangs(&self, directory: DirectoryId, hangs: bool) {
         self.hanging.lock().insert(directory, hangs);
         self.wake.notify_one();
+    }
+
+    /// Replaces the set of replicas that await repair. A change is reported at once.
+    pub fn set_damaged(&self, partitions: impl IntoIterator<Item = (TopicId, PartitionIndex)>) {
+        let mut damaged: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (topic_id, index) in partitions.into_iter().take(MAX_DAMAGED) {
+            damaged.entry(topic_id).or_default().insert(index);
+        }
+        let mut condition = self.condition.lock();
+        if condition.damaged != damaged {
+            condition.damaged = damaged;
+            self.wake.notify_one();
+        }
+    }
+
+    /// Sets whether another broker answers this one. Returns whether that is a change.
+    pub fn set_reachable(&self, broker: BrokerId, is_reachable: bool) -> bool {
+        let unreachable = &mut self.condition.lock().unreachable;
+        match is_reachable {
+            true => unreachable.remove(&broker),
+            false => unreachable.insert(broker),
+        }
+    }
+
+    /// Sets the condition of a log directory's disk. Becoming full is reported at once.
+    pub fn set_disk(&self, directory: DirectoryId, disk: DiskCondition) {
+        let is_full = disk.is_full;
+        let before = self.condition.lock().disks.insert(directory, disk);
+        if is_full && !before.is_some_and(|it| it.is_full) {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Returns what the next heartbeat reports about this broker's replicas, disks and links.
+    pub fn condition(&self) -> Condition {
+        self.condition.lock().clone()
     }
 
     /// Sets whether the broker asks to be fenced because it has no usable log directory.
@@ -347,6 +386,7 @@ impl Lifecycle {
                 want_shut_down: leaving_until.is_some(),
                 offline_directories: self.membership.offline_directories(),
                 online_again: self.membership.hanging(false),
+                condition: self.membership.condition(),
                 interval_ms: u32::try_from(self.heartbeat_interval.as_millis()).ok(),
             };
             let sent = Instant::now();

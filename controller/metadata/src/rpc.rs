@@ -4,6 +4,7 @@
 //! an unexpected value, the request is rejected before its body is read.
 
 pub mod activity;
+pub mod condition;
 pub mod inspection;
 pub mod internal;
 pub mod inventory;
@@ -192,6 +193,9 @@ pub struct HeartbeatRequest {
     /// The broker's `broker.heartbeat.interval.ms`, in milliseconds. Older brokers omit this field.
     #[serde(default)]
     pub interval_ms: Option<u32>,
+    /// Older brokers omit this field, and older controllers ignore it.
+    #[serde(default)]
+    pub condition: condition::Condition,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

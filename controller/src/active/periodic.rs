@@ -6,6 +6,7 @@ use std::time::Duration;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::INTERNAL;
 use kuorum_metadata::control;
+use kuorum_metadata::control::impairments::Impairments;
 use kuorum_metadata::control::restarts::LeaderReturn;
 use kuorum_metadata::control::tick::Ticked;
 use kuorum_protocol::{BrokerEpoch, BrokerId, Now};
@@ -39,7 +40,8 @@ impl Active {
                 return;
             }
             let eligibility = |id| state.heartbeats.eligibility(&state.projected, id);
-            let brokers = Some(state.projected.brokers().map(|it| eligibility(it.id)).collect());
+            let brokers = state.projected.brokers().map(|it| eligibility(it.id)).collect();
+            let brokers = Some((brokers, state.heartbeats.impairments().version()));
             for _ in 0..TICK_DECISIONS {
                 if state.waiting >= MAX_WAITING {
                     return;
@@ -161,6 +163,13 @@ impl Active {
             }
         });
         missing
+    }
+
+    /// Returns what the brokers have reported about their replicas, disks and links.
+    pub(crate) fn impairments(&self) -> Impairments {
+        let state = self.inner.state.lock();
+        let known = state.as_ref().map(|it| it.heartbeats.impairments().clone());
+        known.unwrap_or_default()
     }
 
     /// Returns the unfenced brokers whose heartbeats are overdue, with how long each has been

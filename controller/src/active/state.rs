@@ -42,8 +42,8 @@ pub(super) struct ActiveState {
     /// Each broker's eligibility to become a leader, as of the last scan of all partitions. It is
     /// set only if that scan found nothing to change and no metadata records have been queued
     /// since. Further scans are skipped until it is cleared or a broker's eligibility changes,
-    /// because they would find nothing to change.
-    pub settled: Option<Vec<Eligibility>>,
+    /// because they would find nothing to change. The number is the version of the impairments.
+    pub settled: Option<(Vec<Eligibility>, u64)>,
     pub last_tick: Monotonic,
     pub wake: Arc<Notify>,
     pub clock: Clock,

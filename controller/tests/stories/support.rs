@@ -11,6 +11,7 @@ use kuorum_metadata::config_def::{ControllerConfig, RawConfig};
 use kuorum_metadata::control::command::{CreateTopics, NewTopic};
 use kuorum_metadata::control::{Command, CommandReply, features};
 use kuorum_metadata::record::Listener;
+use kuorum_metadata::rpc::condition::Condition;
 use kuorum_metadata::rpc::{
     FeedLine, HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, HeartbeatReply,
     HeartbeatRequest, PATH_COMMAND, PATH_FEED, PATH_HEARTBEAT, PATH_REGISTER, RegisterReply,
@@ -330,5 +331,6 @@ pub fn heartbeat(id: i32, broker_epoch: BrokerEpoch) -> HeartbeatRequest {
         offline_directories: Vec::new(),
         interval_ms: None,
         online_again: Vec::new(),
+        condition: Condition::default(),
     }
 }

@@ -11,6 +11,7 @@ use kuorum_admin_api::Quorum;
 use kuorum_metadata::config_def::INTERNAL;
 use kuorum_metadata::control::features;
 use kuorum_metadata::record::Listener;
+use kuorum_metadata::rpc::condition::Condition;
 use kuorum_metadata::rpc::{
     self, AssignDirectoriesRequest, FeedLine, HeartbeatReply, HeartbeatRequest, RegisterReply,
     RegisterRequest, Reply, SessionRequest,
@@ -207,6 +208,7 @@ async fn send_heartbeats(
             want_shut_down: false,
             offline_directories: Vec::new(),
             online_again: Vec::new(),
+            condition: Condition::default(),
             interval_ms: Some(HEARTBEAT_INTERVAL.as_millis() as u32),
         };
         let sent = controllers.call::<HeartbeatReply>(rpc::PATH_HEARTBEAT, &request);

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use kuorum_metadata::control::command::{CommandReply, CreateTopicResult, CreateTopics, NewTopic};
 use kuorum_metadata::control::{Command, features};
 use kuorum_metadata::record::Listener;
+use kuorum_metadata::rpc::condition::Condition;
 use kuorum_metadata::rpc::{
     AllocateProducerIdsReply, AllocateProducerIdsRequest, FeedLine, HEADER_CLUSTER_ID, HEADER_FROM,
     HEADER_TO, HEADER_VERSION, HeartbeatReply, HeartbeatRequest, PATH_COMMAND, PATH_FEED,
@@ -182,6 +183,7 @@ impl Outsider {
                 offline_directories: Vec::new(),
                 interval_ms: None,
                 online_again: Vec::new(),
+                condition: Condition::default(),
             };
             let reply: Result<HeartbeatReply, Failed> = self.call(PATH_HEARTBEAT, &request).await;
             if let Err(Failed::Refused(error)) = reply {

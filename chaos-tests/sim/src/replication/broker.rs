@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_metadata::rpc::condition::Condition;
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_partition::Appended;
 use kuorum_partition::replica_set::{Key, Opened, ReplicaSet};
@@ -51,6 +52,8 @@ pub(super) struct Node {
     disk_failed: bool,
     /// How far its wall clock is off, in milliseconds.
     pub(super) wall_offset: i64,
+    /// What its heartbeats report about its replicas and links.
+    pub(super) condition: Condition,
 }
 
 /// One run of a broker's process.
@@ -118,6 +121,7 @@ impl Node {
             taken_from: BTreeMap::new(),
             disk_failed: false,
             wall_offset: 0,
+            condition: Condition::default(),
         }
     }
 

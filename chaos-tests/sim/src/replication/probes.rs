@@ -16,6 +16,7 @@ impl World {
             Self::probe_shrink,
             Self::probe_elections_without_data,
             Self::probe_drain,
+            Self::probe_damage,
             Self::probe_shutdown,
             Self::probe_shutdown_of_the_only_one,
             Self::probe_failover,
@@ -149,6 +150,24 @@ impl World {
         }
         self.await_convergence("a broker that was drained did not stay in sync");
         self.set_draining(leader, false);
+    }
+
+    /// A leader reports damage: another replica takes over, and the damaged one stays in sync.
+    fn probe_damage(&mut self) {
+        let Some(leader) = self.leader_of(0) else {
+            return;
+        };
+        let (topic, index) = self.partitions[0];
+        self.node(leader).condition.damaged = [(topic, [index].into())].into();
+        let moved = self.run_until(Duration::from_secs(5), |world| {
+            world.leader_of(0).is_some_and(|now| now != leader)
+        });
+        if !moved && self.checkers.found().is_none() {
+            return self.not_healed(format!("broker {leader} is damaged and still leads"));
+        }
+        self.await_convergence("a damaged replica did not stay in sync");
+        self.node(leader).condition.damaged.clear();
+        self.run_for(Duration::from_secs(2));
     }
 
     /// A leader is told to shut down while somebody writes.

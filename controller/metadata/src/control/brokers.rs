@@ -161,7 +161,14 @@ fn revoke_roles(
             (true, _) => Eligibility::Out,
             (false, _) => {
                 let eligibility = |replica| soft.eligibility(image, replica);
-                election::replica_eligibility(image, partition, replica, eligibility)
+                election::candidacy(
+                    image,
+                    soft,
+                    (topic.id, index),
+                    partition,
+                    replica,
+                    eligibility,
+                )
             }
         };
         let config = ElectionConfig::of(image, topic, partition);
@@ -242,6 +249,7 @@ pub fn heartbeat(
     let id = request.broker_id;
     let broker = known_incarnation(image, id, request.broker_epoch)?;
     soft.heard(request, now);
+    soft.impairments.heard(image, request, now.monotonic);
     let caught_up = request.metadata_offset >= broker.epoch.0;
 
     let mut records = Vec::new();
@@ -363,6 +371,7 @@ pub fn fence(
     };
     decided(with_elections(
         image,
+        soft,
         records,
         eligibility,
         id,
@@ -524,11 +533,12 @@ fn with_partition_changes(
     cause: &str,
 ) -> Vec<MetadataRecord> {
     let eligibility = |after: &MetadataImage, other| soft.eligibility(after, other);
-    with_elections(image, records, eligibility, id, cause)
+    with_elections(image, soft, records, eligibility, id, cause)
 }
 
 fn with_elections(
     image: &MetadataImage,
+    soft: &Heartbeats,
     mut records: Vec<MetadataRecord>,
     eligibility: impl Fn(&MetadataImage, BrokerId) -> Eligibility,
     id: BrokerId,
@@ -545,7 +555,13 @@ fn with_elections(
     let mut after = image.clone();
     after.apply_records(image.offset(), &records);
     let eligibility = |other| eligibility(&after, other);
-    records.extend(election::reconcile(&after, eligibility, Some(id), cause));
+    records.extend(election::reconcile(
+        &after,
+        soft,
+        eligibility,
+        Some(id),
+        cause,
+    ));
     records
 }
 

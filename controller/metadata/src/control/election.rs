@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
+use super::heartbeats::Heartbeats;
+use super::impairments::Impairment;
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::log_state::LogState;
 use crate::record::{LeaderRecoveryState, MetadataRecord, PartitionChange};
@@ -26,6 +28,12 @@ pub enum Eligibility {
     Active,
     /// Active but being drained. Leads only partitions that no other replica can lead.
     Draining,
+    /// The broker is active, but this replica has an [`Impairment`]. It yields even to a replica
+    /// that is being drained.
+    Impaired,
+    /// Like `Impaired`, but followers cannot catch up with this replica, so it also yields to
+    /// members of the ELR.
+    Unreachable,
     /// Unfenced, but possibly dead: its connection to the controller broke, or this controller has
     /// not heard from it yet. It keeps its leaderships and ISR memberships, but is not elected.
     Suspect,
@@ -38,6 +46,21 @@ pub enum Eligibility {
     /// Unavailable: the broker is fenced and sends no heartbeats, or is not registered, or the
     /// replica's log directory is offline.
     Out,
+}
+
+impl Eligibility {
+    /// The eligibilities with which a replica can be elected, the most suitable first.
+    const ELECTABLE: [Self; 4] = [
+        Self::Active,
+        Self::Draining,
+        Self::Impaired,
+        Self::Unreachable,
+    ];
+
+    /// Whether the replica can be elected, if only as a last resort.
+    pub fn is_electable(self) -> bool {
+        Self::ELECTABLE.contains(&self)
+    }
 }
 
 /// Whether an unclean election is allowed, that is, whether a replica outside the ISR and the
@@ -91,13 +114,12 @@ pub struct Elected {
 /// assignment order:
 ///
 /// 1. the current leader, if it is active or only suspected of having failed;
-/// 2. an active member of the ISR;
-/// 3. the current leader, if it is being drained or is shutting down (one that is shutting down
-///    yields to an ISR member that is being drained). Electing an ELR member now would lose recent
-///    `acks=0` and `acks=1` writes, so that member must first catch up and rejoin the ISR;
-/// 4. an active member of the ELR;
-/// 5. a member of the ISR, then of the ELR, that is being drained;
-/// 6. the replica that [`unclean_candidate`] picks, but only if unclean election is allowed and
+/// 2. while there is a leader, the most suitable member of the ISR: active, then being drained,
+///    then impaired. The leader wins a tie. Electing an ELR member now would lose recent `acks=0`
+///    and `acks=1` writes, so that member must first catch up and rejoin the ISR;
+/// 3. the current leader, if it is shutting down;
+/// 4. if the leader is gone or unreachable, the most suitable member of the ISR or the ELR;
+/// 5. the replica that [`unclean_candidate`] picks, but only if unclean election is allowed and
 ///    every member of the ISR and the ELR is unavailable.
 pub fn elect(
     partition: &PartitionImage,
@@ -128,30 +150,27 @@ pub fn elect(
         (_, Some(eligibility)) if keeps_leadership(eligibility) => return unchanged(current),
         _ => {}
     }
-    if let Some(leader) = first_in(&partition.isr, Eligibility::Active) {
+    let in_sync = |wanted| {
+        let leader = current.filter(|_| current_standing == Some(wanted));
+        leader.or_else(|| first_in(&partition.isr, wanted))
+    };
+    let can_be_followed = matches!(
+        current_standing,
+        Some(Eligibility::Draining | Eligibility::Impaired | Eligibility::Leaving)
+    );
+    let elr: &[BrokerId] = if can_be_followed { &[] } else { &partition.elr };
+    let mut ranks = Eligibility::ELECTABLE.into_iter();
+    if let Some(leader) = ranks.find_map(|it| in_sync(it).or_else(|| first_in(elr, it))) {
         return led_by(leader);
     }
-    match (current, current_standing) {
-        (Some(leader), Some(Eligibility::Draining)) => return led_by(leader),
-        (Some(leader), Some(Eligibility::Leaving)) => {
-            if let Some(drained) = first_in(&partition.isr, Eligibility::Draining) {
-                return led_by(drained);
-            }
-            let isr = isr_of_leaving_leader(partition, leader, &eligibility);
-            return Elected {
-                leader: current,
-                elr: elr_for_isr(partition, &isr, config.min_isr),
-                isr,
-                unclean: false,
-            };
-        }
-        _ => {}
-    }
-    let complete = first_in(&partition.elr, Eligibility::Active)
-        .or_else(|| first_in(&partition.isr, Eligibility::Draining))
-        .or_else(|| first_in(&partition.elr, Eligibility::Draining));
-    if let Some(leader) = complete {
-        return led_by(leader);
+    if let (Some(leader), Some(Eligibility::Leaving)) = (current, current_standing) {
+        let isr = isr_of_leaving_leader(partition, leader, &eligibility);
+        return Elected {
+            leader: current,
+            elr: elr_for_isr(partition, &isr, config.min_isr),
+            isr,
+            unclean: false,
+        };
     }
 
     let mut complete = partition.isr.iter().chain(&partition.elr);
@@ -210,7 +229,9 @@ pub fn unclean_candidate(
     let last_known = partition.last_known_elr.iter().rev().copied();
     let mut had_all =
         last_known.filter(|replica| partition.replicas.contains(replica) && is_filled(replica));
-    if let Some(leader) = had_all.find(is_active) {
+    if let Some(leader) = had_all
+        .find(|it| eligibility(*it).is_electable() && eligibility(*it) != Eligibility::Draining)
+    {
         return Some(leader);
     }
     let is_given_up =
@@ -222,10 +243,7 @@ pub fn unclean_candidate(
     let nobody_has_more = filled.all(is_given_up);
     let mut candidates: Vec<BrokerId> = partition.replicas.clone();
     candidates.retain(|replica| {
-        matches!(
-            eligibility(*replica),
-            Eligibility::Active | Eligibility::Draining
-        ) && (nobody_has_more || is_filled(replica))
+        eligibility(*replica).is_electable() && (nobody_has_more || is_filled(replica))
     });
     let first_active = candidates.iter().copied().find(is_active);
     first_active.or(candidates.first().copied())
@@ -260,10 +278,8 @@ fn under_leader(
     min_isr: usize,
 ) -> Elected {
     let keeps_place = |member: &BrokerId| {
-        matches!(
-            eligibility(*member),
-            Eligibility::Active | Eligibility::Draining | Eligibility::Suspect
-        )
+        let eligibility = eligibility(*member);
+        eligibility.is_electable() || eligibility == Eligibility::Suspect
     };
     let mut isr: Vec<BrokerId> = partition.isr.iter().copied().filter(keeps_place).collect();
     if !isr.contains(&leader) {
@@ -343,6 +359,7 @@ pub fn change(
 /// parameter `of` names a broker, only the partitions with a replica on that broker are considered.
 pub fn reconcile(
     image: &MetadataImage,
+    soft: &Heartbeats,
     eligibility: impl Fn(BrokerId) -> Eligibility,
     of: Option<BrokerId>,
     cause: &str,
@@ -357,7 +374,7 @@ pub fn reconcile(
         if of.is_some_and(|broker| !partition.replicas.contains(&broker)) {
             continue;
         }
-        let change = reconcile_partition(image, topic, index, partition, eligibility, cause);
+        let change = reconcile_partition(image, soft, topic, index, partition, eligibility, cause);
         records.extend(change.map(MetadataRecord::PartitionChange));
     }
     records
@@ -367,22 +384,22 @@ pub fn reconcile(
 /// offline directory counts as unavailable even if its broker is alive.
 pub fn reconcile_partition(
     image: &MetadataImage,
+    soft: &Heartbeats,
     topic: &TopicImage,
     index: PartitionIndex,
     partition: &PartitionImage,
     eligibility: impl Fn(BrokerId) -> Eligibility,
     cause: &str,
 ) -> Option<PartitionChange> {
-    let eligibility = |replica| replica_eligibility(image, partition, replica, &eligibility);
+    let key = (topic.id, index);
+    let eligibility = |replica| candidacy(image, soft, key, partition, replica, &eligibility);
     let leader_stays = partition.leader.is_some_and(|leader| {
         partition.isr.contains(&leader) && eligibility(leader) == Eligibility::Active
     });
-    let members_stay = partition.isr.iter().all(|member| {
-        matches!(
-            eligibility(*member),
-            Eligibility::Active | Eligibility::Draining
-        )
-    });
+    let members_stay = partition
+        .isr
+        .iter()
+        .all(|member| eligibility(*member).is_electable());
     // The list of eligible leader replicas (ELR) must be cleared once the ISR has the minimum size.
     // That can happen without an ISR change, if `min.insync.replicas` was lowered or the
     // partition's replication factor was reduced.
@@ -396,7 +413,39 @@ pub fn reconcile_partition(
         eligibility,
         ElectionConfig::of(image, topic, partition),
     );
+    let cause = (partition.leader)
+        .filter(|old| elected.leader != Some(*old) && eligibility(*old).is_electable())
+        .and_then(|old| soft.impairments().of(image, key, partition, old))
+        .map_or(cause, |impairment| impairment.cause());
     change(topic.id, index, partition, &elected, cause)
+}
+
+/// Returns a replica's eligibility in an election, given that of each broker and what the brokers
+/// have reported about their replicas.
+pub fn candidacy(
+    image: &MetadataImage,
+    soft: &Heartbeats,
+    key: (TopicId, PartitionIndex),
+    partition: &PartitionImage,
+    replica: BrokerId,
+    eligibility: impl Fn(BrokerId) -> Eligibility,
+) -> Eligibility {
+    let eligibility = replica_eligibility(image, partition, replica, eligibility);
+    if !eligibility.is_electable() {
+        return eligibility;
+    }
+    let impairment = |id| soft.impairments().of(image, key, partition, id);
+    match impairment(replica) {
+        Some(Impairment::Unreachable) => Eligibility::Unreachable,
+        Some(_) => Eligibility::Impaired,
+        // After a controller failover, a broker that has not reported yet may be impaired too.
+        None if partition.leader.and_then(impairment).is_some()
+            && !soft.impairments().knows(replica) =>
+        {
+            Eligibility::Suspect
+        }
+        None => eligibility,
+    }
 }
 
 /// Returns a replica's eligibility: that of its broker, or `Out` if its directory is offline.

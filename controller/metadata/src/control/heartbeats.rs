@@ -11,6 +11,7 @@ use std::time::Duration;
 use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
 
 use super::election::Eligibility;
+use super::impairments::Impairments;
 use crate::image::MetadataImage;
 use crate::rpc::HeartbeatRequest;
 pub use crate::timings::Timings;
@@ -33,6 +34,7 @@ pub struct Heartbeats {
     timings: Timings,
     brokers: BTreeMap<BrokerId, Contact>,
     sessions_opened: u64,
+    pub(super) impairments: Impairments,
     /// The time of the most recent contact with any broker.
     latest: Monotonic,
 }
@@ -292,6 +294,11 @@ impl Heartbeats {
                 Stream::None | Stream::Open { .. } | Stream::Refused { .. } | Stream::Left => {}
             }
         }
+    }
+
+    /// Returns what the brokers have reported about their replicas, disks and links.
+    pub fn impairments(&self) -> &Impairments {
+        &self.impairments
     }
 
     /// Removes an unregistered broker.

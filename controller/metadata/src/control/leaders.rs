@@ -3,8 +3,8 @@
 //! Invariant: a preferred election only picks an ISR member, and an unclean election only applies
 //! to a leaderless partition.
 
-use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
 use super::command::{ElectLeaders, ElectLeadersResult, ElectionType, Outcome};
 use super::election::{self, Elected, ElectionConfig, Eligibility, Policy, UNCLEAN_ELECTION};
@@ -82,14 +82,14 @@ fn preferred(
             "the preferred replica is already the leader",
         ));
     }
-    let eligibility = eligibility(image, soft, partition);
+    let eligibility = eligibility(image, soft, (topic.id, index), partition);
     let candidate = preferred
         .filter(|replica| is_in_sync(partition, *replica))
         .filter(|replica| eligibility(*replica) == Eligibility::Active);
     let Some(leader) = candidate else {
         return Err(Refusal::new(
             ErrorCode::PreferredLeaderNotAvailable,
-            "the preferred leader is not in sync, not alive, or being drained",
+            "the preferred leader is not in sync, not alive, being drained, damaged, full or unreachable",
         ));
     };
     // Only the leader changes. The previous leader stays in the ISR.
@@ -127,7 +127,11 @@ fn unclean(
         policy: Policy::Manual,
         ..ElectionConfig::of(image, topic, partition)
     };
-    let elected = election::elect(partition, eligibility(image, soft, partition), config);
+    let elected = election::elect(
+        partition,
+        eligibility(image, soft, (topic.id, index), partition),
+        config,
+    );
     election::change(topic.id, index, partition, &elected, UNCLEAN_ELECTION).ok_or_else(|| {
         Refusal::new(
             ErrorCode::EligibleLeadersNotAvailable,
@@ -172,9 +176,12 @@ pub(super) fn rebalance_to(
 fn eligibility<'a>(
     image: &'a MetadataImage,
     soft: &'a Heartbeats,
+    key: (TopicId, PartitionIndex),
     partition: &'a PartitionImage,
 ) -> impl Fn(BrokerId) -> Eligibility + 'a {
     move |replica| {
-        election::replica_eligibility(image, partition, replica, |id| soft.eligibility(image, id))
+        election::candidacy(image, soft, key, partition, replica, |id| {
+            soft.eligibility(image, id)
+        })
     }
 }

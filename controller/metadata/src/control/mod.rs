@@ -12,8 +12,10 @@ pub mod configs;
 pub mod election;
 pub mod features;
 pub mod heartbeats;
+pub mod impairments;
 pub mod isr;
 pub mod leaders;
+pub mod links;
 mod mirrored_topics;
 pub mod mirrors;
 pub mod mutation_quota;
@@ -175,6 +177,7 @@ fn with_partition_changes<R>(
         after.apply_records(image.offset(), &decision.records);
         let consequences = election::reconcile(
             &after,
+            soft,
             |id| soft.eligibility(&after, id),
             None,
             "configuration changed",

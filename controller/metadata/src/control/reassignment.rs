@@ -12,6 +12,7 @@ use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use super::command::{Outcome, Reassign, ReassignPartition, ReassignResult};
 use super::election::{self, Elected, ElectionConfig, Eligibility, Policy};
 use super::heartbeats::Heartbeats;
+use super::impairments::Impairment;
 use super::placement::check_capacity;
 use super::topics::check_budget;
 use super::{Decision, Refusal, topics};
@@ -99,6 +100,7 @@ fn decide(
                 target,
                 request.allow_replication_factor_change,
             )?;
+            check_sound_copy(image, soft, (topic.id, index), partition, target)?;
             let has_none = |broker: &&BrokerId| !partition.replicas.contains(broker);
             let added: Vec<BrokerId> = target.iter().filter(has_none).copied().collect();
             check_capacity(image, &added)?;
@@ -120,6 +122,26 @@ fn decide(
         None => {}
     }
     Ok(records)
+}
+
+/// Refuses a target that keeps only damaged replicas and drops others, which their repair needs.
+fn check_sound_copy(
+    image: &MetadataImage,
+    soft: &Heartbeats,
+    key: (TopicId, PartitionIndex),
+    partition: &PartitionImage,
+    target: &[BrokerId],
+) -> Result<(), Refusal> {
+    let is_damaged = |id: &BrokerId| {
+        soft.impairments().of(image, key, partition, *id) == Some(Impairment::Damaged)
+    };
+    if target.len() < partition.replicas.len() && target.iter().all(is_damaged) {
+        return Err(Refusal::new(
+            ErrorCode::InvalidReplicaAssignment,
+            "replicas: only damaged replicas would remain; wait until they are repaired",
+        ));
+    }
+    Ok(())
 }
 
 /// Checks that a partition can be reassigned to these brokers.
@@ -239,7 +261,8 @@ fn cancel(
         );
     }
     let eligibility = |replica| {
-        election::replica_eligibility(image, &kept, replica, |id| soft.eligibility(image, id))
+        let of_broker = |id| soft.eligibility(image, id);
+        election::candidacy(image, soft, (topic.id, index), &kept, replica, of_broker)
     };
     let elected = election::elect(&kept, eligibility, config);
     let has_a_log = |leader: &BrokerId| !kept.unfilled.contains(leader);

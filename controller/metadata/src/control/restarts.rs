@@ -6,6 +6,7 @@ use std::time::Duration;
 use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic};
 
 use super::election::Eligibility;
+use super::impairments::{Impairment, Impairments};
 use super::{Decision, Heartbeats, leaders};
 use crate::image::MetadataImage;
 use crate::log_state::LogState;
@@ -34,13 +35,15 @@ pub struct AtRisk {
 
 /// For each broker that cannot stop safely, returns the partitions that would fall below
 /// `min.insync.replicas`, naming at most `sample` of them. Brokers for which `is_silent` returns
-/// true do not count as in sync.
+/// true do not count as in sync. Nor can an impaired replica stand in for a sound one. It can for
+/// another impaired one, so that brokers whose disks are all full can be restarted in turn.
 ///
 /// This includes a broker that is still catching up on such a partition, because stopping it would
 /// keep the partition below the minimum for longer. A fenced broker is safe to stop, because it is
 /// already out of service.
 pub fn at_risk(
     image: &MetadataImage,
+    impairments: &Impairments,
     is_silent: impl Fn(BrokerId) -> bool,
     sample: usize,
 ) -> BTreeMap<BrokerId, AtRisk> {
@@ -53,11 +56,16 @@ pub fn at_risk(
         let configured = image.min_insync_replicas(&topic.name);
         for (index, partition) in &topic.partitions {
             let needed = configured.min(partition.replication_factor());
-            if partition.isr.iter().filter(is_up).count() > needed {
+            let is_sound = |id: &&BrokerId| {
+                let impairment = impairments.of(image, (topic.id, *index), partition, **id);
+                matches!(impairment, None | Some(Impairment::LinkDown))
+            };
+            if partition.isr.iter().filter(is_up).filter(is_sound).count() > needed {
                 continue;
             }
             for id in &partition.replicas {
                 let others = partition.isr.iter().filter(|other| *other != id);
+                let others = others.filter(|other| is_sound(other) || !is_sound(&id));
                 let is_fenced = image.broker(*id).is_none_or(|broker| broker.fenced);
                 if is_fenced || others.filter(is_up).count() >= needed {
                     continue;
@@ -94,16 +102,17 @@ pub fn catching_up(image: &MetadataImage) -> BTreeSet<BrokerId> {
     found
 }
 
-/// Moves leadership back to a preferred leader that was restarted, unfenced or undrained, once it
-/// has been in sync for a while. This happens only once each time the broker returns, so it does
-/// not undo an operator's later changes.
+/// Moves leadership back to a preferred leader that was restarted, unfenced, undrained or cured of
+/// an impairment, once it has been in sync for a while. This happens only once each time the broker
+/// returns, so it does not undo an operator's later changes.
 ///
 /// A newly active controller starts without this state, so it treats every broker as having just
 /// returned.
 #[derive(Clone, Debug)]
 pub struct LeaderReturn {
     delay: Duration,
-    brokers: BTreeMap<(BrokerId, BrokerEpoch), Stage>,
+    /// The key includes whether the broker has an impairment, so that a cure counts as a return.
+    brokers: BTreeMap<(BrokerId, BrokerEpoch, bool), Stage>,
     next_scan: Monotonic,
 }
 
@@ -143,7 +152,8 @@ impl LeaderReturn {
             .brokers()
             .filter(|broker| soft.eligibility(image, broker.id) == Eligibility::Active);
         let stage = |key| (key, *self.brokers.get(&key).unwrap_or(&Stage::CatchingUp));
-        self.brokers = active.map(|it| (it.id, it.epoch)).map(stage).collect();
+        let keys = active.map(|it| (it.id, it.epoch, soft.impairments().affects(it.id)));
+        self.brokers = keys.map(stage).collect();
         if now < self.next_scan || self.brokers.values().all(|stage| *stage == Stage::Done) {
             return Decision::unchanged(0);
         }
@@ -154,7 +164,7 @@ impl LeaderReturn {
             .filter_map(|(_, _, it)| it.replicas.first().copied())
             .collect();
         let mut due = BTreeSet::new();
-        for ((id, _), stage) in &mut self.brokers {
+        for ((id, ..), stage) in &mut self.brokers {
             match *stage {
                 Stage::Done => {}
                 _ if behind.contains(id) => *stage = Stage::CatchingUp,
@@ -168,7 +178,7 @@ impl LeaderReturn {
         let decision = leaders::rebalance_to(image, soft, |id| due.contains(&id), limit);
         if decision.response < limit {
             let served = self.brokers.iter_mut();
-            for ((id, _), stage) in served.filter(|((id, _), _)| due.contains(id)) {
+            for ((id, ..), stage) in served.filter(|((id, ..), _)| due.contains(id)) {
                 *stage = match awaiting.contains(id) {
                     true => Stage::AwaitingElections,
                     false => Stage::Done,

@@ -43,7 +43,13 @@ pub fn tick(image: &MetadataImage, soft: &Heartbeats, now: Now) -> Option<Decisi
         let fenced = brokers::fence(image, soft, broker, reason, now);
         return Some(fenced.map(|()| Ticked::Fenced(broker, reason)));
     }
-    let records = election::reconcile(image, |id| soft.eligibility(image, id), None, "reconciled");
+    let records = election::reconcile(
+        image,
+        soft,
+        |id| soft.eligibility(image, id),
+        None,
+        "reconciled",
+    );
     if !records.is_empty() {
         return Some(Decision {
             response: Ticked::Reconciled(records.len()),

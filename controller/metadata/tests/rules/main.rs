@@ -60,6 +60,7 @@ mod election;
 mod events;
 mod features;
 mod image;
+mod impairments;
 mod isr;
 mod mirrors;
 mod ownership;

@@ -44,7 +44,12 @@ fn a_broker_may_stop_if_enough_others_are_in_sync() {
         set_isr(&mut world, "a", isr);
         ids(fenced).iter().for_each(|id| world.fence(id.0));
         let (mut found_waits, mut found_never) = (Vec::new(), Vec::new());
-        for (id, risk) in at_risk(&world.image, |id| ids(silent).contains(&id), 10) {
+        for (id, risk) in at_risk(
+            &world.image,
+            world.soft.impairments(),
+            |id| ids(silent).contains(&id),
+            10,
+        ) {
             found_waits.extend((risk.too_few_in_sync.sample == ["a-0"]).then_some(id));
             found_never.extend((risk.too_few_replicas.sample == ["a-0"]).then_some(id));
         }

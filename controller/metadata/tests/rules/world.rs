@@ -16,6 +16,7 @@ use kuorum_metadata::control::{
 use kuorum_metadata::record::{
     ConfigResource, Listener, MetadataRecord, PartitionChange, RecordBatch,
 };
+use kuorum_metadata::rpc::condition::Condition;
 use kuorum_metadata::rpc::{HeartbeatReply, HeartbeatRequest, RegisterRequest};
 use kuorum_metadata::{Applied, History, LogStates, MetadataImage, PartitionImage, events};
 use kuorum_protocol::{
@@ -215,6 +216,7 @@ impl World {
             offline_directories: Vec::new(),
             interval_ms: None,
             online_again: Vec::new(),
+            condition: Condition::default(),
         }
     }
 

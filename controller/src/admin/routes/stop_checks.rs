@@ -114,7 +114,9 @@ fn brokers(admin: &Admin, access: &Access, sample: usize) -> BTreeMap<i32, StopC
     let image = admin.active.projected();
     let image = image.unwrap_or_else(|| (*admin.quorum.image()).clone());
     let silent = admin.active.silent();
-    let mut at_risk = restarts::at_risk(&image, |id| silent.contains_key(&id), sample);
+    let impairments = admin.active.impairments();
+    let mut at_risk =
+        restarts::at_risk(&image, &impairments, |id| silent.contains_key(&id), sample);
     let behind = restarts::catching_up(&image);
     let checks = image.brokers().map(|broker| {
         let id = broker.id;
@@ -147,8 +149,8 @@ fn partition_obstacles(access: &Access, risk: AtRisk) -> Vec<HealthReason> {
         obstacle(
             "TOO_FEW_IN_SYNC",
             risk.too_few_in_sync,
-            "without this broker, these partitions have fewer in-sync replicas than min.insync.replicas",
-            "start the brokers of their other replicas, and wait until those are in sync",
+            "without this broker, these partitions have fewer sound in-sync replicas than min.insync.replicas",
+            "start the brokers of their other replicas, cure what health reports about them, and wait until those are in sync",
         ),
         obstacle(
             StopCheck::TOO_FEW_REPLICAS,

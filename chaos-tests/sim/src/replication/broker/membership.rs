@@ -98,6 +98,7 @@ impl World {
             offline_directories: Vec::new(),
             interval_ms: None,
             online_again: Vec::new(),
+            condition: self.nodes[&broker].condition.clone(),
         };
         self.send(
             Peer::Broker(broker),

@@ -51,6 +51,8 @@ pub struct Standings {
 struct BrokerHistory {
     /// Whether the broker is active and in contact with this controller.
     is_up: bool,
+    /// Whether other brokers cannot reach it, so that moves to it might never finish.
+    is_cut_off: bool,
     /// How long the broker has been offline, or `None` while it is active.
     out_for: Option<Duration>,
     directories: Vec<DirectoryId>,
@@ -102,6 +104,7 @@ impl Standings {
         for broker in image.brokers() {
             let history = self.brokers.entry(broker.id).or_default();
             history.is_up = is_up(broker);
+            history.is_cut_off = soft.impairments().links().cut_off().contains(&broker.id);
             let out_for = history.out_for.map_or(Duration::ZERO, |out| out + elapsed);
             history.out_for = (!broker.is_active()).then_some(out_for);
             if history.directories == broker.directories {
@@ -160,6 +163,8 @@ impl Standings {
             Standing::Decommissioning
         } else if is_in_maintenance(broker) {
             Standing::Draining
+        } else if self.brokers.get(&broker.id).is_some_and(|it| it.is_cut_off) {
+            Standing::Out
         } else if self.is_up(broker.id) {
             Standing::Serving
         } else if self.broker_wait(broker.id, delay).is_zero() {

@@ -1,0 +1,101 @@
+//! Decides from the brokers' reports which links between them are down, and whose fault that is.
+//!
+//! Invariant: a link counts as down only if its target was running while it did not answer. A dead
+//! or paused broker is left to its session timeout.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use kuorum_protocol::{BrokerId, Monotonic};
+
+/// How long a broker has to answer its peers after a heartbeat has shown that it runs.
+const CONFIRM_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a link stays down after the last report, so that a lossy link does not flap.
+const HOLD_DOWN: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug)]
+enum Link {
+    Reported,
+    TargetHeard(Monotonic),
+    Down { last_reported: Monotonic },
+}
+
+/// The links that brokers have reported as failing, each from the reporter to its target.
+#[derive(Clone, Debug, Default)]
+pub struct Links {
+    reported: BTreeMap<(BrokerId, BrokerId), Link>,
+    down: BTreeSet<(BrokerId, BrokerId)>,
+    cut_off: BTreeSet<BrokerId>,
+}
+
+impl Links {
+    /// Handles a heartbeat of `sender`. Returns whether a link went down or came back.
+    pub(super) fn heard(
+        &mut self,
+        sender: BrokerId,
+        unreachable: &BTreeSet<BrokerId>,
+        is_active: impl Fn(BrokerId) -> bool,
+        now: Monotonic,
+    ) -> bool {
+        for to in unreachable {
+            let link = self.reported.entry((sender, *to)).or_insert(Link::Reported);
+            match *link {
+                Link::Reported => {}
+                Link::TargetHeard(at) if now.since(at) < CONFIRM_AFTER => {}
+                _ => *link = Link::Down { last_reported: now },
+            }
+        }
+        self.reported.retain(|(from, to), link| {
+            if *to == sender && matches!(link, Link::Reported) {
+                *link = Link::TargetHeard(now);
+            }
+            let is_withdrawn = *from == sender && !unreachable.contains(to);
+            let is_held = match *link {
+                Link::Down { last_reported } => now.since(last_reported) < HOLD_DOWN,
+                _ => false,
+            };
+            is_active(*from) && is_active(*to) && (!is_withdrawn || is_held)
+        });
+        let links = self.reported.iter();
+        let down = links.filter(|(_, link)| matches!(link, Link::Down { .. }));
+        let down: BTreeSet<_> = down.map(|(ends, _)| *ends).collect();
+        let is_changed = down != self.down;
+        if is_changed {
+            self.cut_off = at_fault(&down);
+            self.down = down;
+        }
+        is_changed
+    }
+
+    /// Returns every link that is down, as (from, to).
+    pub fn down(&self) -> &BTreeSet<(BrokerId, BrokerId)> {
+        &self.down
+    }
+
+    /// Returns the brokers that are at fault for their broken links.
+    pub fn cut_off(&self) -> &BTreeSet<BrokerId> {
+        &self.cut_off
+    }
+
+    /// Returns the links that are down although neither end is known to be at fault.
+    pub fn unexplained(&self) -> impl Iterator<Item = (BrokerId, BrokerId)> + '_ {
+        let down = self.down.iter().copied();
+        down.filter(|(from, to)| !self.cut_off.contains(from) && !self.cut_off.contains(to))
+    }
+}
+
+/// A broker is at fault if it has lost contact with two brokers that are better connected than it
+/// is. One broken link could be the fault of either end.
+fn at_fault(down: &BTreeSet<(BrokerId, BrokerId)>) -> BTreeSet<BrokerId> {
+    let mut lost: BTreeMap<BrokerId, BTreeSet<BrokerId>> = BTreeMap::new();
+    for (from, to) in down {
+        lost.entry(*from).or_default().insert(*to);
+        lost.entry(*to).or_default().insert(*from);
+    }
+    let faulty = lost.iter().filter(|(_, peers)| {
+        let better = peers.iter().filter(|peer| lost[*peer].len() < peers.len());
+        better.count() >= 2
+    });
+    faulty.map(|(id, _)| *id).collect()
+}
