@@ -15,6 +15,7 @@ mod mirror;
 mod produce;
 mod read;
 mod salvager;
+mod space;
 mod status;
 #[cfg(test)]
 mod tests;

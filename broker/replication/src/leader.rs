@@ -78,6 +78,8 @@ pub struct Leader {
     replication_factor: usize,
     isr: IsrState,
     followers: BTreeMap<BrokerId, FollowerProgress>,
+    /// The replicas whose disks were full at the latest fetch.
+    full: Replicas,
     registrations: BTreeMap<BrokerId, Registration>,
     settings: ReplicationSettings,
     ends: LogEnds,
@@ -125,6 +127,7 @@ impl Leader {
             replication_factor: assignment.replication_factor(),
             isr: IsrState::new(assignment, first_proposal),
             followers: BTreeMap::new(),
+            full: Replicas::new(),
             registrations: assignment.registrations.clone(),
             settings,
             ends,
@@ -299,8 +302,46 @@ impl Leader {
         progress.on_fetch(now, broker_epoch, from, leader_end);
         let proposal = self
             .propose_recovered(now)
-            .or_else(|| self.propose_to_expand(broker, now));
+            .or_else(|| self.propose_to_expand(broker, now))
+            .or_else(|| self.propose_to_drop_full(now));
         Ok(self.stepped(now, proposal))
+    }
+
+    /// Records whether a replica's disk is full.
+    pub fn set_full(&mut self, broker: BrokerId, is_full: bool) {
+        if is_full && self.replicas.contains(&broker) {
+            self.full.insert(broker);
+        } else {
+            self.full.remove(&broker);
+        }
+    }
+
+    /// Returns whether `min.insync.replicas` is met only with a follower whose disk is full. Such a
+    /// follower stays in the ISR, so that transactions can end, but producers must wait.
+    #[must_use]
+    pub fn needs_full_follower(&self) -> bool {
+        let isr = self.isr().committed();
+        let full = self
+            .full
+            .intersection(isr)
+            .filter(|it| **it != self.me)
+            .count();
+        full > 0 && isr.len() - full < self.min_isr()
+    }
+
+    /// Proposes removing the full followers from the ISR, if it can do without them. A leader that
+    /// is full itself leaves that to its successor.
+    fn propose_to_drop_full(&mut self, now: Monotonic) -> Option<IsrProposal> {
+        let isr = self.isr().committed();
+        if self.full.is_disjoint(isr)
+            || self.full.contains(&self.me)
+            || self.needs_full_follower()
+            || !self.isr.may_propose(now)
+        {
+            return None;
+        }
+        let (isr, leaving) = (isr.clone(), isr & &self.full);
+        Some(self.propose(Isr::Shrinking { isr, leaving }))
     }
 
     /// Returns whether `broker` has registered again with a broker epoch newer than `broker_epoch`,
@@ -511,8 +552,11 @@ impl Leader {
 
     /// Returns whether the controller would accept the follower into the ISR. Its broker must be
     /// registered, neither fenced nor shutting down, and must not have restarted since its last
-    /// fetch. Its log directory must be online.
+    /// fetch. Its log directory must be online, and not full unless the ISR is too small.
     fn is_eligible(&self, broker: BrokerId, progress: &FollowerProgress) -> bool {
+        if self.full.contains(&broker) && self.isr().committed().len() >= self.min_isr() {
+            return false;
+        }
         self.registrations.get(&broker).is_some_and(|registration| {
             is_in_service(registration) && is_same_incarnation(registration, progress)
         })

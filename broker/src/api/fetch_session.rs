@@ -63,6 +63,8 @@ pub struct Wanted {
     /// none.
     pub high_watermark: i64,
     pub max_bytes: i32,
+    /// Whether the follower says that its disk is full.
+    pub is_full: bool,
 }
 
 /// The offsets returned for a partition. A change in any of them puts the partition in the next

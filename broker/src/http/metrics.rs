@@ -12,6 +12,7 @@ use std::time::Duration;
 use kuorum_coordinator::transaction::State;
 use kuorum_metadata::PartitionImage;
 use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::rpc::condition::Condition;
 use kuorum_protocol::BrokerId;
 use kuorum_transport::metrics::MetricsFormat;
 use kuorum_transport::process::Process;
@@ -27,6 +28,9 @@ use crate::metrics::metric_table;
 
 /// A single label with a static name and value.
 type Label = [(&'static str, &'static str); 1];
+
+/// The label that names a log directory.
+type PathLabel = [(&'static str, String); 1];
 
 /// As in Kafka, a transaction counts as late once it exceeds the maximum transaction timeout by
 /// this much.
@@ -71,6 +75,12 @@ metric_table! {
         unfenced: Gauge = "kuorum_broker_in_service", "1 while this broker is unfenced";
         offline_directories: Gauge = "kafka_log_logmanager_offlinelogdirectorycount",
             "Log directories that have failed";
+        disk_bytes: Family<PathLabel, Gauge> = "kuorum_disk_size_bytes", "Size of a directory's disk";
+        disk_available: Family<PathLabel, Gauge> = "kuorum_disk_available_bytes", "Free space on a directory's disk";
+        disk_full: Family<PathLabel, Gauge> = "kuorum_disk_full",
+            "1 while no more than the reserve is free on a directory's disk";
+        unreachable_peers: Gauge = "kuorum_broker_unreachable_peers",
+            "Active brokers whose internal listener does not answer this broker";
         log_bytes: Gauge = "kuorum_broker_log_size_bytes", "Total size of this broker's logs";
         transactions: Family<Label, Gauge> = "kuorum_broker_transactions",
             "Transactional ids that this broker coordinates, by transaction state";
@@ -140,7 +150,26 @@ impl Gauges {
             .set(i64::from(services.membership.is_unfenced()));
         self.offline_directories
             .set(services.membership.offline_directories().len() as i64);
+        self.collect_condition(&services.membership.condition());
         self.collect_process();
+    }
+
+    fn collect_condition(&self, condition: &Condition) {
+        self.unreachable_peers
+            .set(condition.unreachable.len() as i64);
+        for disk in condition.disks.values().filter(|it| it.total_bytes > 0) {
+            // The encoder does not escape label values.
+            let label = [("path", disk.path.replace(['"', '\\', '\n'], "_"))];
+            for (family, value) in [
+                (&self.disk_bytes, disk.total_bytes),
+                (&self.disk_available, disk.available_bytes),
+                (&self.disk_full, disk.is_full.into()),
+            ] {
+                family
+                    .get_or_create(&label)
+                    .set(i64::try_from(value).unwrap_or(i64::MAX));
+            }
+        }
     }
 
     fn collect_partitions(&self, image: &MetadataImage, me: BrokerId) {

@@ -151,7 +151,7 @@ async fn send_proposals(
 fn cause(grows: Ordering) -> &'static str {
     match grows {
         Ordering::Greater => "a follower has caught up",
-        Ordering::Less => "a follower is behind for longer than replica.lag.time.max.ms",
+        Ordering::Less => "a follower is full, or behind for longer than replica.lag.time.max.ms",
         Ordering::Equal => "the leader has recovered after an unclean election",
     }
 }

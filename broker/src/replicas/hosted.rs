@@ -11,12 +11,15 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use kuorum_metadata::control::reassignment;
+use kuorum_metadata::image::is_internal_topic;
 use kuorum_metadata::record::{BrokerEventKind, ConfigResource, FencedProducer, GroupRebalance};
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId};
 use kuorum_replication::{IsrReply, Leader};
-use kuorum_storage::{AnyDir, DiskActivity, FlushHandle, Flushable, StorageFailure};
+use kuorum_storage::{
+    AnyDir, DiskActivity, FlushHandle, Flushable, SpaceGauge, SpaceLevel, StorageFailure,
+};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -152,6 +155,20 @@ impl Hosted {
     /// Whether this replica's disk is hung. If so, any call into the partition may block.
     pub fn hangs(&self) -> bool {
         self.pulse.is_hung()
+    }
+
+    /// Returns the tracker of the free space on this replica's disk.
+    pub(super) fn space(&self) -> &SpaceGauge {
+        self.pulse.space()
+    }
+
+    /// Whether this replica has no room for more records. Internal topics may use the reserve.
+    pub(super) fn is_full(&self) -> bool {
+        match self.space().level() {
+            SpaceLevel::Ample | SpaceLevel::Low => false,
+            SpaceLevel::Full => !is_internal_topic(&self.topic),
+            SpaceLevel::Exhausted => true,
+        }
     }
 
     /// Returns the topic id and partition index.
@@ -380,6 +397,7 @@ impl Hosted {
         metrics.flush_seconds.observe(took.as_secs_f64());
         metrics.slow_writes.flushed(began..ended);
         self.disk_threads.flushed(took);
+        self.pulse.flushed(took);
         self.with(|partition, effects| partition.finish_flush(job, result, now, effects));
     }
 

@@ -5,6 +5,7 @@
 
 mod pacer;
 mod policy;
+mod space_limit;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::BrokerId;
-use kuorum_storage::{AnyDir, Compaction, CompactionError, Horizon};
+use kuorum_storage::{AnyDir, Compaction, CompactionError, Dir, Horizon};
 use kuorum_transport::Clock;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -24,6 +25,7 @@ use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
 use pacer::Pacer;
 use policy::{Backlog, Policy};
+use space_limit::SpaceLimit;
 
 /// The minimum sleep between passes.
 const MIN_SLEEP: Duration = Duration::from_millis(10);
@@ -239,7 +241,7 @@ impl LogCleaner {
         let size = || hosted.with(|partition, _| partition.stats().size_bytes);
         let before = size();
         let mut rewriting = round.learn_keys(settings.keys_bytes, &mut *pacer)?;
-        while let Some(compacted) = rewriting.next(&mut *pacer)? {
+        while let Some(compacted) = rewriting.next(SpaceLimit::new(&mut *pacer, hosted.space()))? {
             let is_valid = self
                 .replicas
                 .maintain(hosted, |it, fx| it.begin_install_compacted(compacted, fx));
@@ -266,9 +268,9 @@ impl LogCleaner {
 
 /// Returns how full the file system of `dir` is, as `df` reports it.
 fn disk_used_percent(dir: &AnyDir) -> Option<u64> {
-    let space = rustix::fs::statvfs(dir.as_path()?).ok()?;
-    let used = space.f_blocks.saturating_sub(space.f_bfree);
-    (used * 100).checked_div(used + space.f_bavail)
+    let space = dir.space().ok()?;
+    let used = space.total_bytes.saturating_sub(space.available_bytes);
+    used.saturating_mul(100).checked_div(space.total_bytes)
 }
 
 fn warn_unscanned(hosted: &Hosted, cause: &CompactionError) {

@@ -3,9 +3,11 @@
 
 pub mod alter_partition;
 pub mod assign_directories;
+mod disk_condition;
 pub mod disk_threads;
 pub mod disk_watch;
 pub mod hosted;
+mod link_watch;
 pub mod log_cleaner;
 pub mod log_maintenance;
 pub mod metadata_follower;
@@ -19,6 +21,7 @@ pub mod throttle;
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use kuorum_partition::replica_set::Defaults;
 use kuorum_storage::{AnyDir, Flusher, LogDirs};
 use kuorum_transport::{Clock, Dialing, Supervisor};
@@ -27,10 +30,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::ClusterServices;
 use crate::cluster::control_runtime::ControlRuntime;
+use crate::cluster::peers::Peers;
 use crate::config::BrokerConfig;
 use crate::metrics::Metrics;
 use alter_partition::IsrProposals;
 use assign_directories::Placements;
+use link_watch::LinkWatch;
 use log_cleaner::LogCleaner;
 use metadata_follower::MetadataFollower;
 use mirrors::Mirrors;
@@ -47,6 +52,7 @@ pub(crate) struct ReplicaServices {
     pub fetchers: Arc<Fetchers>,
     proposals: Arc<IsrProposals>,
     placements: Arc<Placements>,
+    network: Arc<dyn Dialing>,
     clock: Clock,
     metrics: Arc<Metrics>,
 }
@@ -79,7 +85,7 @@ impl ReplicaServices {
             clock.clone(),
             Arc::clone(&cluster.membership),
             limits,
-            network,
+            Arc::clone(&network),
             (supervisor.clone(), Handle::current()),
             stop.clone(),
         ));
@@ -117,6 +123,7 @@ impl ReplicaServices {
             fetchers,
             proposals,
             placements,
+            network,
             clock: clock.clone(),
             metrics: Arc::clone(metrics),
         }
@@ -195,6 +202,22 @@ impl ReplicaServices {
             supervisor: supervisor.clone(),
         };
         mirrors.start(stop);
+
+        let links = LinkWatch {
+            peers: Peers::new(config.node_id, Arc::clone(&self.network), metadata()),
+            metadata: metadata(),
+            membership: membership(),
+            replicas: manager(),
+        };
+        let task = stop.clone().run_until_cancelled_owned(links.run());
+        supervisor.spawn("link monitor", task.map(drop));
+
+        let reserve = u64::try_from(config.log_dir_reserve_bytes).ok();
+        for (directory, dir) in self.manager.log_dirs().roots() {
+            let task = disk_condition::run(directory, dir.clone(), reserve, membership());
+            let task = stop.clone().run_until_cancelled_owned(task);
+            supervisor.spawn("disk space monitor", task.map(drop));
+        }
 
         supervisor.spawn("disk monitor", manager().watch_disks(stop.clone()));
     }

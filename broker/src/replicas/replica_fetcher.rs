@@ -36,6 +36,7 @@ use kuorum_protocol::messages::offset_for_leader_epoch::{
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, LeaderEpoch, Now, Offset, TopicId};
 use kuorum_replication::follower::FetchFailure;
 use kuorum_replication::{FollowerStep, Ticket};
+use kuorum_storage::SpaceLevel;
 use kuorum_transport::{Backoff, CallError, Clock, Connection, Dialing, Supervisor, Watch};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -81,6 +82,10 @@ const MAX_EPOCH_PARTITIONS: usize = 4000;
 /// last at most a sixth of `replica.lag.time.max.ms`, because the leader measures a follower's lag
 /// from the last request that listed the partition.
 const MAX_SESSION_AGE: Duration = Duration::from_secs(5);
+
+/// The directory id that a follower sends in a fetch to say that its disk is full. It is among the
+/// ids that Kafka reserves, and older leaders ignore it.
+pub(crate) const FULL_DIRECTORY: DirectoryId = DirectoryId(uuid::Uuid::from_u128(99));
 
 /// The bounds of a follower's fetches.
 #[derive(Clone, Copy, Debug)]
@@ -607,7 +612,10 @@ impl LeaderFetcher {
                 partition_max_bytes: bounded(
                     self.limits.partition_max_bytes.min(self.fetch_size.bytes),
                 ),
-                replica_directory_id: one.hosted.directory.0,
+                replica_directory_id: match one.hosted.is_full() {
+                    true => FULL_DIRECTORY.0,
+                    false => one.hosted.directory.0,
+                },
                 high_watermark: one.high_watermark.unwrap_or(Offset::UNKNOWN).0,
             };
             match topics.last_mut() {
@@ -871,6 +879,11 @@ impl ResponseHandler {
                    error = ErrorCode::from(data.error_code).name(), offset = ticket.offset.0,
                    "a leader refused a fetch");
             self.failed(hosted, ticket, failure(data.error_code, log_start));
+            return false;
+        }
+        if size_of_records(&data) > 0 && hosted.space().level() == SpaceLevel::Exhausted {
+            // A failed write would take the directory offline until a restart. Fetch again later.
+            self.failed(hosted, ticket, FetchFailure::WaitForMetadata);
             return false;
         }
         let diverging = (data.diverging_epoch.end_offset >= 0).then_some((

@@ -42,6 +42,9 @@ pub enum ProduceError {
     /// The mirror was promoted or failed over, and the partition will take writes in a moment.
     #[error("the topic was a mirror, and is being opened for writes")]
     Opening,
+    /// The disk of the leader, or of a follower that it needs, is full. Nothing was appended.
+    #[error("a replica's disk is full; writes resume when it has space")]
+    DiskFull,
     /// The log refused the batch.
     #[error(transparent)]
     Refused(AppendError),
@@ -68,9 +71,9 @@ impl From<&ProduceError> for ErrorCode {
             ProduceError::TimedOut => Self::RequestTimedOut,
             ProduceError::Mirrored => Self::PolicyViolation,
             ProduceError::Opening => Self::LeaderNotAvailable,
-            ProduceError::Storage(_) | ProduceError::Refused(AppendError::Storage(_)) => {
-                Self::KafkaStorageError
-            }
+            ProduceError::DiskFull
+            | ProduceError::Storage(_)
+            | ProduceError::Refused(AppendError::Storage(_)) => Self::KafkaStorageError,
             ProduceError::Refused(AppendError::TooLarge { .. }) => Self::MessageTooLarge,
             ProduceError::Refused(AppendError::LargerThanSegment { .. }) => {
                 Self::RecordListTooLarge

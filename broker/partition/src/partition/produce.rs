@@ -10,7 +10,7 @@
 
 use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset, Timestamp};
 use kuorum_replication::acks::{Acks, Completion};
-use kuorum_storage::{AppendError, AppendInfo, Dir, Log};
+use kuorum_storage::{AppendError, AppendInfo, Dir, Log, SpaceLevel};
 
 use super::{Effects, Partition, ProduceError, Role};
 
@@ -33,10 +33,13 @@ impl<D: Dir, T> Partition<D, T> {
     /// Checks whether a produce with these acks may append now.
     ///
     /// # Errors
-    /// `Mirrored`, `Opening`, `NotLeader`, `NotEnoughReplicas`, `Storage`.
+    /// `Mirrored`, `Opening`, `NotLeader`, `NotEnoughReplicas`, `DiskFull`, `Storage`.
     pub fn admit(&self, acks: Acks) -> Result<(), ProduceError> {
         match &self.role {
             Role::Leader(_) if self.is_mirrored() => self.check_not_mirrored(),
+            Role::Leader(_) if self.log.dir().space_level() == SpaceLevel::Exhausted => {
+                Err(ProduceError::DiskFull)
+            }
             Role::Leader(leader) if leader.admits(acks) => Ok(()),
             Role::Leader(_) => Err(ProduceError::NotEnoughReplicas),
             Role::Failed(failure) => Err(ProduceError::Storage(failure.clone())),

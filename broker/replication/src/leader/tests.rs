@@ -724,3 +724,40 @@ fn recovered_is_said_before_anybody_joins() {
     assert_eq!(leader.tick(at(1)).proposal, None);
     assert!(is_declaration(&leader.tick(at(2)).proposal.unwrap()));
 }
+
+#[test]
+fn a_full_follower_leaves_the_isr_unless_it_is_needed() {
+    // The ISR, its minimum and the full replicas; then the ISR that is proposed when broker 3
+    // fetches, and whether producers must wait.
+    type Ids = &'static [i32];
+    let rows: [(Ids, usize, Ids, Ids, bool); 7] = [
+        (&[1, 2, 3], 2, &[3], &[1, 2], false),
+        (&[1, 2, 3], 2, &[2, 3], &[1, 2, 3], true),
+        (&[1, 2, 3], 2, &[1, 3], &[1, 2, 3], false),
+        (&[1, 2, 3], 1, &[2, 3], &[1], false),
+        (&[1, 3], 2, &[3], &[1, 3], true),
+        (&[1, 2], 2, &[3], &[1, 2], false),
+        (&[1], 2, &[3], &[1, 3], false),
+    ];
+    for row @ (isr, min_isr, full, proposed, waits) in rows {
+        let mut leader = leader(isr, min_isr);
+        for broker in brokers(full) {
+            leader.set_full(broker, true);
+        }
+        let _ = fetch(&mut leader, F3, 10, 1);
+        assert_eq!(leader.isr().proposed(), brokers(proposed), "{row:?}");
+        assert_eq!(leader.needs_full_follower(), waits, "{row:?}");
+    }
+}
+
+#[test]
+fn a_full_follower_outside_the_isr_delays_no_write_and_returns_with_space() {
+    let mut leader = leader(&[1, 2], 2);
+    leader.set_full(F3, true);
+    let _ = fetch(&mut leader, F3, 10, 1);
+    let _ = leader.on_log(ends(20, 20), at(1));
+    let _ = fetch(&mut leader, F2, 20, 1);
+    assert_eq!(leader.high_watermark(), Offset(20));
+    leader.set_full(F3, false);
+    assert!(fetch(&mut leader, F3, 20, 2).proposal.is_some());
+}

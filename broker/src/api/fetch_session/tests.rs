@@ -15,6 +15,7 @@ fn wanted(partition: i32, fetch_offset: i64) -> Wanted {
         log_start_offset: -1,
         high_watermark: i64::MAX,
         max_bytes: 1 << 20,
+        is_full: false,
     }
 }
 

@@ -69,6 +69,13 @@ impl Part {
         }
     }
 
+    fn goes_to(&self, image: &MetadataImage, broker: BrokerId) -> bool {
+        self.partitions.iter().any(|(topic, indexes)| {
+            let mut places = indexes.iter().map(|it| Destination::of(image, topic, *it));
+            places.any(|place| place == Destination::At(broker))
+        })
+    }
+
     fn end(&self) -> TransactionEnd {
         let markers = &self.of.markers;
         TransactionEnd {
@@ -321,11 +328,11 @@ impl MarkerSender {
         let request = WriteTxnMarkersRequest {
             markers: parts.iter().map(Part::marker).collect(),
         };
-        let is_lost = |image: &MetadataImage| image.broker(to).is_none_or(|broker| broker.fenced);
+        let is_lost = |image: &MetadataImage| !parts.iter().any(|part| part.goes_to(image, to));
         let answer = tokio::select! {
             answer = self.peers.ask(to, VERSION, &request, REQUEST_TIMEOUT) => answer,
-            // Stop waiting if the destination broker is fenced or removed. Its partitions then get
-            // other leaders, so return all the markers to be sent again.
+            // Stop waiting if the destination broker leads none of the partitions any more, as when
+            // it is fenced or unreachable. Return all the markers to be sent again.
             _ = self.metadata.wait_until(is_lost, REQUEST_TIMEOUT) => return parts,
         };
         let answer = match answer {

@@ -125,6 +125,10 @@ impl Fetcher {
             if led.hosted.hangs() {
                 continue;
             }
+            if let Err(full) = led.hosted.with(|partition, _| partition.check_space()) {
+                self.retry_later(led, &full.to_string());
+                continue;
+            }
             let step = led
                 .hosted
                 .with(|partition, _| partition.mirror_step(*source_epoch));

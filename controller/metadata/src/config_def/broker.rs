@@ -98,6 +98,10 @@ settings! {
         /// The maximum rate at which compaction reads.
         log_cleaner_io_max_bytes_per_second: u64 = "log.cleaner.io.max.bytes.per.second",
             Double { min: 0.0, max: f64::INFINITY }, "1.7976931348623157e308", dynamic();
+        /// The free space at which a log directory stops taking records, so that commits, deletion
+        /// and a controller on the same disk keep working. -1 means a tenth of the disk, and at
+        /// most 512 MiB. Kuorum only.
+        log_dir_reserve_bytes: i64 = "log.dir.reserve.bytes", long(-1), "-1";
         /// The maximum total size of salvaged data on this broker. Salvaged data is a copy of the
         /// records that a replica truncated after an unclean election. The oldest data is deleted
         /// first. Kuorum only.

@@ -19,6 +19,7 @@ use crate::api::context::Context;
 use crate::api::fetch_session::{FINAL_EPOCH, SessionRequest, TopicKey, Wanted};
 use crate::api::pending_writes::await_own_writes;
 use crate::api::reply::Reply;
+use crate::replicas::replica_fetcher::FULL_DIRECTORY;
 use kuorum_partition::{Isolation, ReadOutcome, Reader};
 use kuorum_protocol::messages::fetch::NO_SESSION;
 use response::{build_response, refused};
@@ -221,6 +222,7 @@ fn named(request: FetchRequest, version: i16) -> Vec<Wanted> {
             log_start_offset: partition.log_start_offset,
             high_watermark: partition.high_watermark,
             max_bytes: partition.partition_max_bytes,
+            is_full: partition.replica_directory_id == FULL_DIRECTORY.0,
         }));
     }
     named

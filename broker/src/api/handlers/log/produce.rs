@@ -217,7 +217,7 @@ fn append_one(
     // First check that the partition accepts writes, so that a broker that is not the leader does
     // not spend time validating the batch.
     hosted
-        .with(|partition, _| partition.admit(acks))
+        .with(|partition, _| partition.admit(acks).and_then(|()| partition.check_space()))
         .map_err(PartitionError::Partition)?;
     let to_verify = match guard {
         None => verification::to_verify(cx, &hosted, &records, options),

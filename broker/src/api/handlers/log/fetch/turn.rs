@@ -325,6 +325,20 @@ fn read_one(
     let mut tries = 0;
     loop {
         let planned = hosted.with(|partition, fx| {
+            let is_withheld = match requester.reader {
+                Reader::Replica { broker, .. } => {
+                    partition.note_follower_space(broker, wanted.is_full)
+                }
+                Reader::Consumer { .. } => false,
+            };
+            let spec = match is_withheld {
+                true => ReadSpec {
+                    max_bytes: 0,
+                    at_least_one: false,
+                    ..spec
+                },
+                false => spec,
+            };
             let mut planned = partition.plan_read(spec, now, fx)?;
             if cx.config.follower_reads
                 && !is_near
