@@ -15,6 +15,7 @@ use kuorum_protocol::Timestamp;
 use parking_lot::Mutex;
 
 use crate::disk::dir::{Dir, DirFile, Entry};
+use crate::disk::space::Space;
 
 const SECTOR: usize = 512;
 const ROOT: u64 = 0;
@@ -83,6 +84,7 @@ struct Disk {
     /// The number of writes, syncs and directory changes that may still happen before the simulated
     /// power loss. `None` if no power loss is scheduled.
     fuse: Option<u64>,
+    space: Option<Space>,
     syncs: u64,
 }
 
@@ -325,6 +327,7 @@ impl SimDir {
             failing_writes: 0,
             full: false,
             fuse: None,
+            space: None,
             syncs: 0,
         };
         Self {
@@ -391,6 +394,11 @@ impl SimDir {
     /// Sets whether the disk is full. While it is, writes cannot grow a file.
     pub fn set_full(&self, full: bool) {
         self.disk.lock().full = full;
+    }
+
+    /// Sets the space that the disk reports. It does not limit writes.
+    pub fn set_space(&self, space: Space) {
+        self.disk.lock().space = Some(space);
     }
 
     /// Schedules a power loss after this many more writes, syncs or directory changes. Reads and
@@ -570,6 +578,11 @@ impl Dir for SimDir {
             generation: disk.generation,
             path,
         }))
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        let space = self.disk.lock().space;
+        space.ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 
     fn boot_id(&self) -> io::Result<String> {
