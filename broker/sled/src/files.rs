@@ -6,6 +6,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use rustix::fs::{Advice, fadvise};
+
 /// The directory in which sled stores blobs, which are pages too large for its log. Each blob file
 /// is written once, and is named after its position in the log.
 #[derive(Debug)]
@@ -92,6 +94,24 @@ pub(crate) fn remove_unfinished_snapshots(path: &Path) -> io::Result<()> {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(".generating") {
             fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes later reads of the files in `path` come from the disk. After a failed sync, Linux keeps
+/// pages that it will never write. Without them, sled recovers as it does after a power cut.
+pub(crate) fn drop_cached_pages(path: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let kind = entry.file_type()?;
+        if kind.is_dir() && entry.file_name() == "blobs" {
+            drop_cached_pages(&entry.path())?;
+        } else if kind.is_file() {
+            let file = File::open(entry.path())?;
+            // Only clean pages can be dropped.
+            file.sync_data()?;
+            fadvise(&file, 0, None, Advice::DontNeed)?;
         }
     }
     Ok(())

@@ -55,6 +55,7 @@ impl Database {
     pub fn open(path: &Path, config: sled::Config) -> sled::Result<Self> {
         files::create_directory(path)?;
         files::remove_unfinished_snapshots(path)?;
+        files::drop_cached_pages(path)?;
         // Disable sled's own flusher, which would write the log without syncing the blobs first.
         let db = config.path(path).flush_every_ms(None).open()?;
         let log = File::open(path.join("db"))?;

@@ -10,6 +10,7 @@ pub(crate) mod file_range;
 pub(crate) mod health;
 pub(crate) mod open_files;
 mod reclaim;
+pub(crate) mod rewrite;
 pub(crate) mod sim_dir;
 pub(crate) mod space;
 mod spare;

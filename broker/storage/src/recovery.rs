@@ -34,6 +34,7 @@ use crate::segment::{
 mod aborted;
 mod claims;
 mod epochs;
+mod tail;
 mod walk;
 
 use claims::Claims;
@@ -273,6 +274,7 @@ impl<D: Dir> Recoverer<'_, D> {
         for segment in segments.from(self.claims.recovery_point) {
             if segment.next > self.claims.recovery_point {
                 segment.log.sync_data()?;
+                self.rewrite_tail(segment)?;
             }
         }
         if self.epochs == self.epochs_on_file {

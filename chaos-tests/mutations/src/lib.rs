@@ -152,6 +152,10 @@ pub enum Mutation {
     /// A sync that failed is tried again. The kernel has forgotten by then what it could not write,
     /// and says yes.
     FailedSyncIsRepeated,
+    /// Recovery counts records that a failed sync left only in the page cache.
+    CachedTailCounts,
+    /// `log-start-offset-checkpoint` is used without a check.
+    LogStartCheckpointIsBelieved,
     /// Who asks for a replay again gets another one, by another producer.
     ReplaysAreForgotten,
     /// What a write of a group was to answer is answered although another coordinator leads by then
@@ -270,6 +274,8 @@ impl Mutation {
         Self::WipedControllerVotes,
         Self::TornTailStays,
         Self::FailedSyncIsRepeated,
+        Self::CachedTailCounts,
+        Self::LogStartCheckpointIsBelieved,
         Self::ReplaysAreForgotten,
         Self::AnswerOutlivesCoordinator,
         Self::OldGenerationsCommit,

@@ -301,6 +301,10 @@ impl DirFile for AnyFile {
         self.activity.track(|| self.inner.evict());
     }
 
+    fn evict_range(&self, at: u64, len: u64) {
+        self.activity.track(|| self.inner.evict_range(at, len));
+    }
+
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {
         self.activity.space().charge(buf.len() as u64);
         self.activity.track_write(|| self.inner.write_at(buf, at))

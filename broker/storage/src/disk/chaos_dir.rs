@@ -3,11 +3,14 @@
 //! [`RealDir`].
 //!
 //! Invariant: data in the page cache survives a killed process. Only [`cut_power`] discards it, and
-//! never anything that a completed sync covered.
+//! never anything that a completed sync covered. As on Linux, no sync covers the appended bytes on
+//! which an earlier sync failed, unless they are written again.
 //!
 //! `KUORUM_CHAOS_DIR` names the process's chaos directory. If it is unset, this is the plain disk.
 //! The directory holds the `journal`, `removed` files that may have to be restored, the active
 //! `faults` (see [`Fault`]) and `boot-id`.
+
+mod lost;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File, OpenOptions};
@@ -79,6 +82,14 @@ enum Line {
         node: u64,
         lines: u64,
     },
+    /// The bytes `from..until` of a file, which a failed sync left only in the page cache.
+    Lost {
+        node: u64,
+        from: u64,
+        until: u64,
+        /// A hard link to the file, which also keeps its inode number from being reused.
+        kept: String,
+    },
 }
 
 impl Line {
@@ -89,15 +100,16 @@ impl Line {
             Self::Created { dir, .. } | Self::Removed { dir, .. } | Self::Renamed { dir, .. } => {
                 *dir
             }
-            Self::Written { node, .. } | Self::Resized { node, .. } | Self::Synced { node, .. } => {
-                *node
-            }
+            Self::Written { node, .. }
+            | Self::Resized { node, .. }
+            | Self::Synced { node, .. }
+            | Self::Lost { node, .. } => *node,
         }
     }
 
     fn kept(&self) -> Option<&str> {
         match self {
-            Self::Removed { kept, .. } => Some(kept),
+            Self::Removed { kept, .. } | Self::Lost { kept, .. } => Some(kept),
             Self::Renamed { replaced, .. } => replaced.as_deref(),
             Self::Written { saved, .. } => saved.as_deref(),
             Self::Resized { saved, .. } => saved.as_ref().map(|(_, name)| name.as_str()),
@@ -178,7 +190,10 @@ impl ChaosState {
     fn open(home: &Path) -> io::Result<Self> {
         let removed = home.join(REMOVED);
         fs::create_dir_all(&removed)?;
-        let pending = pending_lines(&read_journal(home)?);
+        let lines = read_journal(home)?;
+        let mut pending = pending_lines(&lines);
+        pending.extend(lost::remaining(&lines));
+        pending.sort_by_key(|(number, _)| *number);
         let wanted: BTreeSet<&str> = pending.iter().filter_map(|(_, line)| line.kept()).collect();
         let mut kept = 0;
         for entry in fs::read_dir(&removed)? {
@@ -277,6 +292,7 @@ impl ChaosState {
                 true => Ok(()),
                 false => {
                     unsynced.insert(node);
+                    lost::record(self, path, node)?;
                     Err(error)
                 }
             };
@@ -336,7 +352,7 @@ fn pending_lines(lines: &[Line]) -> Vec<(u64, Line)> {
     let numbered = lines.iter().zip(0..);
     numbered
         .filter(|(line, number)| {
-            !matches!(line, Line::Synced { .. })
+            !matches!(line, Line::Synced { .. } | Line::Lost { .. })
                 && *number >= durable.get(&line.node()).copied().unwrap_or(0)
         })
         .map(|(line, number)| (number, line.clone()))
@@ -658,6 +674,10 @@ impl DirFile for ChaosFile {
         self.real.send_at(to, len, at)
     }
 
+    fn evict_range(&self, at: u64, len: u64) {
+        self.real.evict_range(at, len);
+    }
+
     fn retire(&self) {
         self.real.retire();
     }
@@ -821,6 +841,7 @@ pub fn cut_power(home: &Path, seed: u64, everything: bool) -> io::Result<PowerCu
         )?;
     }
     drop(files);
+    cut.bytes_lost += lost::erase(home, &lines)?;
     remove(&home.join(REMOVED))?;
     fs::create_dir(home.join(REMOVED))?;
     fs::write(home.join(JOURNAL), b"")?;
@@ -959,7 +980,7 @@ fn undo(
             }
             Ok(())
         }
-        Line::Made { .. } | Line::Synced { .. } => Ok(()),
+        Line::Made { .. } | Line::Synced { .. } | Line::Lost { .. } => Ok(()),
     }
 }
 

@@ -7,6 +7,7 @@
 use std::fmt::Debug;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
+use std::num::NonZeroU64;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -127,6 +128,8 @@ pub trait DirFile: Send + Sync + Debug + 'static {
     }
     /// Drops the file's synced pages from the page cache.
     fn evict(&self) {}
+    /// Like `evict`, for the pages that lie entirely within `len` bytes from `at`.
+    fn evict_range(&self, _at: u64, _len: u64) {}
     /// Writes all of `buf` at a position, growing the file if need be.
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()>;
     /// Like `write_at`, for data such as indexes, which readers validate and can rebuild. Losing
@@ -442,10 +445,15 @@ impl DirFile for RealFile {
     }
 
     fn evict(&self) {
+        // A length of zero means the rest of the file.
+        self.evict_range(0, 0);
+    }
+
+    fn evict_range(&self, at: u64, len: u64) {
         // This is only advice, so ignore errors.
         let _ = self
             .file
-            .with(|file| Ok(fadvise(file, 0, None, Advice::DontNeed)?));
+            .with(|file| Ok(fadvise(file, at, NonZeroU64::new(len), Advice::DontNeed)?));
     }
 
     fn write_at(&self, buf: &[u8], at: u64) -> io::Result<()> {

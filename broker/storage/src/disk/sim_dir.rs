@@ -5,6 +5,8 @@
 //! changes are kept in order up to some point, and the rest are lost. Only what was made durable
 //! with `sync_data` (contents and length) or `sync` (directory entries) is sure to survive.
 //!
+//! As on Linux, the writes that a failed sync covered stay readable, but no later sync stores them.
+//!
 //! Invariant: the same seed and the same calls produce the same losses.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,6 +81,9 @@ struct Disk {
     next_node: u64,
     locks: BTreeSet<String>,
     failing_syncs: u32,
+    /// The next sync of a file whose name has this suffix fails.
+    failing_suffix: Option<String>,
+    failed_syncs: u64,
     failing_writes: u32,
     full: bool,
     /// The number of writes, syncs and directory changes that may still happen before the simulated
@@ -253,9 +258,19 @@ impl Disk {
         self.syncs += 1;
         if self.failing_syncs > 0 {
             self.failing_syncs -= 1;
+            self.failed_syncs += 1;
             return Err(input_output_error());
         }
         Ok(())
+    }
+
+    fn has_failing_suffix(&self, file: u64) -> bool {
+        let Some(suffix) = &self.failing_suffix else {
+            return false;
+        };
+        let matches = |(name, node): (&String, &u64)| *node == file && name.ends_with(suffix);
+        let mut nodes = self.nodes.values();
+        nodes.any(|node| matches!(node, Node::Dir(dir) if dir.live.iter().any(matches)))
     }
 
     fn find(&self, path: &[String]) -> io::Result<u64> {
@@ -324,6 +339,8 @@ impl SimDir {
             next_node: ROOT + 1,
             locks: BTreeSet::new(),
             failing_syncs: 0,
+            failing_suffix: None,
+            failed_syncs: 0,
             failing_writes: 0,
             full: false,
             fuse: None,
@@ -372,10 +389,20 @@ impl SimDir {
         disk.fuse = None;
     }
 
-    /// Makes the next sync fail. The data that it should have made durable may then be lost in a
-    /// crash.
+    /// Makes the next sync fail. If that is a file's, a crash loses the writes that it covered,
+    /// unless they are repeated.
     pub fn fail_next_sync(&self) {
         self.disk.lock().failing_syncs += 1;
+    }
+
+    /// Like [`Self::fail_next_sync`], for the next sync of a file whose name ends with `suffix`.
+    pub fn fail_next_sync_of(&self, suffix: &str) {
+        self.disk.lock().failing_suffix = Some(suffix.to_owned());
+    }
+
+    /// Returns the number of injected sync failures that have occurred.
+    pub fn failed_syncs(&self) -> u64 {
+        self.disk.lock().failed_syncs
     }
 
     /// Makes the next write fail.
@@ -387,6 +414,7 @@ impl SimDir {
     pub fn clear_faults(&self) {
         let mut disk = self.disk.lock();
         disk.failing_syncs = 0;
+        disk.failing_suffix = None;
         disk.failing_writes = 0;
         disk.full = false;
     }
@@ -638,11 +666,24 @@ impl DirFile for SimFile {
     fn sync_data(&self) -> io::Result<()> {
         let mut disk = self.disk.lock();
         disk.file(self.node, self.generation)?;
-        disk.sync_allowed()?;
+        if disk.has_failing_suffix(self.node) {
+            disk.failing_suffix = None;
+            disk.failing_syncs += 1;
+        }
+        if disk.fuse == Some(0) {
+            return Err(power_is_off());
+        }
+        let synced = disk.sync_allowed();
         let file = disk.file(self.node, self.generation)?;
-        file.durable = file.live.clone();
-        file.pending.clear();
-        Ok(())
+        for change in file.pending.drain(..) {
+            match change {
+                FileChange::SetLen(len) => file.durable.resize(len, 0),
+                FileChange::Write { .. } if synced.is_err() => {}
+                FileChange::Write { at, bytes } => write_into(&mut file.durable, at, &bytes),
+            }
+        }
+        file.durable.resize(file.live.len(), 0);
+        synced
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use crate::checkpoint::PARTITION_METADATA;
 use crate::checkpoint::mark::START;
 use crate::disk::dir::{Dir, DirFile};
+use crate::disk::rewrite::rewrite;
 
 /// Which directory entries are not yet durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +48,7 @@ impl<D: Dir> Dirty<D> {
         if self.names == Names::Directory {
             for name in [PARTITION_METADATA, START.name] {
                 match dir.open(name) {
-                    Ok(file) => file.sync_data()?,
+                    Ok(file) => rewrite(&file, 0)?,
                     // The file may be missing: the cluster metadata log belongs to no topic, so it
                     // has no `partition.metadata` file.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}

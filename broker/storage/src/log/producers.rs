@@ -14,6 +14,7 @@ use kuorum_protocol::{Offset, Timestamp};
 use crate::checkpoint::write_atomically;
 use crate::compaction::Source;
 use crate::disk::dir::{Dir, DirFile};
+use crate::disk::rewrite::rewrite;
 use crate::flush::unsynced::Unsynced;
 use crate::producer_state::{BadSnapshot, ProducerStates};
 use crate::recovery::newer;
@@ -240,7 +241,7 @@ pub(super) fn keep_snapshot<D: Dir>(
     let name = file_name(first, SNAPSHOT);
     let kept = dir.read_file(&name)?;
     if kept.is_some_and(|bytes| ProducerStates::from_snapshot(&bytes, now).is_ok()) {
-        dir.open(&name)?.sync_data()?;
+        rewrite(&dir.open(&name)?, 0)?;
         return dir.sync();
     }
     let mut producers = Producers::from_snapshots(dir, first, now)?;

@@ -264,3 +264,23 @@ fn failures_are_as_ordered() {
         assert_eq!(Fault::parse(bad), None, "{bad:?}");
     }
 }
+
+#[test]
+fn bytes_of_a_failed_sync_are_lost_unless_they_are_written_again() {
+    let place = Place::new();
+    let dir = place.dir();
+    let file = dir.create_file("f").unwrap();
+    file.write_at(b"ab", 0).unwrap();
+    file.sync_data().unwrap();
+    dir.sync().unwrap();
+    file.write_at(b"cde", 2).unwrap();
+    fs::write(place.home().join(FAULTS), "sync * eio").unwrap();
+    file.sync_data().unwrap_err();
+    fs::remove_file(place.home().join(FAULTS)).unwrap();
+    let file = place.dir().open("f").unwrap();
+    file.write_at(b"d", 3).unwrap();
+    file.sync_data().unwrap();
+    assert_eq!(place.dir().read_file("f").unwrap().unwrap(), b"abcde");
+    place.cut(0);
+    assert_eq!(dir.read_file("f").unwrap().unwrap(), b"ab\0d\0");
+}
