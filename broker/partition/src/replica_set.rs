@@ -5,10 +5,12 @@
 //! are carried out by the `Shell` trait's implementation after it releases the replica's lock.
 
 mod checkpoints;
+mod deletions;
 mod inventory;
 mod opening;
 pub mod parallel;
 mod reconcile;
+mod topic_ids;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::{self, TopicConfig};
+use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_replication::{Durability, ReplicationSettings};
 use kuorum_storage::{LogConfig, TimestampType};
 
@@ -24,7 +25,10 @@ impl TopicSettings {
     pub fn of(image: &MetadataImage, topic: &str, replica_lag_time_max: Duration) -> Self {
         let config = image.effective_topic_config(topic);
         Self {
-            log: log_config(&config),
+            log: LogConfig {
+                index_checksums: image.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL,
+                ..log_config(&config)
+            },
             salvage: SalvagePolicy {
                 enable: config.salvage_enable,
                 item_bytes: config.salvage_retention_bytes.map(i64::unsigned_abs),
@@ -72,6 +76,7 @@ fn log_config(config: &TopicConfig) -> LogConfig {
         max_compaction_lag_ms: config.max_compaction_lag_ms,
         delete_retention_ms: config.delete_retention_ms,
         delete: config.cleanup_policy.delete,
+        file_delete_delay_ms: Some(config.file_delete_delay_ms),
         ..LogConfig::default()
     }
 }

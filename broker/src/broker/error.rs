@@ -52,6 +52,8 @@ pub enum StartError {
          formatted with (cluster.id in their meta.properties)"
     )]
     ClusterId(String),
+    #[error("{0}")]
+    BrokenLink(String),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error("no {what} available: {cause}")]
@@ -77,6 +79,7 @@ impl From<LogDirsError> for StartError {
             LogDirsError::Foreign { path, reason } => Self::Foreign { path, reason },
             LogDirsError::Damaged { path, reason } => Self::Damaged { path, reason },
             LogDirsError::Duplicate { path, other } => Self::Doubled { path, other },
+            error @ LogDirsError::BrokenLink { .. } => Self::BrokenLink(error.to_string()),
             LogDirsError::Storage(failure) => Self::Directory {
                 path: failure.path.clone(),
                 cause: failure.to_string(),

@@ -47,6 +47,8 @@ pub(super) async fn run(
         () = leave.cancelled() => return,
         () = services.metadata.caught_up() => {}
     }
+    let image = services.metadata.image();
+    let opened = services.replicas.restore_topic_ids(opened, image).await;
     let logs = services
         .replicas
         .log_states(&opened, &services.metadata.image());

@@ -5,11 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kuorum_metadata::record::{self, DeletedRecords};
-use kuorum_protocol::Timestamp;
-use kuorum_storage::{DeletionReason, OpenFiles};
+use kuorum_protocol::{DirectoryId, Timestamp};
+use kuorum_storage::{AnyDir, DeletionReason, Dir, OpenFiles, SpaceLevel};
 use kuorum_transport::Clock;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -18,6 +19,10 @@ use crate::replicas::replica_manager::ReplicaManager;
 
 /// The partition tick interval, which sets the precision of produce timeouts and ISR checks.
 const TICK: Duration = Duration::from_millis(100);
+/// How often deleted files are removed from a disk that is short of space.
+const SPACE_CHECK: Duration = Duration::from_secs(1);
+/// How often they are removed otherwise. Each round visits every partition.
+const DELETIONS: Duration = Duration::from_secs(4);
 
 /// The intervals of the periodic tasks.
 #[derive(Clone, Copy, Debug)]
@@ -65,15 +70,37 @@ pub async fn run(
         let mut retention = every(intervals.retention);
         let mut budget = EventBudget(EventBudget::BURST);
         while next(&mut retention, &stop).await {
-            let (replicas, clock) = (Arc::clone(&replicas), clock.clone());
-            let deletions = blocking(move || delete_expired(&replicas, &clock)).await;
+            let (replicas, clock, stop) = (Arc::clone(&replicas), clock.clone(), stop.clone());
+            let deletions = blocking(move || delete_expired(&replicas, &clock, &stop)).await;
             let deletions = budget.choose(deletions);
             if !deletions.is_empty() {
                 reports.push_deletions(deletions);
             }
         }
     };
-    tokio::join!(ticks, checkpoints, retention);
+    let roots = replicas.log_dirs().roots();
+    let deletions: Vec<_> = roots
+        .map(|(id, dir)| complete_deletions(&replicas, id, dir, &stop))
+        .collect();
+    tokio::join!(ticks, checkpoints, retention, join_all(deletions));
+}
+
+/// Completes the deletions in one log directory, so that a hung disk delays no other.
+async fn complete_deletions(
+    replicas: &Arc<ReplicaManager>,
+    id: DirectoryId,
+    dir: &AnyDir,
+    stop: &CancellationToken,
+) {
+    let (mut checks, mut last) = (every(SPACE_CHECK), Instant::now());
+    while next(&mut checks, stop).await {
+        let is_short = dir.space_level() >= SpaceLevel::Low;
+        if is_short || last.elapsed() >= DELETIONS {
+            last = Instant::now();
+            let replicas = Arc::clone(replicas);
+            blocking(move || replicas.complete_deletions(id, is_short)).await;
+        }
+    }
 }
 
 /// Waits for the next tick. Returns `false` once `stop` is cancelled.
@@ -85,7 +112,7 @@ async fn next(interval: &mut tokio::time::Interval, stop: &CancellationToken) ->
 }
 
 fn every(period: Duration) -> tokio::time::Interval {
-    let mut interval = tokio::time::interval_at(tokio::time::Instant::now() + period, period);
+    let mut interval = tokio::time::interval_at(Instant::now() + period, period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     interval
 }
@@ -101,10 +128,22 @@ async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send +
 
 /// Applies retention to every partition and logs each deletion. Returns the deletions for the
 /// partitions that this broker leads.
-fn delete_expired(replicas: &ReplicaManager, clock: &Clock) -> Vec<DeletedRecords> {
+fn delete_expired(
+    replicas: &ReplicaManager,
+    clock: &Clock,
+    stop: &CancellationToken,
+) -> Vec<DeletedRecords> {
     let mut told = Vec::new();
     for hosted in replicas.all() {
         let now = clock.now();
+        while !stop.is_cancelled()
+            && let Some(check) = hosted.with(|it, _| it.log().plan_time_check(now.wall))
+        {
+            let highest = check.run();
+            if !hosted.with(|it, _| it.finish_time_check(&check, highest)) {
+                break;
+            }
+        }
         let deleted = replicas.maintain(&hosted, |it, fx| it.begin_delete_expired(now, fx));
         let Some(deleted) = deleted else {
             continue;

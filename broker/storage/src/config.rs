@@ -45,6 +45,12 @@ pub struct LogConfig {
     /// Whether disk space for a segment is allocated ahead of the writes, in steps that double from
     /// 64 KiB to 16 MiB.
     pub preallocate: bool,
+    /// `file.delete.delay.ms`: how long the files of deleted segments are kept. `None` while the
+    /// topic's settings are unknown: kept files then stay, and no more are added.
+    pub file_delete_delay_ms: Option<i64>,
+    /// Whether producer snapshots hold the checksums of the aborted transaction indexes, which
+    /// releases before `kuorum.version` 4 cannot read.
+    pub index_checksums: bool,
 }
 
 impl Default for LogConfig {
@@ -68,6 +74,8 @@ impl Default for LogConfig {
             delete: true,
             producer_id_expiration_ms: 24 * 60 * 60 * 1000,
             preallocate: true,
+            file_delete_delay_ms: None,
+            index_checksums: false,
         }
     }
 }

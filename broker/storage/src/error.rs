@@ -62,6 +62,14 @@ pub(crate) fn is_removed(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<Removed>())
 }
 
+/// Treats an operation on a file that no longer exists as done.
+pub(crate) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound || is_removed(&error) => Ok(()),
+        result => result,
+    }
+}
+
 pub(crate) fn is_transient(error: &io::Error) -> bool {
     is_shortage(error) || is_removed(error)
 }

@@ -60,3 +60,4 @@ pub use recovery::{Damage, Recovery};
 pub use retention::{Deletion, DeletionReason};
 pub use segment::extent::FoundRecords;
 pub use segment::horizon::Horizon;
+pub use segment::times::TimeCheck;

@@ -29,6 +29,7 @@ mod append;
 mod backlog;
 mod checkpoint;
 mod compaction;
+pub(crate) mod deleted;
 mod epochs;
 mod flush;
 mod job;
@@ -42,6 +43,7 @@ mod truncate;
 
 pub use append::AppendInfo;
 pub use backlog::{Backlog, BacklogScan};
+use deleted::DeletedFiles;
 pub use flush::RecoveryPoint;
 pub use job::FileJob;
 use producers::Producers;
@@ -93,6 +95,7 @@ pub struct Log<D: Dir> {
     /// The offset up to which the log is compacted. Below it, each key has at most one record.
     cleaned: Offset,
     aborted: AbortedIndex<D>,
+    deleted: DeletedFiles,
     /// The disk work that is planned, or running without the lock.
     job: Option<FileJob<D>>,
     /// A counter that is incremented whenever the log is truncated or compaction replaces a
@@ -156,6 +159,7 @@ impl<D: Dir> Log<D> {
             producers: opened.producers,
             cleaned: known.cleaned.min(cut_back_to).min(opened.flushed.end),
             aborted: opened.aborted,
+            deleted: DeletedFiles::Unknown,
             job: None,
             history: 0,
             wall: now.wall,
@@ -225,6 +229,10 @@ impl<D: Dir> Log<D> {
 
     /// Replaces the configuration. It takes effect from the next call.
     pub fn set_config(&mut self, config: LogConfig) {
+        if config.index_checksums != self.aborted.has_checksums {
+            self.aborted.has_checksums = config.index_checksums;
+            self.producers.indexes_changed(&self.aborted);
+        }
         self.config = config;
     }
 

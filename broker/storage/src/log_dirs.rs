@@ -7,18 +7,21 @@
 //! Invariant: damage found at startup is found again by every later startup, until the controller
 //! has been informed.
 
+mod deleted;
 pub(crate) mod meta_properties;
 mod restore;
+mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use kuorum_protocol::{DirectoryId, Now, Offset, PartitionIndex, QuorumId, TopicId};
+use kuorum_protocol::{DirectoryId, Now, Offset, PartitionIndex, QuorumId, Timestamp, TopicId};
 use parking_lot::Mutex;
 use thiserror::Error;
 
+use crate::checkpoint::checksummed::{self, Contents};
 use crate::checkpoint::mark::{FLOOR, START};
 use crate::checkpoint::{
     CLEANED, HIGH_WATERMARKS, LOG_STARTS, OffsetLine, PARTITION_METADATA, RECOVERY_POINTS,
@@ -122,6 +125,15 @@ pub enum LogDirsError {
         /// The path of the other log.
         other: String,
     },
+    /// A partition's directory is a symbolic link that leads nowhere.
+    #[error(
+        "{path} is a symbolic link whose target is missing; mount or restore the target, or remove \
+         the link to fetch the partition from another replica"
+    )]
+    BrokenLink {
+        /// The link.
+        path: String,
+    },
     /// No directory is usable.
     #[error(transparent)]
     Storage(#[from] StorageFailure),
@@ -130,6 +142,9 @@ pub enum LogDirsError {
 /// The maximum number of partitions without a log for which a requested log directory is
 /// remembered.
 const MAX_PREFERENCES: usize = 10_000;
+
+/// The maximum number of rebuilt files that a log directory remembers for health.
+const MAX_REBUILT: usize = 16;
 
 /// The log directories of one broker.
 #[derive(Debug)]
@@ -140,6 +155,8 @@ pub struct LogDirs<D: Dir> {
     found: Vec<FoundLog<D>>,
     /// Whether the controller has been told which logs were found damaged at startup.
     settled: AtomicBool,
+    /// Whether checkpoints are written with a checksum.
+    has_checksums: AtomicBool,
     /// A counter that makes the names of deleted directories unique.
     deletions: AtomicU64,
     /// The preferred directory of partitions that have no log yet.
@@ -166,6 +183,10 @@ struct Directory<D: Dir> {
     /// so that a new log with the same topic name and partition does not inherit an old log's
     /// checkpointed offsets.
     listed: Mutex<ListedByFile>,
+    /// The paths of the files that were found damaged, and were rebuilt or will be.
+    rebuilt: Mutex<BTreeSet<String>>,
+    /// The directories of deleted logs, with the time until which each is kept.
+    deleted: Mutex<BTreeSet<(Timestamp, String)>>,
     _lock: Option<D::Lock>,
 }
 
@@ -233,6 +254,7 @@ impl<D: Dir> LogDirs<D> {
             some_unreadable: broken.is_some(),
             found,
             settled: AtomicBool::new(false),
+            has_checksums: AtomicBool::new(false),
             deletions: AtomicU64::new(0),
             preferred: Mutex::default(),
         })
@@ -450,12 +472,46 @@ impl<D: Dir> LogDirs<D> {
     ) -> Result<(Log<D>, Recovery), LogError> {
         let directory = self.directory(found.directory)?;
         let health = Arc::clone(&directory.health);
-        let opened = Log::open_in(found.dir.clone(), config, found.known, now, health)?;
+        let known = directory.check_start(found);
+        let known = known.map_err(|cause| directory.fail("open", cause))?;
+        let opened = Log::open_in(found.dir.clone(), config, known, now, health)?;
+        for name in &opened.1.rebuilt {
+            directory.note_rebuilt(&found.dir, name);
+        }
         directory
             .unopened
             .lock()
             .remove(&directory_name(&found.topic, found.partition));
         Ok(opened)
+    }
+
+    /// Replaces a damaged or missing `partition.metadata`.
+    ///
+    /// # Errors
+    /// `Storage`; the directory is then offline.
+    pub fn restore_topic_id(&self, found: &FoundLog<D>, id: TopicId) -> Result<(), LogError> {
+        let directory = self.directory(found.directory)?;
+        write_atomically(
+            &found.dir,
+            PARTITION_METADATA,
+            partition_metadata(id).as_bytes(),
+        )
+        .map_err(|cause| directory.fail("restore a topic id", cause))?;
+        directory.note_rebuilt(&found.dir, PARTITION_METADATA);
+        Ok(())
+    }
+
+    /// Returns the paths of files that this process found damaged and replaced.
+    pub fn rebuilt_files(&self) -> Vec<String> {
+        let directories = self.directories.iter();
+        directories
+            .flat_map(|it| it.rebuilt.lock().clone())
+            .collect()
+    }
+
+    /// Sets whether checkpoints are written with a checksum.
+    pub fn set_checksums(&self, is_on: bool) {
+        self.has_checksums.store(is_on, Ordering::Relaxed);
     }
 
     /// Sets the directory in which a partition's log will be created. The preference is kept in
@@ -544,8 +600,7 @@ impl<D: Dir> LogDirs<D> {
             START.write(&dir, Offset::ZERO)?;
         }
         let metadata = dir.create_file(PARTITION_METADATA)?;
-        let text = format!("version: 0\ntopic_id: {}\n", id_to_text(topic_id.0));
-        metadata.write_at(text.as_bytes(), 0)?;
+        metadata.write_at(partition_metadata(topic_id).as_bytes(), 0)?;
         Ok(dir)
     }
 
@@ -646,7 +701,7 @@ impl<D: Dir> LogDirs<D> {
         let removed = directory
             .dir
             .sync()
-            .and_then(|()| directory.dir.remove_all(&deletion.name));
+            .and_then(|()| deleted::remove(&directory.dir, &deletion.name));
         Ok(removed.map_err(|cause| directory.fail("delete a log", cause))?)
     }
 
@@ -748,7 +803,11 @@ impl<D: Dir> LogDirs<D> {
         let directory = self.directory(directory)?;
         directory.health.check()?;
         let names = listed_partitions(name, lines);
-        let written = write_atomically(&directory.dir, name, offsets_to_text(lines).as_bytes());
+        let (text, has_checksums) = (
+            offsets_to_text(lines),
+            self.has_checksums.load(Ordering::Relaxed),
+        );
+        let written = checksummed::write(&directory.dir, name, text.as_bytes(), has_checksums);
         let mut listed = directory.listed.lock();
         let listed = listed.entry(name).or_default();
         match &written {
@@ -795,6 +854,15 @@ impl<D: Dir> LogDirs<D> {
 }
 
 impl<D: Dir> Directory<D> {
+    fn note_rebuilt(&self, dir: &D, name: &str) {
+        let path = format!("{}/{name}", dir.path());
+        tracing::warn!(path, "a damaged or outdated file is rebuilt");
+        let mut rebuilt = self.rebuilt.lock();
+        if rebuilt.len() < MAX_REBUILT {
+            rebuilt.insert(path);
+        }
+    }
+
     fn fail(&self, what: &'static str, cause: io::Error) -> StorageFailure {
         let failure = StorageFailure::new(self.dir.path(), what, cause);
         self.health.fail(&failure);
@@ -834,6 +902,10 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     let Some(lock) = dir.lock(LOCK)? else {
         return Ok(Err(LogDirsError::Locked { path }));
     };
+    if let Some(name) = broken_link(dir)? {
+        let path = dir.subdirectory(&name).path();
+        return Ok(Err(LogDirsError::BrokenLink { path }));
+    }
     let was_clean = dir.read_file(CLEAN_SHUTDOWN)?.is_some();
     let same_boot = was_clean || dir.read_file(BOOT_ID)? == Some(boot_id(dir)?);
     if was_clean {
@@ -842,7 +914,8 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
         keep_boot_id(dir)?;
         take_clean_mark(dir)?;
     }
-    let (found, listed) = find_logs(dir, meta.directory_id, was_clean, same_boot)?;
+    let mut rebuilt = BTreeSet::new();
+    let (found, listed) = find_logs(dir, meta.directory_id, was_clean, same_boot, &mut rebuilt)?;
     let openable = found.iter().filter(|found| found.topic_id.is_some());
     let unopened = openable
         .map(|found| directory_name(&found.topic, found.partition))
@@ -858,9 +931,21 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
         unopened: Mutex::new(unopened),
         partitions: AtomicU64::new(found.len() as u64),
         listed: Mutex::new(listed),
+        rebuilt: Mutex::new(rebuilt),
+        deleted: Mutex::new(deleted::find(dir)?),
         _lock: Some(lock),
     };
     Ok(Ok((directory, found)))
+}
+
+/// Returns the name of a partition's directory that is listed but cannot be reached.
+fn broken_link<D: Dir>(dir: &D) -> io::Result<Option<String>> {
+    for Entry { name, is_dir } in dir.list()? {
+        if !is_dir && parse_directory_name(&name).is_some() && !dir.subdirectory(&name).exists()? {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
 }
 
 /// Durably removes the clean shutdown marker, so that a later crash is not mistaken for a clean
@@ -939,10 +1024,15 @@ fn find_logs<D: Dir>(
     directory: DirectoryId,
     clean: bool,
     same_boot: bool,
+    rebuilt: &mut BTreeSet<String>,
 ) -> io::Result<(Vec<FoundLog<D>>, ListedByFile)> {
     let mut listed = ListedByFile::new();
     let mut read = |name| {
-        let lines = read_offsets(dir, name)?;
+        let lines = read_offsets(dir, name)?.unwrap_or_else(|| {
+            tracing::warn!(dir = dir.path(), name, "a damaged checkpoint is ignored");
+            rebuilt.insert(format!("{}/{name}", dir.path()));
+            Vec::new()
+        });
         listed.insert(name, listed_partitions(name, &lines));
         let by_partition = lines
             .into_iter()
@@ -955,15 +1045,6 @@ fn find_logs<D: Dir>(
     let cleaned = read(CLEANED)?;
     let mut found = Vec::new();
     for entry in dir.list()?.into_iter().filter(|entry| entry.is_dir) {
-        if entry.name.ends_with(DELETED) {
-            tracing::info!(
-                dir = dir.path(),
-                log = entry.name,
-                "finishing the deletion of a log"
-            );
-            dir.remove_all(&entry.name)?;
-            continue;
-        }
         let Some((topic, partition)) = parse_directory_name(&entry.name) else {
             continue;
         };
@@ -993,17 +1074,19 @@ fn find_logs<D: Dir>(
     Ok((found, listed))
 }
 
-/// Reads a checkpoint. A damaged one counts as empty, which makes recovery read more but loses
-/// nothing.
-fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Vec<OffsetLine>> {
-    let Some(bytes) = dir.read_file(name)? else {
-        return Ok(Vec::new());
-    };
-    let lines = offsets_from_text(&String::from_utf8_lossy(&bytes));
-    if lines.is_none() {
-        tracing::warn!(dir = dir.path(), name, "a damaged checkpoint is ignored");
-    }
-    Ok(lines.unwrap_or_default())
+/// Reads a checkpoint, or returns `None` if it is damaged. Doing without a checkpoint makes
+/// recovery and compaction read more, but loses nothing.
+fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Option<Vec<OffsetLine>>> {
+    Ok(match checksummed::read(dir, name)? {
+        Contents::Damaged => None,
+        Contents::Absent => Some(Vec::new()),
+        // Only a checksum can confirm a compacted offset. If it were too high, compaction would
+        // remove tombstones and keep the records that they delete.
+        Contents::Unchecked(_) if name == CLEANED => Some(Vec::new()),
+        Contents::Unchecked(bytes) | Contents::Checked(bytes) => {
+            offsets_from_text(&String::from_utf8_lossy(&bytes))
+        }
+    })
 }
 
 /// Handles a partition that has a log in more than one directory. Fails if two of the logs have
@@ -1063,6 +1146,10 @@ fn parse_directory_name(name: &str) -> Option<(&str, PartitionIndex)> {
     (!topic.is_empty()).then_some((topic, partition))
 }
 
+fn partition_metadata(id: TopicId) -> String {
+    format!("version: 0\ntopic_id: {}\n", id_to_text(id.0))
+}
+
 /// Reads the topic id from a partition's `partition.metadata`.
 fn topic_id_of<D: Dir>(dir: &D) -> io::Result<Option<TopicId>> {
     let Some(bytes) = dir.read_file(PARTITION_METADATA)? else {
@@ -1082,5 +1169,7 @@ fn topic_id_of<D: Dir>(dir: &D) -> io::Result<Option<TopicId>> {
         .map(TopicId))
 }
 
+#[cfg(test)]
+mod fault_tests;
 #[cfg(test)]
 mod tests;

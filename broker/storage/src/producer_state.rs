@@ -25,6 +25,8 @@ const MAGIC: &[u8; 4] = b"KUPS";
 /// aborted transaction index files. Version 3 also lacks coordinator epochs and ended transactions.
 /// In version 2, the checksum does not cover the version number. Version 1 lacks append times.
 const VERSION: u16 = 5;
+/// The version that adds the checksums of the aborted transaction index files.
+const CHECKSUMS_VERSION: u16 = 6;
 
 /// The coordinator epoch of a producer that has no transaction marker yet.
 const NO_COORDINATOR: i32 = -1;
@@ -341,6 +343,11 @@ impl ProducerStates {
     /// Encodes a `.snapshot` file. It also lists the existing aborted transaction `indexes`, so
     /// that recovery notices a missing one.
     pub fn to_snapshot(&self, indexes: &[Offset]) -> Vec<u8> {
+        self.encode(indexes, &[])
+    }
+
+    /// Like [`Self::to_snapshot`]. `checksums` is empty, or has one value for each index.
+    pub(crate) fn encode(&self, indexes: &[Offset], checksums: &[u32]) -> Vec<u8> {
         let mut body = Vec::new();
         body.extend_from_slice(&(self.producers.len() as u32).to_be_bytes());
         for (id, producer) in &self.producers {
@@ -373,9 +380,14 @@ impl ProducerStates {
         for index in indexes {
             body.extend_from_slice(&index.0.to_be_bytes());
         }
+        body.extend(checksums.iter().flat_map(|sum| sum.to_be_bytes()));
+        let version = match checksums {
+            [] => VERSION,
+            _ => CHECKSUMS_VERSION,
+        };
         let mut bytes = MAGIC.to_vec();
-        bytes.extend_from_slice(&VERSION.to_be_bytes());
-        bytes.extend_from_slice(&checksum(VERSION, &body).to_be_bytes());
+        bytes.extend_from_slice(&version.to_be_bytes());
+        bytes.extend_from_slice(&checksum(version, &body).to_be_bytes());
         bytes.extend_from_slice(&body);
         bytes
     }
@@ -388,6 +400,14 @@ impl ProducerStates {
     ///
     /// If a newer version wrote the file, or it is damaged.
     pub fn from_snapshot(bytes: &[u8], now: Timestamp) -> Result<(Self, Vec<Offset>), BadSnapshot> {
+        Self::decode(bytes, now).map(|(states, indexes, _)| (states, indexes))
+    }
+
+    /// Like [`Self::from_snapshot`], and also returns the indexes' checksums, if it has them.
+    pub(crate) fn decode(
+        bytes: &[u8],
+        now: Timestamp,
+    ) -> Result<(Self, Vec<Offset>, Vec<u32>), BadSnapshot> {
         let mut input = Input(bytes);
         if input.take::<4>()? != *MAGIC {
             return Err(BadSnapshot::Damaged);
@@ -396,10 +416,10 @@ impl ProducerStates {
         if u32::from_be_bytes(input.take()?) != checksum(version, input.0) {
             return Err(BadSnapshot::Damaged);
         }
-        if version > VERSION {
+        if version > CHECKSUMS_VERSION {
             return Err(BadSnapshot::Newer {
                 version,
-                known: VERSION,
+                known: CHECKSUMS_VERSION,
             });
         }
         let mut states = Self::new();
@@ -449,9 +469,12 @@ impl ProducerStates {
             _ => u32::from_be_bytes(input.take()?),
         };
         let index = |_| Ok(Offset(i64::from_be_bytes(input.take()?)));
-        let indexes = (0..indexes).map(index).collect::<Result<_, _>>()?;
+        let indexes: Vec<_> = (0..indexes).map(index).collect::<Result<_, _>>()?;
+        let checked = indexes.iter().filter(|_| version >= CHECKSUMS_VERSION);
+        let checksums = checked.map(|_| input.take().map(u32::from_be_bytes));
+        let checksums = checksums.collect::<Result<_, _>>()?;
         if input.0.is_empty() {
-            Ok((states, indexes))
+            Ok((states, indexes, checksums))
         } else {
             Err(BadSnapshot::Damaged)
         }

@@ -23,6 +23,7 @@ use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::error::{LogError, StorageFailure};
 use crate::flush::unsynced::{Names, Unsynced};
 use crate::log::CheckpointedState;
+use crate::log::deleted::parse_deleted_name;
 use crate::log::producers::{Producers, remove_snapshots};
 use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::list::{Segments, remove_files};
@@ -33,6 +34,7 @@ use crate::segment::{
 
 mod aborted;
 mod claims;
+mod cross_checks;
 mod epochs;
 mod tail;
 mod walk;
@@ -68,6 +70,8 @@ pub struct Recovery {
     /// Set if the log was truncated to this offset after its checkpoints were written. Checkpointed
     /// offsets above it refer to removed records and must be ignored.
     pub cut_back_to: Option<Offset>,
+    /// The names of the files that contradicted the batches, and were rebuilt from them.
+    pub rebuilt: Vec<String>,
 }
 
 impl Recovery {
@@ -203,9 +207,7 @@ impl<D: Dir> Recoverer<'_, D> {
         self.make_durable(&segments)?;
         let (mut producers, read_bytes) = Producers::load(self.dir, &segments, end, self.now)?;
         self.recovery.scanned_bytes += read_bytes;
-        let opened = aborted::open(self.dir, entries, &segments, &mut producers, self.now)?;
-        let (aborted, read_bytes) = opened;
-        self.recovery.scanned_bytes += read_bytes;
+        let aborted = self.open_aborted(entries, &segments, &mut producers)?;
         // A log from an older version has no `log-start` file and its checkpoint may be stale, so
         // raise the start to the first segment's base offset if that is higher.
         let start = self.claims.start.max(segments.first().base).min(end);
@@ -312,7 +314,7 @@ impl<D: Dir> Recoverer<'_, D> {
             return Ok(Vec::new());
         }
         if let Some(list) = self.walk_and_repair(&bases)? {
-            if self.epochs_cover(&list, log_start)? {
+            if self.epochs_cover(&list, log_start)? && self.epochs_match(&list)? {
                 return Ok(list);
             }
             bases = list.iter().map(|segment| segment.base).collect();
@@ -322,6 +324,7 @@ impl<D: Dir> Recoverer<'_, D> {
             epochs = ?self.epochs.entries(),
             "the leader epoch checkpoint does not match the log; rebuilding it from the batches"
         );
+        self.recovery.rebuilt.push(EPOCHS.to_owned());
         self.epochs_on_file = LeaderEpochs::new();
         self.epochs = LeaderEpochs::new();
         self.epochs_lost = true;
@@ -365,7 +368,8 @@ fn remove_leftovers<D: Dir>(dir: &D) -> io::Result<Vec<Entry>> {
     let entries = dir.list()?;
     let logs = bases(&entries);
     let (gone, kept): (Vec<_>, _) = entries.into_iter().partition(|entry| {
-        let leftover = LEFTOVERS.iter().any(|ending| entry.name.ends_with(ending));
+        let leftover = LEFTOVERS.iter().any(|ending| entry.name.ends_with(ending))
+            && parse_deleted_name(&entry.name).is_none();
         let orphan = matches!(parse_name(&entry.name), Some((base, INDEX | TIME_INDEX))
             if logs.binary_search(&base).is_err());
         !entry.is_dir && (leftover || orphan)

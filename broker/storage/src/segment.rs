@@ -13,6 +13,7 @@ pub(crate) mod offset_index;
 mod recent;
 pub(crate) mod scan;
 mod time_index;
+pub(crate) mod times;
 
 use std::io;
 use std::sync::Arc;
@@ -94,6 +95,8 @@ pub(crate) struct Segment<D: Dir> {
     /// The highest timestamp in the segment, and the last offset of the batch that has it. `None`
     /// if no record has a timestamp.
     pub(crate) max_timestamp: Option<(Timestamp, Offset)>,
+    /// Whether `max_timestamp` depends on the time index, because some batches were not read.
+    relies_on_time_index: bool,
     /// The timestamp of the segment's first batch, if that has one.
     first_timestamp: Option<Timestamp>,
     /// The wall-clock time of the first append. May be later than the true time if an earlier
@@ -168,6 +171,7 @@ impl<D: Dir> Segment<D> {
             next: base,
             size: 0,
             max_timestamp: None,
+            relies_on_time_index: false,
             first_timestamp: None,
             begun: written,
             written,
@@ -256,6 +260,7 @@ impl<D: Dir> Segment<D> {
     /// batches that the index already covers.
     fn learn_indexed_times(&mut self) {
         let last = self.times.last();
+        self.relies_on_time_index = self.size > 0;
         self.max_timestamp = last.filter(|(time, _)| time.known().is_some());
         self.untimed_write_at = match (last, self.max_timestamp) {
             (Some(_), None) => Some(self.written),
@@ -508,10 +513,7 @@ impl<D: Dir> Segment<D> {
         {
             return Ok(None);
         }
-        let begin = self
-            .times
-            .last_before(wanted)?
-            .map_or(from, |(_, offset)| offset.max(from));
+        let begin = self.search_start(wanted)?.max(from);
         let Some(first) = self.find(begin)? else {
             return Ok(None);
         };

@@ -28,6 +28,8 @@ pub const MUTATIONS_OF_REAL_PROCESSES: &[Mutation] = &[
 
 /// Rules that need whole nodes. For each, a case of `make faults` must fail when it is disabled.
 pub const MUTATIONS_OF_FAULTS: &[Mutation] = &[
+    Mutation::CachedTailCounts,
+    Mutation::LogStartCheckpointIsBelieved,
     Mutation::NewControllerWaitsLong,
     Mutation::RaftRequestsTimeOutEarly,
     Mutation::LookupsInDeadlines,

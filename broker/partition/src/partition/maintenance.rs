@@ -6,12 +6,12 @@
 use std::io;
 use std::sync::Arc;
 
-use kuorum_protocol::{Now, Offset};
+use kuorum_protocol::{Now, Offset, Timestamp};
 use kuorum_replication::Durability;
 use kuorum_replication::leader::{Leader, LogEnds, Step};
 use kuorum_storage::{
     Compacted, Compaction, Deletion, Dir, DirtyBytes, FileJob, FlushJob, Horizon, HorizonScan,
-    LogError, RecoveryPoint, Rewriting, StorageFailure,
+    LogError, RecoveryPoint, Rewriting, StorageFailure, TimeCheck,
 };
 
 use super::produce::outcome;
@@ -114,7 +114,7 @@ impl<D: Dir, T> Partition<D, T> {
             },
         };
         let flushed_end = self.log.flushed_end();
-        let start = self.log.start_offset();
+        let start = self.log.durable_start();
         Checkpoint {
             // Cap the checkpointed high watermark at the end of the flushed records, because later
             // records would not survive a power failure.
@@ -149,6 +149,7 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Like [`Self::begin_delete_expired`], but also runs the jobs.
     pub fn delete_expired(&mut self, now: Now, fx: &mut Effects<T>) -> Option<Deletion> {
+        self.log.check_times(now.wall);
         let deletion = self.begin_delete_expired(now, fx);
         self.finish_jobs(fx);
         deletion.filter(|_| self.log.failure().is_none())
@@ -172,6 +173,35 @@ impl<D: Dir, T> Partition<D, T> {
             self.log_failed(error, fx);
             None
         })
+    }
+
+    /// See [`kuorum_storage::Log::finish_time_check`].
+    pub fn finish_time_check(
+        &mut self,
+        check: &TimeCheck<D>,
+        highest: io::Result<Option<(Timestamp, Offset)>>,
+    ) -> bool {
+        !matches!(self.role, Role::Failed(_)) && self.log.finish_time_check(check, highest)
+    }
+
+    /// Plans the jobs that persist a log start that was raised only in memory.
+    pub fn begin_persist_start(&mut self, fx: &mut Effects<T>) {
+        let start = self.log.start_offset();
+        if !matches!(self.role, Role::Failed(_))
+            && self.log.durable_start() < start
+            && let Err(error) = self.log.begin_advance_start(start)
+        {
+            self.log_failed(error, fx);
+        }
+    }
+
+    /// See [`kuorum_storage::Log::begin_purge`].
+    pub fn begin_purge(&mut self, now: Now, is_short: bool, fx: &mut Effects<T>) {
+        if !matches!(self.role, Role::Failed(_))
+            && let Err(error) = self.log.begin_purge(now.wall, is_short)
+        {
+            self.log_failed(error, fx);
+        }
     }
 
     /// Rolls the active segment if compaction is due for its records.

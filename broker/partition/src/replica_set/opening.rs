@@ -21,7 +21,7 @@ use crate::partition::Partition;
 
 /// The evidence of data loss, if any, for each log opened at startup, with the log's topic name.
 #[derive(Debug, Default)]
-pub struct Opened(BTreeMap<Key, (Arc<str>, Found)>);
+pub struct Opened(pub(super) BTreeMap<Key, (Arc<str>, Found)>);
 
 /// Evidence of data loss found when opening a log, to be reported to the controllers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

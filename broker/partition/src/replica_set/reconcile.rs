@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_metadata::ownership::{Unassigned, missed_recovery};
 use kuorum_metadata::record::ConfigResource;
 use kuorum_metadata::{MetadataDelta, MetadataImage, PartitionImage};
-use kuorum_protocol::{BrokerId, DirectoryId, Offset};
+use kuorum_protocol::{BrokerId, DirectoryId, Offset, Timestamp};
 use kuorum_replication::Assignment;
 use kuorum_replication::mirror::MirrorMode;
 use kuorum_storage::{Log, LogError, PendingDeletion};
@@ -44,6 +45,8 @@ pub struct RemainingWork<H> {
 #[derive(Clone, Copy, Debug)]
 enum Disposal {
     Delete(&'static str),
+    /// The topic was deleted. Its files are kept until this time.
+    DeleteAt(Timestamp),
     Keep(&'static str),
 }
 
@@ -57,6 +60,8 @@ impl<S: Shell> ReplicaSet<S> {
         image: &MetadataImage,
         delta: Option<&MetadataDelta>,
     ) -> RemainingWork<S::Hosted> {
+        self.log_dirs
+            .set_checksums(image.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL);
         // Allow checkpoints to be written. They were blocked since startup, because the old
         // checkpoint files are the evidence that a log has lost records. That evidence is no longer
         // needed: `image` contains this process's registration, so the controllers have been told
@@ -141,7 +146,19 @@ impl<S: Shell> ReplicaSet<S> {
             shell.on_removed(&hosted);
             shell.with(&hosted, |replica, fx| replica.retire(fx));
             let disposal = match Unassigned::of(image, key.0, key.1) {
-                Unassigned::TopicDeleted => Disposal::Delete("its topic was deleted"),
+                Unassigned::TopicDeleted => {
+                    // A broker that was down during the deletion knows only the default delay.
+                    let delay = shell.with(&hosted, |it, _| it.log().config().file_delete_delay_ms);
+                    let default = || {
+                        self.settings(image, &location.topic)
+                            .log
+                            .file_delete_delay_ms
+                    };
+                    match delay.or_else(default).unwrap_or(0) {
+                        0 => Disposal::Delete("its topic was deleted"),
+                        delay => Disposal::DeleteAt(Timestamp(now.wall.0.saturating_add(delay))),
+                    }
+                }
                 Unassigned::Moved if was_absent => {
                     Disposal::Keep("the cluster was recovered without this log")
                 }
@@ -176,6 +193,11 @@ impl<S: Shell> ReplicaSet<S> {
             Disposal::Delete(cause) => {
                 info!(target: LOGGER, topic, partition = index, topic_id = %id, %directory, cause, "deleting a log");
                 log_dirs.rename_for_deletion(topic, index, id, directory)
+            }
+            Disposal::DeleteAt(deadline) => {
+                info!(target: LOGGER, topic, partition = index, topic_id = %id, %directory,
+                      cause = "its topic was deleted", kept_until = deadline.0, "deleting a log");
+                log_dirs.delete_at(topic, index, id, directory, deadline).map(|()| None)
             }
             Disposal::Keep(cause) => {
                 log_dirs
@@ -385,7 +407,7 @@ enum Configured<'a> {
 
 impl<'a> Configured<'a> {
     fn of(delta: Option<&'a MetadataDelta>, me: BrokerId) -> Self {
-        let Some(delta) = delta else {
+        let Some(delta) = delta.filter(|delta| !delta.features_changed) else {
             return Self::All;
         };
         let mut topics = HashSet::new();

@@ -6,11 +6,12 @@
 use std::sync::Arc;
 
 use kuorum_metadata::{MetadataDelta, MetadataImage};
+use kuorum_protocol::DirectoryId;
 use kuorum_storage::PendingDeletion;
 use tracing::warn;
 
 use super::ReplicaManager;
-use kuorum_partition::replica_set::Key;
+use kuorum_partition::replica_set::{Key, Opened};
 
 impl ReplicaManager {
     /// Applies a metadata change: creates logs, updates roles and settings, and deletes removed
@@ -27,6 +28,28 @@ impl ReplicaManager {
         if let Err(panic) = acted {
             std::panic::resume_unwind(panic.into_panic());
         }
+    }
+
+    /// Opens the logs whose `partition.metadata` is damaged, and adds them to `opened`.
+    pub async fn restore_topic_ids(
+        self: &Arc<Self>,
+        mut opened: Opened,
+        image: Arc<MetadataImage>,
+    ) -> Opened {
+        let this = Arc::clone(self);
+        let restored = tokio::task::spawn_blocking(move || {
+            this.set.restore_topic_ids(&this.hosts, &mut opened, &image);
+            opened
+        });
+        restored
+            .await
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+    }
+
+    /// Removes a directory's deleted files that are due, or all if it `is_short` of space. Blocks.
+    pub fn complete_deletions(&self, directory: DirectoryId, is_short: bool) {
+        self.set
+            .complete_deletions(&self.hosts, directory, is_short);
     }
 
     fn reconcile(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {

@@ -90,6 +90,93 @@ async fn data_loss_found_at_startup_persists_until_the_controllers_know() {
     }
 }
 
+#[tokio::test]
+async fn a_deleted_topic_is_kept_for_its_delay_unless_space_is_short() {
+    let configs = [("file.delete.delay.ms", "86400000")];
+    let broker = TestBroker::with(&[Topic {
+        configs: &configs,
+        ..Topic::default()
+    }])
+    .await;
+    let (topic_id, before) = (topic_id("orders"), broker.services.clock.now().wall);
+    broker
+        .apply_metadata(vec![MetadataRecord::RemoveTopic { topic_id }])
+        .await;
+    let broker = broker.killed(|_| {});
+    let replicas = &broker.services.replicas;
+    let directory = replicas.log_dirs().directories()[0].0;
+    let almost = kuorum_protocol::Timestamp(before.0 + 86_399_999);
+    assert!(
+        replicas
+            .log_dirs()
+            .next_deletion(directory, almost)
+            .is_none()
+    );
+    for is_short in [false, true] {
+        replicas.complete_deletions(directory, is_short);
+        let mut names = broker.services.config.log_dirs[0].read_dir().unwrap();
+        let is_kept = names.any(|it| it.unwrap().path().to_string_lossy().ends_with("-delete"));
+        assert_eq!(is_kept, !is_short);
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_topic_id_is_restored_but_another_topics_is_not() {
+    let id = topic_id("orders");
+    let file = |flipped: u128| {
+        let id = kuorum_storage::id_to_text(Uuid::from_u128(id.0.as_u128() ^ flipped));
+        format!("version: 0\ntopic_id: {id}\n")
+    };
+    let rows = [
+        (file(1 << 70), LogState::Intact),
+        (String::new(), LogState::Intact),
+        (file(u128::MAX), LogState::Empty),
+    ];
+    for (text, expected) in rows {
+        let broker = TestBroker::with(&[Topic::default()]).await;
+        let hosted = broker.services.replicas.get(id, 0).unwrap();
+        let (mut batch, now) = (
+            crate::testing::batch(&["a"]).to_vec(),
+            broker.services.clock.now(),
+        );
+        hosted
+            .with(|it, fx| it.append(&mut batch, now, fx))
+            .unwrap();
+        hosted.flush_now();
+        let placed = PartitionRecord {
+            directories: vec![hosted.directory],
+            ..PartitionRecord::of(id, 0, vec![BrokerId(1)])
+        };
+        drop(hosted);
+        broker.services.replicas.checkpoint();
+        let broker = broker.killed(|data| {
+            std::fs::write(data.join("orders-0/partition.metadata"), &text).unwrap()
+        });
+        let mut image = MetadataImage::default();
+        let topic = MetadataRecord::Topic {
+            name: "orders".to_owned(),
+            topic_id: id,
+        };
+        image.apply_records(1, &[topic, MetadataRecord::Partition(placed)]);
+        let (replicas, image) = (&broker.services.replicas, Arc::new(image));
+        let opened = replicas
+            .restore_topic_ids(replicas.open_found(), Arc::clone(&image))
+            .await;
+        assert_eq!(
+            replicas.log_states(&opened, &image).get(id, 0),
+            expected,
+            "{text}"
+        );
+        let end = replicas
+            .get(id, 0)
+            .map(|it| it.with(|it, _| it.log().end_offset().0));
+        assert_eq!(
+            (end, replicas.len()),
+            ((expected == LogState::Intact).then_some(1), 1)
+        );
+    }
+}
+
 /// Checks the state that a broker reports for a log after a power cut. Each row has the topic's
 /// durability setting, the number of records written, the bytes of the log that survive (`None` for
 /// all), and the expected state.

@@ -28,7 +28,7 @@ use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
 use crate::segment::aborted_index::{IndexExtent, aborted_between};
 use crate::segment::scan::{Scan, Step};
-use crate::segment::{CLEANED, INDEX, LOG, Segment, SegmentError, TIME_INDEX, file_name};
+use crate::segment::{CLEANED, INDEX, LOG, Segment, TIME_INDEX, file_name};
 pub use horizon::HorizonScan;
 use keys::{Keys, Survivors};
 pub use pace::Pace;
@@ -85,7 +85,7 @@ pub struct Compaction<D: Dir> {
     pub(crate) epochs: LeaderEpochs,
     pub(crate) outcomes: TransactionOutcomes,
     /// The aborted transaction indexes for the segments being compacted.
-    pub(crate) aborted: Vec<IndexExtent<D::File>>,
+    pub(crate) aborted: Vec<IndexExtent>,
     pub(crate) sources: VecDeque<Source<D>>,
     pub(crate) cleaned: Offset,
     pub(crate) now: Timestamp,
@@ -160,7 +160,7 @@ impl<D: Dir> Compaction<D> {
         memory: usize,
         mut pace: impl Pace,
     ) -> Result<Rewriting<D>, CompactionError> {
-        self.load_outcomes()?;
+        self.load_outcomes();
         let end = self.sources.back().map_or(self.cleaned, |last| last.next);
         let records = usize::try_from(end.0 - self.cleaned.0).unwrap_or(0);
         let mut keys = Keys::new(memory, records);
@@ -228,18 +228,11 @@ impl<D: Dir> Compaction<D> {
         !header.is_control() && !self.outcomes.is_last_of_its_producer(header)
     }
 
-    fn load_outcomes(&mut self) -> Result<(), CompactionError> {
-        let (first, last) = (self.sources.front(), self.sources.back());
-        let Some((first, last)) = first.zip(last) else {
-            return Ok(());
-        };
-        let files = self.aborted.iter().map(|it| (&*it.file, it.count));
-        match aborted_between(files, first.base, last.next) {
-            Ok(aborted) => self.outcomes.learn(&aborted),
-            Err(SegmentError::Corrupt(offset)) => return Err(CompactionError::Damaged(offset)),
-            Err(SegmentError::Io(error)) => return Err(error.into()),
+    fn load_outcomes(&mut self) {
+        if let Some((first, last)) = self.sources.front().zip(self.sources.back()) {
+            self.outcomes
+                .learn(&aborted_between(&self.aborted, first.base, last.next));
         }
-        Ok(())
     }
 }
 

@@ -42,7 +42,7 @@ const TMPFS: FsWord = 0x0102_1994;
 pub struct Entry {
     /// The name, without its directory.
     pub name: String,
-    /// Whether it is a directory itself.
+    /// Whether it is a directory, or a symbolic link to one.
     pub is_dir: bool,
 }
 
@@ -287,10 +287,9 @@ impl Dir for RealDir {
             let entry = entry?;
             // Skip names that are not UTF-8, since Kuorum never creates them.
             if let Ok(name) = entry.file_name().into_string() {
-                entries.push(Entry {
-                    name,
-                    is_dir: entry.file_type()?.is_dir(),
-                });
+                let kind = entry.file_type()?;
+                let is_dir = kind.is_dir() || (kind.is_symlink() && entry.path().is_dir());
+                entries.push(Entry { name, is_dir });
             }
         }
         entries.sort();
@@ -322,6 +321,14 @@ impl Dir for RealDir {
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
         let path = self.path.join(name);
+        if path.is_symlink() {
+            // Only the link is removed below, which would leave a deleted topic's records behind.
+            // The target may be a mount point, so it and its subdirectories stay.
+            let target = self.subdirectory(name);
+            for entry in target.list()?.iter().filter(|entry| !entry.is_dir) {
+                target.remove(&entry.name)?;
+            }
+        }
         self.files.retry_on_shortage(|| fs::remove_dir_all(&path))
     }
 

@@ -18,8 +18,7 @@ pub(crate) fn rewrite(file: &impl DirFile, mut from: u64) -> io::Result<()> {
         let chunk = from - from % CHUNK;
         let until = end.min(chunk + CHUNK);
         let bytes = file.read_up_to((until - from) as usize, from)?;
-        // Write into new pages. With the old ones, ext4 can leave the blocks marked as unwritten,
-        // so that they read as zeros after a remount.
+        // Use new pages, in case the file system has left the failed write's state on the old ones.
         file.evict_range(chunk, CHUNK);
         file.write_at(&bytes, from)?;
         file.sync_data()?;

@@ -165,7 +165,7 @@ pub struct BacklogScan<D: Dir> {
     backlog: Backlog,
     until: Offset,
     segments: Vec<PlannedSegment<D>>,
-    aborted: Vec<IndexExtent<D::File>>,
+    aborted: Vec<IndexExtent>,
 }
 
 impl<D: Dir> BacklogScan<D> {
@@ -175,8 +175,7 @@ impl<D: Dir> BacklogScan<D> {
     pub fn run(self, goes_on: impl FnMut(usize) -> bool) -> Option<Backlog> {
         let mut backlog = self.backlog;
         let (batches, reached) = self.headers(goes_on).ok()?;
-        let files = self.aborted.iter().map(|it| (&*it.file, it.count));
-        let aborted = aborted_between(files, backlog.counted_to, reached).ok()?;
+        let aborted = aborted_between(&self.aborted, backlog.counted_to, reached);
         let aborted: BTreeMap<_, _> = aborted
             .iter()
             .map(|it| ((it.producer_id, it.marker), it.first))

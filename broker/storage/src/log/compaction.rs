@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kuorum_protocol::{Offset, Timestamp};
 
 use super::Log;
+use super::deleted::deleted_name;
 use super::producers::remove_snapshots;
 use crate::compaction::plan::{Candidate, DirtyBytes, Plan, plan};
 use crate::compaction::transactions::TransactionOutcomes;
@@ -159,7 +160,15 @@ impl<D: Dir> Log<D> {
         let sources = self.segments.iter().skip(position).take(count);
         let sources: Vec<_> = sources.flat_map(Segment::files).collect();
         let mut aborted = self.aborted.share_below(end);
+        let is_delayed = self.delay_deletion();
+        let removes_markers = !compacted.removed_markers.is_empty();
         self.defer(COMPACT, move |dir| {
+            for base in compacted.bases.iter().filter(|_| is_delayed) {
+                // The swap needs the old names, so link. Compaction must go on without hard links.
+                if let Err(cause) = dir.link(&file_name(*base, LOG), dir, &deleted_name(*base)) {
+                    tracing::debug!(dir = dir.path(), %cause, "a compacted segment is not kept");
+                }
+            }
             // Reads use the old files until the job is applied, after they have lost their names.
             for file in sources {
                 file.retire();
@@ -170,6 +179,9 @@ impl<D: Dir> Log<D> {
                     log.segments.replace(position, count, segment),
                     log.aborted.replace_below(end, aborted),
                 );
+                if removes_markers {
+                    log.producers.indexes_changed(&log.aborted);
+                }
                 // Invalidate reads planned against the old files.
                 log.history += 1;
                 // Closing a deleted file frees its blocks, which can wait for the disk.

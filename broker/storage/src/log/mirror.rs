@@ -125,8 +125,7 @@ impl<D: Dir> Log<D> {
         self.usable()?;
         let end = self.end_offset();
         let indexes = self.aborted.extents(from, end);
-        let files = indexes.iter().map(|index| (&*index.file, index.count));
-        aborted_between(files, from, end).map_err(|error| self.read_error("read", error))
+        Ok(aborted_between(&indexes, from, end))
     }
 }
 

@@ -28,10 +28,12 @@ use crate::segment::{SNAPSHOT, SegmentError, file_name, parse_name};
 pub(crate) struct Producers {
     pub(crate) states: ProducerStates,
     /// Offset of the newest snapshot.
-    snapshot_at: Option<Offset>,
+    pub(crate) snapshot_at: Option<Offset>,
     /// The aborted transaction index files that existed when the loaded snapshot was written, by
     /// base offset. Recovery uses the list to notice a missing file.
     pub(crate) indexes: Vec<Offset>,
+    /// The checksums that those files had then. Empty if the snapshot has none.
+    pub(crate) checksums: Vec<u32>,
 }
 
 impl Producers {
@@ -50,16 +52,18 @@ impl Producers {
         Ok((loaded, read_bytes))
     }
 
-    fn from_snapshots<D: Dir>(dir: &D, end: Offset, now: Timestamp) -> io::Result<Self> {
+    /// Loads the newest valid snapshot at or below `end`.
+    pub(crate) fn from_snapshots<D: Dir>(dir: &D, end: Offset, now: Timestamp) -> io::Result<Self> {
         for at in snapshots(dir)?.into_iter().rev().filter(|at| *at <= end) {
             let file = file_name(at, SNAPSHOT);
-            match ProducerStates::from_snapshot(&dir.read_file(&file)?.unwrap_or_default(), now) {
-                Ok((states, indexes)) => {
+            match ProducerStates::decode(&dir.read_file(&file)?.unwrap_or_default(), now) {
+                Ok((states, indexes, checksums)) => {
                     let snapshot_at = Some(at);
                     return Ok(Self {
                         states,
                         snapshot_at,
                         indexes,
+                        checksums,
                     });
                 }
                 Err(BadSnapshot::Damaged) => {
@@ -91,7 +95,7 @@ impl Producers {
         if self.snapshot_at == Some(end) {
             return Ok(());
         }
-        let bytes = self.states.to_snapshot(&aborted.bases());
+        let bytes = self.states.encode(&aborted.bases(), &aborted.checksums());
         unsynced.add_files([create_snapshot(dir, end, &bytes)?]);
         self.snapshot_at = Some(end);
         Ok(())
@@ -105,12 +109,21 @@ impl Producers {
         aborted: &AbortedIndex<D>,
     ) -> Option<Vec<u8>> {
         let is_new = self.snapshot_at.replace(end) != Some(end);
-        is_new.then(|| self.states.to_snapshot(&aborted.bases()))
+        is_new.then(|| self.states.encode(&aborted.bases(), &aborted.checksums()))
     }
 
     /// Notes that the snapshot from [`Self::begin_snapshot`] was not written, so that it is retried.
     pub(super) fn snapshot_failed(&mut self, end: Offset) {
         self.snapshot_at.take_if(|at| *at == end);
+    }
+
+    /// Has the next checkpoint or shutdown write a snapshot even if the log has not grown, unless
+    /// the loaded one has the current checksums.
+    pub(super) fn indexes_changed<D: Dir>(&mut self, aborted: &AbortedIndex<D>) {
+        let checksums = aborted.checksums();
+        if !checksums.is_empty() && checksums != self.checksums {
+            self.snapshot_at = None;
+        }
     }
 
     /// Durably writes a producer snapshot at `end`. Used when the previous snapshot lists aborted
@@ -121,8 +134,9 @@ impl Producers {
         end: Offset,
         aborted: &AbortedIndex<D>,
     ) -> io::Result<()> {
-        let bytes = self.states.to_snapshot(&aborted.bases());
+        let bytes = self.states.encode(&aborted.bases(), &aborted.checksums());
         write_atomically(dir, &file_name(end, SNAPSHOT), &bytes)?;
+        self.checksums = aborted.checksums();
         self.snapshot_at = Some(end);
         Ok(())
     }

@@ -56,7 +56,7 @@ pub struct ReadPlan<D: Dir> {
     /// The log's `history` counter when the read was planned. A truncation changes it.
     pub(crate) history: u64,
     /// The aborted transaction indexes to consult. Empty unless the read is `read_committed`.
-    pub(crate) aborted: Vec<IndexExtent<D::File>>,
+    pub(crate) aborted: Vec<IndexExtent>,
     /// Whether the caller accepts a [`FileRange`](crate::FileRange) instead of bytes.
     pub(crate) allows_file_range: bool,
 }
@@ -110,10 +110,7 @@ impl<D: Dir> ReadPlan<D> {
         let last = batches(&found.batches).filter_map(Result::ok).last();
         let after_range = found.range.as_ref().map(|range| range.next);
         if let Some(until) = last.map(|last| last.next_offset()).or(after_range) {
-            let indexes = self.aborted.iter().map(|it| (access(&it.file), it.count));
-            let indexes: Vec<_> = indexes.collect();
-            let indexes = indexes.iter().map(|(file, count)| (&**file, *count));
-            found.aborted = aborted_between(indexes, self.wanted.from, until)?;
+            found.aborted = aborted_between(&self.aborted, self.wanted.from, until);
         }
         Ok(found)
     }

@@ -5,9 +5,10 @@
 
 use std::io;
 
-use kuorum_protocol::{Now, Offset};
+use kuorum_protocol::{Now, Offset, Timestamp};
 
 use super::Log;
+use super::deleted::keep;
 use super::producers::{keep_snapshot, remove_snapshots};
 use crate::checkpoint::mark::{START, Start};
 use crate::compaction::Source;
@@ -16,6 +17,7 @@ use crate::error::LogError;
 use crate::retention::{self, Candidate, Deletion};
 use crate::segment::Segment;
 use crate::segment::list::remove_files;
+use crate::segment::times::TimeCheck;
 
 const ADVANCE_START: &str = "advance the log start offset";
 
@@ -114,14 +116,63 @@ impl<D: Dir> Log<D> {
         let segments = self.segments.take_oldest(count);
         let first = self.segments.first().base;
         let mut aborted = self.aborted.take_below(first);
+        let is_delayed = self.delay_deletion();
         self.defer_cleanup(ADVANCE_START, move |dir| {
             for segment in segments {
                 segment.log.retire();
+                if is_delayed {
+                    keep(dir, segment.base)?;
+                }
                 remove_files(dir, segment.base)?;
             }
             aborted.forget_below(dir, first)?;
             remove_snapshots(dir, |at| at < first).map(drop)
         });
+    }
+
+    /// Returns the log start offset that a restart would find.
+    pub fn durable_start(&self) -> Offset {
+        self.start.marked.min(self.start.at)
+    }
+
+    /// Plans a scan of the next segment that has expired only according to its time index, which
+    /// has no checksum. Retention keeps such a segment until [`Self::finish_time_check`].
+    pub fn plan_time_check(&self, now: Timestamp) -> Option<TimeCheck<D>> {
+        self.usable().ok()?;
+        let retention = self.config.retention_ms.filter(|_| self.config.delete)?;
+        let is_old =
+            |time: Option<Timestamp>| time.is_none_or(|it| now.millis_since(it) > retention);
+        let segments = self.segments.from(self.start.at).iter();
+        let mut expired = segments.take_while(|it| is_old(it.newest()));
+        let segment = expired.find(|it| !is_old(it.confirmed_newest()))?;
+        Some(TimeCheck::of(segment, self.history))
+    }
+
+    /// Applies the result of [`TimeCheck::run`]. Returns `false` if it has failed or is outdated.
+    pub fn finish_time_check(
+        &mut self,
+        check: &TimeCheck<D>,
+        highest: io::Result<Option<(Timestamp, Offset)>>,
+    ) -> bool {
+        if self.usable().is_err()
+            || check.history != self.history
+            || check.base < self.segments.first().base
+        {
+            return false;
+        }
+        let segment = self.segments.holding_mut(check.base);
+        let confirmed = highest.and_then(|highest| segment.confirm_time(highest));
+        if let Err(cause) = &confirmed {
+            tracing::warn!(dir = self.dir.path(), %cause, "cannot check the age of a segment");
+        }
+        confirmed.is_ok()
+    }
+
+    /// Runs the checks of [`Self::plan_time_check`] without releasing the lock.
+    pub fn check_times(&mut self, now: Timestamp) {
+        while let Some(check) = self.plan_time_check(now)
+            && self.finish_time_check(&check, check.run())
+        {}
     }
 
     /// Like [`Self::begin_delete_expired`], but also runs the jobs.
@@ -133,6 +184,7 @@ impl<D: Dir> Log<D> {
         now: Now,
         high_watermark: Offset,
     ) -> Result<Option<Deletion>, LogError> {
+        self.check_times(now.wall);
         let deletion = self.begin_delete_expired(now, high_watermark)?;
         self.finish_jobs()?;
         Ok(deletion)
@@ -162,7 +214,7 @@ impl<D: Dir> Log<D> {
             base: segment.base,
             end: segment.next,
             size: segment.size,
-            newest: segment.newest(),
+            newest: segment.confirmed_newest(),
             max_timestamp: segment.max_timestamp.map(|(highest, _)| highest),
         };
         let candidates: Vec<Candidate> = self.segments.iter().map(candidate).collect();

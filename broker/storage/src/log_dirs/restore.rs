@@ -86,7 +86,7 @@ impl<D: Dir> LogDirs<D> {
         // same name. Otherwise the next startup would apply that log's start offset to the restored
         // log and delete its first records.
         for file in [RECOVERY_POINTS, LOG_STARTS, HIGH_WATERMARKS, CLEANED] {
-            let mut lines = read_offsets(&directory.dir, file)?;
+            let mut lines = read_offsets(&directory.dir, file)?.unwrap_or_default();
             let before = lines.len();
             lines.retain(|line| (&*line.0, line.1) != (topic, partition));
             if lines.len() < before {

@@ -271,7 +271,7 @@ fn a_damaged_snapshot_is_known_as_one() {
     newer[6..10].copy_from_slice(&sum);
     let known = BadSnapshot::Newer {
         version: 9,
-        known: 5,
+        known: 6,
     };
     assert_eq!(
         ProducerStates::from_snapshot(&newer, Timestamp(1)),

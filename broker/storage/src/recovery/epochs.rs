@@ -42,7 +42,7 @@ impl<D: Dir> Recoverer<'_, D> {
     /// the neighbouring batches. A batch is repaired only if the log has several batches, no other
     /// batch disagrees, and one flipped bit explains the difference. In all other cases the file is
     /// presumed wrong.
-    fn repair_batch(&mut self, bases: &[Offset]) -> io::Result<bool> {
+    pub(super) fn repair_batch(&mut self, bases: &[Offset]) -> io::Result<bool> {
         self.searched_for_flip = true;
         let mut odd = Vec::new();
         let mut judge = |least, (segment, batch): (Offset, BatchHeader), next| {

@@ -90,6 +90,7 @@ impl<D: Dir> Recoverer<'_, D> {
             }
             None => None,
         };
+        let landing = self.check_time_index(segment, landing)?;
         let (position, mut expected) = match &landing {
             Some(header) => (header.position, header.view().base_offset()),
             None => (0, segment.base),

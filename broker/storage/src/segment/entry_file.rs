@@ -1,12 +1,14 @@
 //! A file of fixed-size entries in ascending order, used by the offset and time indexes.
 //!
 //! Invariant: an index is only a hint. It is written lazily and no request waits for it. Readers
-//! verify the batch that an entry points to, and recovery rebuilds missing entries.
+//! verify the batch that an entry points to, and recovery rebuilds missing entries. A file that
+//! was deleted meanwhile reads as zeros and ignores writes.
 
 use std::io;
 use std::sync::Arc;
 
 use crate::disk::dir::DirFile;
+use crate::error::ignore_missing;
 
 /// Entries kept in memory before they are written together.
 const PENDING_ENTRIES: usize = 64;
@@ -73,8 +75,8 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
         if self.pending.is_empty() {
             return Ok(());
         }
-        self.file
-            .write_hint_at(self.pending.as_flattened(), self.written * N as u64)?;
+        let at = self.written * N as u64;
+        ignore_missing(self.file.write_hint_at(self.pending.as_flattened(), at))?;
         self.written += self.pending.len() as u64;
         self.pending.clear();
         Ok(())
@@ -112,7 +114,7 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
             self.pending.clear();
             self.written = count;
         }
-        self.file.set_len(self.written * N as u64)?;
+        ignore_missing(self.file.set_len(self.written * N as u64))?;
         self.last = count.checked_sub(1).map(|at| self.get(at)).transpose()?;
         Ok(())
     }
@@ -128,7 +130,7 @@ impl<F: DirFile, const N: usize> EntryFile<F, N> {
     /// Writes the buffered entries, drops any partial entry and syncs the file.
     pub(crate) fn close(&mut self) -> io::Result<()> {
         self.write_pending()?;
-        self.file.set_len(self.written * N as u64)?;
+        ignore_missing(self.file.set_len(self.written * N as u64))?;
         self.file.sync_data()
     }
 
@@ -154,13 +156,16 @@ pub(crate) fn written_partition_point<F: DirFile, const N: usize>(
         }
     }
     let mut block = vec![[0; N]; (high - low) as usize];
-    file.read_full_at(block.as_flattened_mut(), low * N as u64)?;
+    ignore_missing(
+        file.read_full_at(block.as_flattened_mut(), low * N as u64)
+            .map(drop),
+    )?;
     Ok(low + block.partition_point(keep) as u64)
 }
 
 /// Reads the entry at index `at`.
 pub(crate) fn written_entry<F: DirFile, const N: usize>(file: &F, at: u64) -> io::Result<[u8; N]> {
     let mut entry = [0; N];
-    file.read_full_at(&mut entry, at * N as u64)?;
+    ignore_missing(file.read_full_at(&mut entry, at * N as u64).map(drop))?;
     Ok(entry)
 }

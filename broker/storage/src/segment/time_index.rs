@@ -70,6 +70,16 @@ impl<F: DirFile> TimeIndex<F> {
             .transpose()
     }
 
+    /// Returns the last entry below `offset` and the entry after it, if they exist.
+    pub(crate) fn around(&self, offset: Offset) -> io::Result<Vec<(Timestamp, Offset)>> {
+        let after = self
+            .entries
+            .partition_point(|entry| self.point(entry).1 < offset)?;
+        let both = after.saturating_sub(1)..self.entries.len().min(after + 1);
+        both.map(|at| Ok(self.point(&self.entries.get(at)?)))
+            .collect()
+    }
+
     pub(crate) fn last(&self) -> Option<(Timestamp, Offset)> {
         self.entries.last().map(|entry| self.point(&entry))
     }

@@ -103,7 +103,8 @@ settings! {
         /// How long compaction keeps a tombstone, so that consumers have time to read it.
         delete_retention_ms: i64 = "delete.retention.ms", long(0), "86400000",
             synonyms(&[is("log.cleaner.delete.retention.ms")]);
-        /// No effect: a deleted segment is unlinked at once, and its space is freed within seconds.
+        /// How long the files of deleted segments and topics are kept, unless the disk is short of
+        /// space.
         file_delete_delay_ms: i64 = "file.delete.delay.ms", long(0), "60000",
             synonyms(&[is("log.segment.delete.delay.ms")]);
         /// Forces a flush to disk after this many records, in addition to any flushes that

@@ -28,6 +28,7 @@ fn config() -> LogConfig {
     LogConfig {
         segment_bytes: 1_000,
         index_interval_bytes: 200,
+        index_checksums: true,
         ..LogConfig::default()
     }
 }
@@ -246,6 +247,8 @@ fn a_damaged_or_missing_index_of_aborted_transactions_is_made_again() {
         log.end_transaction(&abort, EPOCH, now()).unwrap();
     }
     write(&mut log, None).unwrap();
+    flush(&mut log);
+    log.settle_transactions(Offset(5));
     let known = CheckpointedState {
         recovery_point: log.close().unwrap(),
         clean: true,

@@ -18,7 +18,12 @@ use crate::replication::{World, WorldEvent};
 impl World {
     /// Writes the checkpoint files.
     pub(in crate::replication) fn checkpoint(&mut self, broker: BrokerId) {
-        self.with_replicas(broker, |process, hands| process.replicas.checkpoint(hands));
+        self.with_replicas(broker, |process, hands| {
+            for (directory, _) in process.replicas.log_dirs().directories() {
+                process.replicas.complete_deletions(hands, directory, false);
+            }
+            process.replicas.checkpoint(hands);
+        });
     }
 
     /// Starts a process on `broker`'s machine: it opens what lies on the disk and introduces

@@ -1,0 +1,34 @@
+//! The background work that completes deletions: persisting the followers' log starts, and removing
+//! files once `file.delete.delay.ms` has passed.
+
+use kuorum_protocol::{DirectoryId, Timestamp};
+use tracing::warn;
+
+use super::{ReplicaSet, Shell};
+use crate::LOGGER;
+
+impl<S: Shell> ReplicaSet<S> {
+    /// Completes the deletions in one log directory. If its disk `is_short` of space, no file waits
+    /// for its delay. Blocks on the disk.
+    pub fn complete_deletions(&self, shell: &S, directory: DirectoryId, is_short: bool) {
+        if self.hangs(directory) || self.log_dirs.failure(directory).is_some() {
+            return;
+        }
+        let due = match is_short {
+            true => Timestamp(i64::MAX),
+            false => shell.now().wall,
+        };
+        while let Some(deletion) = self.log_dirs.next_deletion(directory, due) {
+            if let Err(cause) = self.log_dirs.finish_deletion(&deletion) {
+                warn!(target: LOGGER, %cause, "a deleted log could not be removed");
+                return;
+            }
+        }
+        for (_, (_, hosted)) in self.select(|_, location| location.directory == directory) {
+            shell.maintain(&hosted, |replica, fx| replica.begin_persist_start(fx));
+            shell.maintain(&hosted, |replica, fx| {
+                replica.begin_purge(shell.now(), is_short, fx)
+            });
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Checks a segment's time index, which has no checksum, against its batches.
+//!
+//! Invariant: retention deletes no segment whose age only the time index shows.
+
+use std::io;
+use std::sync::Arc;
+
+use kuorum_protocol::{Offset, Timestamp};
+
+use super::scan::{Scan, Step};
+use super::{Segment, SegmentError};
+use crate::disk::dir::Dir;
+
+/// A scan for a segment's highest timestamp, which runs without the log's lock.
+#[derive(Debug)]
+pub struct TimeCheck<D: Dir> {
+    pub(crate) base: Offset,
+    pub(crate) history: u64,
+    size: u64,
+    log: Arc<D::File>,
+}
+
+impl<D: Dir> TimeCheck<D> {
+    pub(crate) fn of(segment: &Segment<D>, history: u64) -> Self {
+        Self {
+            base: segment.base,
+            history,
+            size: segment.size,
+            log: Arc::clone(&segment.log),
+        }
+    }
+
+    /// Returns the highest timestamp before any damage, and the last offset of its batch.
+    ///
+    /// # Errors
+    /// Any disk error.
+    pub fn run(&self) -> io::Result<Option<(Timestamp, Offset)>> {
+        let mut scan = Scan::uncached(&*self.log, self.size);
+        let mut highest: Option<(Timestamp, Offset)> = None;
+        while let Step::Batch(batch) = scan.next_batch()? {
+            let time = batch
+                .max_timestamp()
+                .known()
+                .filter(|_| batch.record_count() > 0);
+            if time > highest.map(|(time, _)| time) {
+                highest = time.map(|time| (time, batch.last_offset()));
+            }
+        }
+        Ok(highest)
+    }
+}
+
+impl<D: Dir> Segment<D> {
+    /// Like [`Self::newest`], but not before the last write unless the batches have confirmed it.
+    pub(crate) fn confirmed_newest(&self) -> Option<Timestamp> {
+        self.newest()
+            .max(self.relies_on_time_index.then_some(self.written))
+    }
+
+    /// Notes the highest timestamp that a scan of the batches found.
+    pub(crate) fn confirm_time(&mut self, highest: Option<(Timestamp, Offset)>) -> io::Result<()> {
+        self.relies_on_time_index = false;
+        if highest.map(|(time, _)| time) <= self.max_timestamp.map(|(time, _)| time) {
+            return Ok(());
+        }
+        self.max_timestamp = highest;
+        // Searches work without the index, and the next start rebuilds it.
+        self.times.entries.truncate(0)
+    }
+
+    /// Returns an offset before which no record has a timestamp of `wanted` or later.
+    pub(super) fn search_start(&self, wanted: Timestamp) -> io::Result<Offset> {
+        Ok(match self.times.last_before(wanted)? {
+            Some(entry) if !self.contradicts(entry)? => entry.1,
+            _ => self.base,
+        })
+    }
+
+    /// Returns whether a batch contradicts one of the time index's last entries, from which
+    /// recovery takes the highest timestamp if it skips the batches before offset `from`.
+    pub(crate) fn has_wrong_time_entry(&self, from: Offset) -> io::Result<bool> {
+        for entry in self.times.around(from)? {
+            if self.contradicts(entry)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn contradicts(&self, (time, last): (Timestamp, Offset)) -> io::Result<bool> {
+        let header = match self.find(last) {
+            Ok(Some(header)) if header.view().base_offset() <= last => header,
+            Ok(None) => return Ok(true),
+            // The segment is at fault, not the index. Reads report that.
+            Ok(Some(_)) | Err(SegmentError::Corrupt(_)) => return Ok(false),
+            Err(SegmentError::Io(error)) => return Err(error),
+        };
+        let batch = header.view();
+        let highest = batch
+            .max_timestamp()
+            .known()
+            .filter(|_| batch.record_count() > 0);
+        if (highest, batch.last_offset()) == (time.known(), last) {
+            return Ok(false);
+        }
+        let mut scan = Scan::new(&*self.log, header.position, self.size);
+        Ok(matches!(scan.next_batch()?, Step::Batch(_)))
+    }
+}
