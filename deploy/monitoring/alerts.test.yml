@@ -34,6 +34,96 @@ tests:
               description: Failed leaders are not replaced. Start a majority of the controllers.
               runbook: docs/operations.md#without-a-controller-quorum
 
+  # The only controller dies. Neither another cluster nor the job for partitions is blamed.
+  - interval: 1m
+    input_series:
+      - series: kafka_controller_kafkacontroller_activecontrollercount{job="kuorum",instance="a"}
+        values: 1x9 stale
+      - series: up{job="kuorum",instance="a"}
+        values: 1x9 0x20
+      - series: up{job="kuorum-partitions",instance="b"}
+        values: 1x30
+      - series: up{job="kuorum-other",instance="c"}
+        values: 1x30
+      - series: kafka_controller_kafkacontroller_activecontrollercount{job="kuorum-other",instance="c"}
+        values: 1x30
+    alert_rule_test:
+      - {alertname: KuorumNoActiveController, eval_time: 10m}
+      - alertname: KuorumNoActiveController
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum}
+            exp_annotations:
+              summary: The cluster does not have exactly one active controller.
+              description: Failed leaders are not replaced. Start a majority of the controllers.
+              runbook: docs/operations.md#without-a-controller-quorum
+
+  # No controller was ever scraped.
+  - interval: 1m
+    input_series:
+      - series: up{job="kuorum",instance="a"}
+        values: _x10 0x20
+    alert_rule_test:
+      - {alertname: KuorumNoActiveController, eval_time: 10m}
+      - alertname: KuorumNoActiveController
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum}
+            exp_annotations:
+              summary: The cluster does not have exactly one active controller.
+              description: Failed leaders are not replaced. Start a majority of the controllers.
+              runbook: docs/operations.md#without-a-controller-quorum
+
+  # Service discovery removes all targets of a cluster.
+  - interval: 1m
+    input_series:
+      - series: kafka_controller_kafkacontroller_activecontrollercount{job="kuorum",instance="a"}
+        values: 1x9 stale
+      - series: up{job="kuorum",instance="a"}
+        values: 1x9 stale
+    alert_rule_test:
+      - {alertname: KuorumNoActiveController, eval_time: 10m}
+      - alertname: KuorumNoActiveController
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum}
+            exp_annotations:
+              summary: The cluster does not have exactly one active controller.
+              description: Failed leaders are not replaced. Start a majority of the controllers.
+              runbook: docs/operations.md#without-a-controller-quorum
+
+  # No series is left at all.
+  - interval: 1m
+    input_series:
+      - series: up{job="kuorum",instance="a"}
+        values: 1x9 stale
+    alert_rule_test:
+      - {alertname: KuorumNotScraped, eval_time: 11m}
+      - alertname: KuorumNotScraped
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Prometheus has no Kuorum node to scrape.
+              description: Start the nodes, or correct the job's name and targets.
+              runbook: docs/operations.md#when-something-breaks
+
+  # A node's stderr fails.
+  - interval: 1m
+    input_series:
+      - series: kuorum_log_lines_dropped_total{job="kuorum",instance="a"}
+        values: 0x9 5+6x20
+    alert_rule_test:
+      - {alertname: KuorumLogLinesLost, eval_time: 9m}
+      - alertname: KuorumLogLinesLost
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, instance: a}
+            exp_annotations:
+              summary: a loses lines of its own log.
+              description: Repair whatever stores or reads its stderr.
+              runbook: docs/operations.md#when-something-breaks
+
   - interval: 1m
     input_series:
       - series: kafka_controller_kafkacontroller_offlinepartitionscount{job="kuorum",instance="a"}

@@ -13,8 +13,32 @@ groups:
           description: Start the process, or restore its network.
           runbook: docs/operations.md#when-something-breaks
 
+      - alert: KuorumNotScraped
+        expr: absent(up{job=~"kuorum.*"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus has no Kuorum node to scrape.
+          description: Start the nodes, or correct the job's name and targets.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumLogLinesLost
+        expr: increase(kuorum_log_lines_dropped_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} loses lines of its own log."
+          description: Repair whatever stores or reads its stderr.
+          runbook: docs/operations.md#when-something-breaks
+
       - alert: KuorumNoActiveController
-        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        # Controllers that are down report nothing. The count is then 0 for each job that has
+        # targets, or had controllers before service discovery removed them.
+        expr: |-
+          (
+            sum by (job) (kafka_controller_kafkacontroller_activecontrollercount)
+              or 0 * count by (job) (up{job=~"kuorum.*", job!~".*partitions.*"})
+              or 0 * count by (job) (count_over_time(kafka_controller_kafkacontroller_activecontrollercount[6h]))
+          ) != 1
         for: 1m
         labels: {severity: critical}
         annotations:

@@ -113,6 +113,11 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
         "Audit records that were lost because the queue was full or the file could not be written",
         ConstCounter::new(services.audit.dropped()),
     );
+    registry.register(
+        "kuorum_log_lines_dropped",
+        "Lines of this process's own log that were lost because stderr failed or was not read",
+        ConstCounter::new(kuorum_transport::logging::dropped()),
+    );
     let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("kuorum_build", "Build information", build);
     // Chaos tests compare this hash between processes, to check that they have the same metadata.

@@ -223,6 +223,11 @@ fn register_security(registry: &mut Registry, report: &SecurityReport) {
 fn register_process(registry: &mut Registry) {
     let process = Process::snapshot();
     registry.register(
+        "kuorum_log_lines_dropped",
+        "Lines of this process's own log that were lost because stderr failed or was not read",
+        ConstCounter::new(kuorum_transport::logging::dropped()),
+    );
+    registry.register(
         "kuorum_build",
         "The software version",
         Info::new([("version", env!("CARGO_PKG_VERSION"))]),
