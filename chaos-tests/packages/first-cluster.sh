@@ -115,7 +115,8 @@ supervise() {
     while true; do
         "${start[@]}" &
         echo $! >"$root/$1.pid"
-        if wait $! || [[ $(setting "$1" Restart) != on-failure ]]; then return; fi
+        wait $! || true
+        if [[ $(setting "$1" Restart) != always ]]; then return; fi
         sleep "$(setting "$1" RestartSec)"
     done
 }

@@ -23,8 +23,9 @@ const NOTE_DELAY: Duration = Duration::from_secs(10);
 #[derive(Debug, Args)]
 pub(crate) struct Roll {
     /// The shell command that restarts one node. It runs with the environment variables NODE_ID,
-    /// NODE_HOST and NODE_ROLE (broker, controller, or node for both). Example: 'ssh $NODE_HOST
-    /// sudo systemctl restart kuorum-$NODE_ROLE'
+    /// NODE_HOST, NODE_ROLE (broker, controller, or node for both) and NODE_UNIT (kuorum-broker,
+    /// kuorum-controller, or kuorum-server for both). Example: 'ssh $NODE_HOST sudo systemctl
+    /// restart $NODE_UNIT'
     #[arg(long, value_name = "COMMAND")]
     exec: String,
     #[command(flatten)]
@@ -124,6 +125,7 @@ impl Roll {
             .env("NODE_ID", node.id.to_string())
             .env("NODE_HOST", &node.host)
             .env("NODE_ROLE", role(node))
+            .env("NODE_UNIT", unit(node))
             .stdout(std::io::stderr());
         let timeout = Duration::from_secs(self.wait.into());
         let problem = match tokio::time::timeout(timeout, command.status()).await {
@@ -166,6 +168,15 @@ impl Roll {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+}
+
+/// Returns the systemd unit that runs a node with these roles.
+fn unit(node: &StopCheck) -> &'static str {
+    match node.roles[..] {
+        [NodeRole::Broker] => "kuorum-broker",
+        [NodeRole::Controller] => "kuorum-controller",
+        _ => "kuorum-server",
     }
 }
 
@@ -234,6 +245,21 @@ mod tests {
         ];
         nodes.sort_by_key(order);
         assert_eq!(nodes.map(|node| node.id), [4, 3, 1, 2]);
+    }
+
+    #[test]
+    fn each_kind_of_node_has_a_unit_that_always_restarts_it() {
+        for (broker, controller, program) in [
+            (Some(0), None, "broker"),
+            (None, Some(0), "controller"),
+            (Some(0), Some(0), "server"),
+        ] {
+            let unit = unit(&node(1, broker, controller, true));
+            let text =
+                std::fs::read_to_string(format!("../../deploy/systemd/{unit}.service")).unwrap();
+            assert!(text.contains(&format!("/kuorum-{program} run")), "{text}");
+            assert!(text.contains("\nRestart=always\n"), "{text}");
+        }
     }
 
     #[test]
