@@ -1,6 +1,6 @@
 //! The program `kuorum-server`: a broker, a controller or both in one process.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -169,6 +169,9 @@ fn run(plan: impl FnOnce() -> Result<(Option<DevNode>, Settings)>) -> Result<()>
     let mut signals = signals.context("cannot listen for signals")?;
     let (dev, settings) = plan()?;
     let dev = dev.as_ref();
+    if dev.is_some() && std::io::stderr().is_terminal() {
+        signals.stop_on_hangup();
+    }
     let loggers = start_logging(&settings, dev.is_some())?;
     descriptors::raise();
     let node = Node::start(settings, loggers)?;
@@ -234,11 +237,12 @@ fn announce(node: &Node, dev: Option<&DevNode>) {
         bootstrap, admin, ..
     }) = dev
     {
-        // Ignore a write error: the node should keep running even if stdout is closed.
-        let _ = print([
+        let lines = [
             format!("KUORUM_BOOTSTRAP={bootstrap}"),
             format!("KUORUM_ADMIN={admin}"),
-        ]);
+        ];
+        // The node must keep running, and obey signals, even if stdout is closed or not read.
+        drop(std::thread::Builder::new().spawn(move || print(lines)));
     } else if node.broker_runtime().is_some() {
         // Log two phrases from Kafka's startup log, because Testcontainers' Kafka modules wait for
         // one of them to detect that the broker is ready.

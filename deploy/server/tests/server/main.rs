@@ -5,3 +5,4 @@ mod bad_input;
 mod settings;
 mod starting;
 mod support;
+mod surroundings;

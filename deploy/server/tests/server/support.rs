@@ -123,15 +123,22 @@ pub struct Process {
 
 impl Process {
     pub fn spawn(command: &mut Command) -> Self {
+        Self::with_stderr(command, Stdio::piped())
+    }
+
+    pub fn with_stderr(command: &mut Command, stderr: Stdio) -> Self {
         let mut child = command
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
+            .stderr(stderr)
             .spawn()
             .unwrap();
         let (sender, lines) = mpsc::channel();
         let streams: [Box<dyn Read + Send>; 2] = [
             Box::new(child.stdout.take().unwrap()),
-            Box::new(child.stderr.take().unwrap()),
+            match child.stderr.take() {
+                Some(stderr) => Box::new(stderr),
+                None => Box::new(std::io::empty()),
+            },
         ];
         for stream in streams {
             let sender = sender.clone();
@@ -186,9 +193,13 @@ impl Process {
         std::mem::take(&mut self.output)
     }
 
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
     /// Sends a signal, after which the process must exit with 0. Returns its output.
     pub fn stop(self, signal: Signal) -> String {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.signal(signal);
         self.exits_with(0)
     }
 }
