@@ -3,6 +3,7 @@
 //! Invariant: all retries share one deadline. A request that may have been executed is retried only
 //! if repeating it is harmless.
 
+mod addresses;
 mod http;
 
 use std::fmt;

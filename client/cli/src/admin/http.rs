@@ -13,6 +13,7 @@ use kuorum_transport::tls::{self, Connector};
 use reqwest::{Client, Method, RequestBuilder, Response, Url, redirect};
 use tokio::sync::OnceCell;
 
+use super::addresses::Addresses;
 use crate::Global;
 use crate::command_config::CommandConfig;
 use crate::failure::Failure;
@@ -24,6 +25,7 @@ const GIVE_CONFIG: &str = "give --command-config FILE, or set KUORUM_COMMAND_CON
 pub(crate) struct Http {
     config: Arc<CommandConfig>,
     timeout: Duration,
+    addresses: Arc<Addresses>,
     plaintext: OnceCell<Client>,
     /// The HTTPS client. It is built on first use, because that reads the key and trust stores.
     encrypted: OnceCell<Client>,
@@ -35,6 +37,7 @@ impl Http {
         Self {
             config: Arc::clone(&global.config),
             timeout: global.timeout(),
+            addresses: Arc::default(),
             plaintext: OnceCell::new(),
             encrypted: OnceCell::new(),
             token: OnceCell::new(),
@@ -47,6 +50,7 @@ impl Http {
         method: Method,
         url: &str,
     ) -> Result<RequestBuilder, Failure> {
+        self.addresses.note_request(url);
         let uses_tls = url.starts_with("https:");
         let cell = match uses_tls {
             true => &self.encrypted,
@@ -95,6 +99,7 @@ impl Http {
     fn build(&self, uses_tls: bool) -> Result<Client, Failure> {
         let builder = Client::builder()
             .no_proxy()
+            .dns_resolver(Arc::clone(&self.addresses))
             .redirect(redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT.min(self.timeout));
         let builder = if uses_tls {
