@@ -44,7 +44,7 @@ const RPC_CONNECTIONS: usize = 2_048;
 /// Connection limit of the admin listener.
 const ADMIN_CONNECTIONS: usize = 512;
 /// Timeout for connecting to another node.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long in-flight requests may run after shutdown begins.
 const DRAIN: Duration = Duration::from_secs(5);
 

@@ -12,6 +12,7 @@ use axum::http::{Method, Response, header};
 use kuorum_metadata::command::{Command, CommandReply, MeteredCommand, MeteredReply};
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::mirror::{AlterMirrorsReply, AlterMirrorsRequest, PATH_ALTER_MIRRORS};
+use kuorum_metadata::rpc::presence::{ControllerRole, PATH_PRESENCE, PresenceRequest};
 use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
     AlterPartitionRequest, AssignDirectoriesRequest, ControllerName, HeartbeatReply,
@@ -21,7 +22,7 @@ use kuorum_metadata::rpc::{
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, QuorumId};
 use kuorum_transport::http::client::{self, Body, Client, read_body};
-use kuorum_transport::tls;
+use kuorum_transport::{Resolver, tls};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -90,7 +91,10 @@ struct Shared {
     quorum_id: Mutex<Option<QuorumId>>,
     from: String,
     known: Mutex<KnownControllers>,
+    /// The controller that last answered as the active one, until a request to it fails.
     active: watch::Sender<Option<u64>>,
+    /// A standby controller that has reported current metadata.
+    standby: Mutex<Option<ControllerPeer>>,
     /// The index in `known` of the controller address to try first in the next search for the
     /// active controller.
     search_from: AtomicUsize,
@@ -131,6 +135,7 @@ impl ControllerClient {
             from: format!("broker-{me}"),
             known: Mutex::new(KnownControllers::new(controllers)),
             active: watch::Sender::new(None),
+            standby: Mutex::new(None),
             search_from: AtomicUsize::new(0),
             strangers: watch::Sender::default(),
         };
@@ -153,6 +158,11 @@ impl ControllerClient {
     /// it in [`rpc::HEADER_QUORUM_ID`], and controllers of any other quorum reject them.
     pub fn set_quorum_id(&self, id: Option<QuorumId>) {
         *self.shared.quorum_id.lock() = id;
+    }
+
+    /// Returns the resolver of this client's connections.
+    pub fn resolver(&self) -> &Resolver {
+        self.http.resolver()
     }
 
     /// Returns a watch on the id of the controller believed to be active.
@@ -203,6 +213,17 @@ impl ControllerClient {
         self.identify(turn, ATTEMPT)
             .await
             .map_err(ControllerError::Unreachable)
+    }
+
+    /// Like [`Self::pick`], but prefers a standby with current metadata if no active controller
+    /// answers. A broker that is cut off from the active one thus learns that it was fenced.
+    pub async fn pick_feed(&self, turn: usize) -> Result<ControllerPeer, ControllerError> {
+        let is_lost = self.shared.active.borrow().is_none();
+        let standby = self.shared.standby.lock().take_if(|_| is_lost);
+        match standby {
+            Some(standby) => Ok(standby),
+            None => self.pick(turn).await,
+        }
     }
 
     /// Returns the id and address of the controller to try in attempt number `turn`. If the id is
@@ -271,6 +292,29 @@ impl ControllerClient {
         patience: Duration,
     ) -> Result<HeartbeatReply, ControllerError> {
         self.call(rpc::PATH_HEARTBEAT, request, patience).await
+    }
+
+    /// Sends a sign of life to one controller and notes its role. Returns whether it responded.
+    pub async fn presence(&self, controller: &ControllerPeer, request: &PresenceRequest) -> bool {
+        let exchange = async {
+            let sent = self.send(
+                controller,
+                Method::POST,
+                PATH_PRESENCE,
+                written(request).ok()?,
+            );
+            Some(answer(sent.await.ok()?).await)
+        };
+        let response = timeout(ATTEMPT, exchange).await.ok().flatten();
+        self.shared.standby.lock().take_if(|it| it == controller);
+        match response {
+            Some(Ok(Reply::Ok(ControllerRole::Active))) => self.reached(controller),
+            Some(Ok(Reply::Ok(ControllerRole::Standby))) => {
+                *self.shared.standby.lock() = Some(controller.clone());
+            }
+            _ => {}
+        }
+        response.is_some()
     }
 
     /// Tells the active controller that this broker is about to close its long-lived connection to
@@ -542,7 +586,7 @@ impl ControllerClient {
     }
 
     /// Returns the index of the controller to try first. That is the active controller, if it is
-    /// known. If not, it is the next controller after the one that last failed to respond. Always
+    /// known. If not, it is the one last named as active, or the next after one that failed. Always
     /// starting with the same controller would make every call wait for a timeout while that
     /// controller is frozen.
     fn first_choice(&self) -> usize {
@@ -613,9 +657,9 @@ impl ControllerClient {
     }
 
     /// Handles a NOT_CONTROLLER error from the controller `from`, and ignores other errors. If the
-    /// error lists the voters or names another controller as active, the client adopts that
-    /// information. If the error names no other active controller, the client just stops treating
-    /// `from` as active.
+    /// error lists the voters, the client adopts them. If it names another controller as active,
+    /// the next search starts there. Streams move only once that controller has answered, because
+    /// this broker may be unable to reach it.
     fn heed(&self, from: u64, refusal: &RpcError) {
         if refusal.code != i16::from(ErrorCode::NotController) {
             return;
@@ -623,9 +667,9 @@ impl ControllerClient {
         if let Some(voters) = &refusal.voters {
             self.learn(voters);
         }
-        match refusal.active_controller.filter(|hinted| *hinted != from) {
-            Some(hinted) => self.believe(hinted),
-            None => self.doubt(from),
+        self.doubt(from);
+        if let Some(hinted) = refusal.active_controller.and_then(|id| self.position(id)) {
+            self.shared.search_from.store(hinted, Ordering::Relaxed);
         }
     }
 }

@@ -25,6 +25,7 @@ use tracing::{debug, error, info, warn};
 
 use super::controller_client::{ControllerClient, ControllerError};
 use super::metadata_cache::MetadataCache;
+use super::presence;
 
 /// The session stream is a long-lived response from the active controller, which sends a newline on
 /// it every second. After this much silence the stream is considered dead.
@@ -265,7 +266,10 @@ impl Lifecycle {
                 session.cancel();
                 ended
             };
-            let ((), ended) = tokio::join!(holder, heartbeats);
+            let interval = self.heartbeat_interval;
+            let presence = presence::run(&self.controllers, &self.cache, &request, interval);
+            let presence = session.run_until_cancelled(presence);
+            let ((), _, ended) = tokio::join!(holder, presence, heartbeats);
             match ended {
                 Ended::Left => return,
                 Ended::Forgotten => {

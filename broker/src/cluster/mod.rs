@@ -10,6 +10,7 @@ pub mod known_controllers;
 pub mod lifecycle;
 pub mod metadata_cache;
 pub mod peers;
+mod presence;
 pub mod producer_ids;
 #[cfg(test)]
 mod tests;

@@ -97,7 +97,7 @@ impl MetadataFollower {
         self.load_voters().await;
         loop {
             let before = progress.offset;
-            let (controller, left) = match self.controllers.pick(turn).await {
+            let (controller, left) = match self.controllers.pick_feed(turn).await {
                 Ok(peer) => (
                     Some(peer.clone()),
                     self.follow(&peer, &mut progress, &stop).await,

@@ -10,6 +10,7 @@ pub mod internal;
 pub mod inventory;
 pub mod mirror;
 pub mod mirror_sync;
+pub mod presence;
 pub mod security;
 
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Session timeout for a broker that has not reported its heartbeat interval to this controller,
-/// because it runs an older version or is still looking for the active controller.
+/// because it runs an older version or could not reach this controller yet.
 pub(crate) const FALLBACK_SESSION: Duration = Duration::from_secs(9);
 
 /// Returns the session timeout for a heartbeat interval, used unless `broker.session.timeout.ms` is

@@ -14,6 +14,7 @@ mod metrics;
 mod mirrors;
 mod periodic;
 mod pipeline;
+mod presence;
 mod state;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -28,7 +29,8 @@ use kuorum_metadata::control::{self, Heartbeats};
 use kuorum_metadata::image::METADATA_VERSION;
 use kuorum_metadata::record::UserCredential;
 use kuorum_metadata::rpc::RpcError;
-use kuorum_protocol::{ControllerEpoch, Monotonic, Now, QuorumId};
+use kuorum_metadata::rpc::presence::PresenceRequest;
+use kuorum_protocol::{BrokerId, ControllerEpoch, Monotonic, Now, QuorumId};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -42,8 +44,8 @@ use crate::coordinator_topics::Demand;
 use crate::foreign_brokers::ForeignBrokers;
 use crate::quorum::{Outcome, Quorum, Term};
 
-/// Timeout for each activation step that needs a majority.
-const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for each activation step that needs a majority, in Raft request timeouts.
+const ACTIVATION_REQUESTS: u32 = 3;
 /// Backoff after a failed activation. Without it, peers that refuse connections would cause a busy
 /// loop.
 const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
@@ -84,6 +86,8 @@ struct Inner {
     metrics: ActiveMetrics,
     demand: Demand,
     foreign_brokers: ForeignBrokers,
+    /// Each broker's latest presence request, and when it arrived.
+    presences: Mutex<BTreeMap<BrokerId, (PresenceRequest, Monotonic)>>,
     /// Set at shutdown to prevent further activation.
     retired: Mutex<bool>,
 }
@@ -110,6 +114,7 @@ impl Active {
                 metrics: ActiveMetrics::default(),
                 demand: Demand::default(),
                 foreign_brokers: ForeignBrokers::default(),
+                presences: Mutex::default(),
                 retired: Mutex::new(false),
             }),
         }
@@ -248,6 +253,9 @@ impl Active {
         }
         let mut heartbeats = Heartbeats::new(self.inner.timings);
         heartbeats.activate(&image, self.now());
+        for (presence, at) in self.inner.presences.lock().values() {
+            heartbeats.resume(presence, *at, self.now());
+        }
         let wake = Arc::new(Notify::new());
         {
             let retired = self.inner.retired.lock();
@@ -287,11 +295,12 @@ impl Active {
     /// leader's snapshot.
     async fn while_leading<R>(&self, term: Term, future: impl Future<Output = R>) -> Option<R> {
         let mut changes = self.inner.quorum.changes();
+        let timeout = ACTIVATION_REQUESTS * self.inner.quorum.config().request_timeout();
         let deposed = async { while changes.leading() == Some(term) && changes.changed().await {} };
         tokio::select! {
             output = future => Some(output),
             () = deposed => None,
-            () = self.inner.clock.sleep(ACTIVATION_TIMEOUT) => None,
+            () = self.inner.clock.sleep(timeout) => None,
         }
     }
 

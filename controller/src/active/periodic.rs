@@ -34,6 +34,9 @@ impl Active {
             if let Some(stall) = state.last_tick.since(before).checked_sub(STALL_THRESHOLD) {
                 state.heartbeats.stalled(stall, now);
             }
+            if self.inner.quorum.is_listener_blocked() {
+                state.heartbeats.renew_all(&state.projected, now);
+            }
             let expired = state.heartbeats.next_deadline(&state.projected);
             let has_expired = expired.is_some_and(|deadline| deadline <= now.monotonic);
             if !has_expired && now.monotonic.since(state.last_scan) < SCAN_INTERVAL {

@@ -13,10 +13,12 @@ use futures_util::stream::FuturesUnordered;
 use kuorum_protocol::DirectoryId;
 use kuorum_transport::Clock;
 use openraft::ServerState;
+use parking_lot::Mutex;
 
+use super::lease::Lease;
 use super::network::{Network, PreVoteRequest};
 use super::pre_vote::{View, is_majority};
-use super::types::{ControllerId, LogId, Raft, Voter};
+use super::types::{ControllerId, LogId, Raft, Vote, Voter};
 use super::{LogInfo, QuorumConfig};
 
 /// The election timer and pre-vote logic of one member.
@@ -27,6 +29,7 @@ pub(super) struct Campaign {
     pub raft: Raft,
     pub network: Network,
     pub log: Arc<dyn LogInfo>,
+    pub lease: Arc<Mutex<Lease>>,
     pub config: QuorumConfig,
     pub clock: Clock,
 }
@@ -34,6 +37,7 @@ pub(super) struct Campaign {
 /// This member's state, as read from openraft.
 struct MemberState {
     state: ServerState,
+    vote: Vote,
     /// The voters: one set normally, or the old and the new set during a membership change.
     voters: Vec<Vec<ControllerId>>,
     others: Vec<(ControllerId, Voter)>,
@@ -94,7 +98,7 @@ impl Campaign {
     /// has stopped.
     async fn read_state(&self) -> Option<MemberState> {
         let (me, now) = (self.id, self.clock.instant(self.clock.now().monotonic));
-        let last_log_id = self.log.last_log_id();
+        let log = Arc::clone(&self.log);
         let read = self.raft.with_raft_state(move |state| {
             let membership = state.membership_state.effective();
             let voters = membership.get_joint_config().clone();
@@ -108,16 +112,29 @@ impl Campaign {
                 recorded,
                 leaves_after: committed.log_id().filter(|_| is_leaving),
                 state: state.server_state,
+                vote: *state.vote_ref(),
                 others: others.map(|(id, voter)| (*id, voter.clone())).collect(),
                 voters,
                 view: View {
                     silent: heard.map_or(Duration::MAX, |at| now.saturating_duration_since(at)),
                     elected: state.vote_ref().is_committed(),
-                    last_log_id,
+                    last_log_id: log.last_log_id(),
+                    write_time: log.write_times().latest,
                 },
             }
         });
-        read.await.ok()
+        let mut member = read.await.ok()?;
+        let renewed = self.lease.lock().age(self.clock.now().monotonic);
+        member.view.silent = member.view.silent.min(renewed);
+        Some(member)
+    }
+
+    /// Ends the leader's lease for an election, or returns the leader's vote if it has not expired.
+    pub(super) fn release_lease(&self) -> Result<(), Vote> {
+        let now = self.clock.now().monotonic;
+        self.lease
+            .lock()
+            .release(self.config.election_timeout_max, now)
     }
 
     /// Whether this member may start an election. A replacement controller that is still catching
@@ -156,7 +173,12 @@ impl Campaign {
     }
 
     async fn campaign(&self, member: &MemberState) {
-        if self.would_win(member).await {
+        if !self.would_win(member).await {
+            return;
+        }
+        // Slow pre-votes leave time for this member to win, vote or hear from a leader.
+        let is_due = |now: MemberState| self.may_campaign(&now) && now.vote == member.vote;
+        if self.read_state().await.is_some_and(is_due) && self.release_lease().is_ok() {
             tracing::info!("no contact with a leader: starting an election");
             // Ignore an error. It means that openraft has stopped, which the task that monitors
             // openraft reports.
@@ -171,17 +193,20 @@ impl Campaign {
         let request = PreVoteRequest {
             last_log_id: member.view.last_log_id,
         };
-        let deadline = self.config.election_timeout_min;
         let requests = member.others.iter().map(|(id, voter)| {
-            let granted = self.network.pre_vote(*id, voter, &request, deadline);
-            async move { granted.await.then_some(*id) }
+            let granted = self.network.pre_vote(*id, voter, &request);
+            async move { (*id, granted.await) }
         });
         let mut responses: FuturesUnordered<_> = requests.collect();
         let mut yes = BTreeSet::from([self.id]);
+        let mut patience = self.config.request_timeout();
         while !is_majority(&member.voters, &yes) {
-            match responses.next().await {
-                Some(granted) => yes.extend(granted),
-                None => return false,
+            match tokio::time::timeout(patience, responses.next()).await {
+                Ok(Some((voter, Ok(true)))) => yes.extend([voter]),
+                // This voter may agree soon, so do not wait long for a silent one before a retry.
+                Ok(Some((_, Ok(false)))) => patience = self.config.election_timeout_min,
+                Ok(Some((_, Err(_)))) => {}
+                Ok(None) | Err(_) => return false,
             }
         }
         true

@@ -30,6 +30,7 @@ use tokio::sync::oneshot;
 use super::file::{DAMAGE, DURABLE, PURGED, VOTE};
 use super::state_machine::Covered;
 use super::types::{Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
+use super::write_times::WriteTimes;
 use super::{CORE, Threads};
 
 /// How many bytes of entries one AppendEntries carries at most, unless a single entry is larger.
@@ -98,6 +99,7 @@ impl<D: Dir> Debug for LogStore<D> {
 struct Shared<D: Dir> {
     state: Mutex<State<D>>,
     jobs: Jobs,
+    write_times: Mutex<WriteTimes>,
     clock: Clock,
     supervisor: Supervisor,
 }
@@ -285,6 +287,7 @@ impl<D: Dir> LogStore<D> {
             let shared = Arc::new(Shared {
                 state: Mutex::new(state),
                 jobs,
+                write_times: Mutex::default(),
                 clock,
                 supervisor: supervisor.clone(),
             });
@@ -306,10 +309,10 @@ impl<D: Dir> LogStore<D> {
                     .spawn(move || writer.work(&queue))?;
                 Ok(store)
             }
-            Threads::Borrowed { slowest_write } => {
+            Threads::Borrowed { .. } | Threads::SlowDisk { .. } => {
                 let (jobs, queue) = unbounded_channel();
                 let (store, writer) = share(Jobs::Task(jobs));
-                tokio::spawn(writer.work_slowly(queue, slowest_write));
+                tokio::spawn(writer.work_slowly(queue, threads));
                 Ok(store)
             }
         }
@@ -342,6 +345,10 @@ impl<D: Dir> LogStore<D> {
     /// Returns the id of the last entry, whether it is still in the log or only in a snapshot.
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
         self.shared.state.lock().last
+    }
+
+    pub(super) fn write_times(&self) -> WriteTimes {
+        *self.shared.write_times.lock()
     }
 
     async fn submit(
@@ -394,7 +401,12 @@ impl<D: Dir> Writer<D> {
             };
             let idle = job.is_none();
             if let Some(job) = job {
+                let started = self.timer.now().monotonic;
                 run(&self.dir, &shared.state, job, &self.supervisor);
+                shared
+                    .write_times
+                    .lock()
+                    .record(started, self.timer.now().monotonic);
             }
             self.mark_if_due(&shared.state, idle);
         }
@@ -402,7 +414,7 @@ impl<D: Dir> Writer<D> {
 
     /// Like `work`, but as a task that simulates a slow disk, so that other tasks run between a
     /// write and its flush.
-    async fn work_slowly(mut self, mut queue: UnboundedReceiver<Job>, slowest: Duration) {
+    async fn work_slowly(mut self, mut queue: UnboundedReceiver<Job>, disk: Threads) {
         let essential = self.supervisor.watch(WRITER);
         loop {
             let job = match tokio::time::timeout(MARK_INTERVAL, queue.recv()).await {
@@ -414,7 +426,9 @@ impl<D: Dir> Writer<D> {
                 return essential.done();
             };
             let idle = job.is_none();
-            self.pass_time(slowest).await;
+            let started = self.timer.now().monotonic;
+            let replaces_file = !matches!(job, None | Some(Job::Append { .. }));
+            self.pass_time(disk, 2 * u32::from(replaces_file)).await;
             match job {
                 Some(Job::Append {
                     batches,
@@ -422,25 +436,45 @@ impl<D: Dir> Writer<D> {
                     flushed,
                 }) => {
                     let result = write_and_notify(&shared.state, batches, written);
-                    self.pass_time(slowest).await;
+                    self.pass_time(disk, 1).await;
                     flush_and_notify(&shared.state, result, flushed, &self.supervisor);
                 }
                 Some(job) => run(&self.dir, &shared.state, job, &self.supervisor),
                 None => {}
             }
+            if !idle {
+                shared
+                    .write_times
+                    .lock()
+                    .record(started, self.timer.now().monotonic);
+            }
+            let marked = shared.state.lock().marked;
             self.mark_if_due(&shared.state, idle);
+            if matches!(disk, Threads::SlowDisk { .. }) && shared.state.lock().marked != marked {
+                self.pass_time(disk, 2).await;
+            }
         }
     }
 
-    async fn pass_time(&self, slowest: Duration) {
-        let micros = self.timer.random_below(slowest.as_micros() as u64 + 1);
-        self.timer.sleep(Duration::from_micros(micros)).await;
+    async fn pass_time(&self, disk: Threads, syncs: u32) {
+        let time = match disk {
+            Threads::Own => Duration::ZERO,
+            Threads::Borrowed { slowest_write } => Duration::from_micros(
+                self.timer
+                    .random_below(slowest_write.as_micros() as u64 + 1),
+            ),
+            Threads::SlowDisk { sync } => sync * syncs,
+        };
+        self.timer.sleep(time).await;
     }
 
     fn mark_if_due(&mut self, state: &Mutex<State<D>>, idle: bool) {
         let now = self.timer.now().monotonic;
         if idle || now >= self.due {
-            self.due = now + MARK_INTERVAL;
+            // Checkpoints delay appends, so on a slow disk they must be rarer.
+            let shared = self.shared.upgrade();
+            let write = shared.map_or(Duration::ZERO, |it| it.write_times.lock().latest);
+            self.due = now + MARK_INTERVAL.max(10 * write);
             if let Err(error) = mark(&self.dir, state) {
                 self.supervisor.report(format!("{CANNOT_MARK}: {error}"));
             }

@@ -6,18 +6,23 @@
 
 mod campaign;
 mod change;
+mod contact;
 pub(crate) mod file;
 mod founding;
+mod lease;
+mod links;
 mod log_store;
 mod members;
 mod network;
 mod pre_vote;
 pub(crate) mod restore;
 mod routes;
+mod runtime;
 mod snapshot_trigger;
 mod state_machine;
 mod types;
 mod voters;
+mod write_times;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,16 +53,20 @@ pub use kuorum_metadata::rpc::PATH_IDENTITY;
 pub use log_store::{LogStore, has_state};
 pub use network::{
     ControllerInfo, HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, Identity, Network, PATH_APPEND,
-    PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest, PreVoteResponse, controller_name,
+    PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, PreVoteRequest,
+    PreVoteResponse, controller_name,
 };
 pub use routes::Configured;
 pub use state_machine::{AppliedEntry, Next, Published, SnapshotInfo, StateMachine};
 pub use types::{ControllerId, Outcome, TypeConfig, Voter};
 pub use voters::Probe;
+pub use write_times::advice_for_slow_writes;
 
 use campaign::Campaign;
 use change::Members;
+use links::Links;
 use types::{LogId, Metrics, Raft};
+use write_times::WriteTimes;
 
 /// The message of a fatal error caused by a race in openraft 0.9. Its core stops with this error if
 /// it sends a snapshot through a replication task that has just exited after seeing a newer vote.
@@ -86,13 +95,15 @@ pub enum Threads {
     /// Everything runs as tasks on the caller's runtime and clock, for simulations. Each write and
     /// flush takes up to `slowest_write`.
     Borrowed { slowest_write: Duration },
+    /// Like `Borrowed`, but every sync takes exactly `sync`. An append has one, a vote has two.
+    SlowDisk { sync: Duration },
 }
 
 /// The quorum's settings: its timeouts, how much of the log it retains, and fallback addresses for
 /// its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumConfig {
-    /// The leader's heartbeat interval, which is also the timeout of an AppendEntries request.
+    /// The leader's heartbeat interval.
     pub heartbeat_interval: Duration,
     /// The minimum election timeout.
     pub election_timeout_min: Duration,
@@ -113,6 +124,13 @@ pub struct QuorumConfig {
     /// Controller addresses from the config file. They are tried when a quorum member does not
     /// answer at the address that the Raft membership has for it.
     pub addresses: Vec<Configured>,
+}
+
+impl QuorumConfig {
+    /// The timeout of a request to another member, which may include several syncs.
+    pub fn request_timeout(&self) -> Duration {
+        4 * self.election_timeout_max
+    }
 }
 
 impl Default for QuorumConfig {
@@ -245,6 +263,9 @@ struct Inner {
     /// stored age would not grow while the process is paused, and would make an old acknowledgement
     /// look recent.
     quorum_acked: Mutex<Option<Monotonic>>,
+    /// When this leader sent the latest lease renewal that a majority granted.
+    lease_renewed: Mutex<Monotonic>,
+    links: Mutex<Links>,
     /// When a leader last sent this member entries, a heartbeat or part of a snapshot.
     leader_heard: Mutex<Option<Monotonic>>,
     /// A semaphore with one permit, so that only one membership change runs at a time.
@@ -266,6 +287,7 @@ trait LogInfo: Send + Sync {
     fn bounds(&self) -> (u64, u64);
     fn is_pristine(&self) -> bool;
     fn last_log_id(&self) -> Option<LogId>;
+    fn write_times(&self) -> WriteTimes;
     fn mark_durable_end(&self) -> BoxFuture<'_, io::Result<()>>;
 }
 
@@ -280,6 +302,10 @@ impl<D: Dir> LogInfo for LogStore<D> {
 
     fn last_log_id(&self) -> Option<LogId> {
         Self::last_log_id(self)
+    }
+
+    fn write_times(&self) -> WriteTimes {
+        Self::write_times(self)
     }
 
     fn mark_durable_end(&self) -> BoxFuture<'_, io::Result<()>> {
@@ -315,6 +341,7 @@ impl Quorum {
             client,
             identity.clone(),
             config.heartbeat_interval / 2,
+            config.request_timeout(),
             config.addresses.clone(),
         );
         let runtime = match threads {
@@ -325,7 +352,7 @@ impl Quorum {
                     .enable_all()
                     .build()?,
             ),
-            Threads::Borrowed { .. } => None,
+            Threads::Borrowed { .. } | Threads::SlowDisk { .. } => None,
         };
         let (id, raft_config) = (
             identity.controller_id,
@@ -348,27 +375,21 @@ impl Quorum {
             raft: raft.clone(),
             network: network.clone(),
             log: Arc::clone(&log),
+            lease: Arc::default(),
             config: config.clone(),
             clock: clock.clone(),
         };
         campaign.elect_if_alone().await;
-        {
-            // Spawn these tasks on Raft's runtime. The election task opens connections to the other
-            // controllers, and a connection is always driven by the runtime that opened it.
-            let threads = runtime.as_ref().map(Runtime::handle).cloned();
-            let threads = threads.unwrap_or_else(Handle::current);
-            let _there = threads.enter();
-            supervisor.spawn_until_shutdown(CAMPAIGN, campaign.clone().run());
-            let trigger =
-                snapshot_trigger::run(raft.clone(), Arc::clone(&published), clock.clone());
-            supervisor.spawn_until_shutdown("snapshot trigger", trigger);
-        }
+        let threads = runtime.as_ref().map(Runtime::handle).cloned();
+        let threads = threads.unwrap_or_else(Handle::current);
+        let trigger = snapshot_trigger::run(raft.clone(), Arc::clone(&published), clock.clone());
         let quorum = Self {
             inner: Arc::new(Inner {
                 raft,
                 runtime,
                 identity,
                 network,
+                links: Mutex::new(Links::new(config.request_timeout())),
                 config,
                 published,
                 started_at_ms: clock.now().wall.0,
@@ -377,10 +398,20 @@ impl Quorum {
                 clock,
                 supervisor: supervisor.clone(),
                 quorum_acked: Mutex::new(None),
+                lease_renewed: Mutex::default(),
                 leader_heard: Mutex::new(None),
                 change_turn: Semaphore::new(1),
             }),
         };
+        {
+            // Spawn these tasks on Raft's runtime. They open connections to the other controllers,
+            // and a connection is always driven by the runtime that opened it.
+            let _there = threads.enter();
+            supervisor.spawn_until_shutdown(CAMPAIGN, quorum.inner.campaign.clone().run());
+            supervisor.spawn_until_shutdown("snapshot trigger", trigger);
+            supervisor.spawn_until_shutdown("quorum lease renewal", quorum.clone().renew_leases());
+            supervisor.spawn_until_shutdown("quorum link check", quorum.clone().check_links());
+        }
         supervisor.spawn_until_shutdown("quorum membership", quorum.clone().finish_changes());
         supervisor.spawn(CORE, quorum.clone().monitor());
         Ok(quorum)
@@ -394,6 +425,11 @@ impl Quorum {
     /// Returns the supervisor of this process's tasks.
     pub(crate) fn supervisor(&self) -> &Supervisor {
         &self.inner.supervisor
+    }
+
+    /// Returns the quorum's settings.
+    pub fn config(&self) -> &QuorumConfig {
+        &self.inner.config
     }
 
     /// The applied state.
@@ -483,10 +519,13 @@ impl Quorum {
     /// leader can be elected in that time.
     pub fn has_recent_majority(&self) -> bool {
         let now = self.inner.clock.now().monotonic;
-        self.inner
+        let renewed = *self.inner.lease_renewed.lock();
+        let acked = self
+            .inner
             .quorum_acked
             .lock()
-            .is_some_and(|acked| now.since(acked) <= self.inner.config.election_timeout_max)
+            .map(|acked| acked.max(renewed));
+        acked.is_some_and(|acked| now.since(acked) <= self.inner.config.election_timeout_max)
     }
 
     /// Subscribes to changes of the quorum state.
@@ -557,7 +596,15 @@ impl Quorum {
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<ControllerId>, RaftError<ControllerId>> {
         self.heard_from_leader();
-        self.inner.raft.append_entries(request).await
+        let (lease, leader) = (&self.inner.campaign.lease, request.vote);
+        let elections = lease.lock().elections();
+        let response = self.inner.raft.append_entries(request).await?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            lease
+                .lock()
+                .grant(leader, elections, self.inner.clock.now().monotonic);
+        }
+        Ok(response)
     }
 
     fn heard_from_leader(&self) {
@@ -574,6 +621,13 @@ impl Quorum {
             .campaign
             .log_to_compare(request.last_log_id)
             .await;
+        if let Err(leader) = self.inner.campaign.release_lease() {
+            return Ok(VoteResponse::new(
+                leader,
+                self.inner.log.last_log_id(),
+                false,
+            ));
+        }
         self.inner.raft.vote(request).await
     }
 

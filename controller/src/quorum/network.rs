@@ -13,6 +13,7 @@ use kuorum_metadata::rpc::{
     HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, PATH_IDENTITY, VERSION,
 };
 use kuorum_protocol::{DirectoryId, QuorumId};
+use kuorum_transport::Resolver;
 use kuorum_transport::http::client::{self, Client, RequestBuilder, read_body};
 use openraft::error::{
     InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError, RemoteError, Timeout,
@@ -42,6 +43,10 @@ pub const PATH_APPEND: &str = "/raft/v1/append";
 pub const PATH_VOTE: &str = "/raft/v1/vote";
 /// POST [`PreVoteRequest`]: asks whether the receiving controller would vote for the sender.
 pub const PATH_PRE_VOTE: &str = "/raft/v1/pre-vote";
+/// POST, the leader's vote → whether its lease is renewed. Older releases lack this path.
+pub const PATH_LEASE: &str = "/raft/v1/lease";
+/// POST, `()` → the recipient's `NodeReport`. Older releases lack this path.
+pub const PATH_LINK: &str = "/raft/v1/link";
 /// POST, one piece of a snapshot.
 pub const PATH_SNAPSHOT: &str = "/raft/v1/snapshot";
 
@@ -142,23 +147,31 @@ pub struct Network {
     client: Client,
     identity: Identity,
     backoff: Duration,
+    timeout: Duration,
     routes: Arc<Routes>,
 }
 
 impl Network {
-    /// Creates the transport. `backoff` is the delay before retrying an unreachable controller.
+    /// Creates the transport. `backoff` is the delay before retrying an unreachable controller,
+    /// and `timeout` is that of all requests but snapshots.
     pub fn new(
         client: Client,
         identity: Identity,
         backoff: Duration,
+        timeout: Duration,
         configured: Vec<Configured>,
     ) -> Self {
         Self {
             client,
             identity,
             backoff,
+            timeout,
             routes: Arc::new(Routes::new(configured)),
         }
+    }
+
+    pub(super) fn resolver(&self) -> &Resolver {
+        self.client.resolver()
     }
 
     pub(super) fn routes(&self) -> &Routes {
@@ -180,27 +193,40 @@ impl Network {
         serde_json::from_slice(&body).map_err(|error| SendError::BadResponse(error.to_string()))
     }
 
-    /// Sends a pre-vote request. No response counts as a rejection.
+    /// Sends a pre-vote request, and returns whether it is granted.
     pub(super) async fn pre_vote(
         &self,
         target: ControllerId,
         node: &Voter,
         request: &PreVoteRequest,
-        deadline: Duration,
-    ) -> bool {
+    ) -> Result<bool, SendError> {
+        // An older controller without pre-vote support counts as granting it, since such
+        // controllers do not ask for pre-votes before their own elections either.
+        let response = self.call(target, node, PATH_PRE_VOTE, request).await?;
+        Ok(response.is_none_or(|response: PreVoteResponse| response.granted))
+    }
+
+    /// Sends a request that is not openraft's. Returns `None` if the peer's release lacks `path`.
+    pub(super) async fn call<A: DeserializeOwned>(
+        &self,
+        target: ControllerId,
+        node: &Voter,
+        path: &str,
+        request: &(impl Serialize + Sync),
+    ) -> Result<Option<A>, SendError> {
         let peer = Peer {
             network: self.clone(),
             target,
             node: node.clone(),
         };
-        let Ok((status, body)) = peer.exchange(PATH_PRE_VOTE, request, deadline).await else {
-            return false;
-        };
-        // A 404 means that the peer is an older controller without pre-vote support. Count it as
-        // granting the pre-vote, since such controllers do not ask for pre-votes before their own
-        // elections either.
-        status == StatusCode::NOT_FOUND
-            || serde_json::from_slice(&body).is_ok_and(|response: PreVoteResponse| response.granted)
+        match peer.exchange(path, request, self.timeout).await? {
+            (StatusCode::NOT_FOUND, _) => Ok(None),
+            (StatusCode::OK, body) => serde_json::from_slice(&body)
+                .map_err(|error| SendError::BadResponse(error.to_string())),
+            (status, _) => Err(SendError::BadResponse(format!(
+                "it responded with {status}"
+            ))),
+        }
     }
 }
 
@@ -236,7 +262,8 @@ impl Peer {
         let routes = self.network.routes();
         let address = routes.choose(self.target, &self.node.address, Instant::now());
         let (status, body) = exchange(self.request(&address, path, body), timeout).await?;
-        if status.is_success() {
+        // An older release checks the recipient before it finds that it lacks a path.
+        if status.is_success() || status == StatusCode::NOT_FOUND {
             routes.answered(self.target, address);
         }
         Ok((status, body))
@@ -297,7 +324,7 @@ impl Peer {
 impl RaftNetwork<TypeConfig> for Peer {
     #[cfg_attr(feature = "mutations", without(
         OneControllerDecides => {
-            let sent = self.send(RPCTypes::AppendEntries, PATH_APPEND, &rpc, option.hard_ttl());
+            let sent = self.send(RPCTypes::AppendEntries, PATH_APPEND, &rpc, _option.hard_ttl());
             let response: RpcResult<_, openraft::error::Infallible> = sent.await;
             Ok(response.unwrap_or(AppendEntriesResponse::Success))
         }
@@ -305,26 +332,21 @@ impl RaftNetwork<TypeConfig> for Peer {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<ControllerId>, openraft::error::Infallible> {
         let entries = rpc.entries.len() as u64;
         let sent = self.send(
             RPCTypes::AppendEntries,
             PATH_APPEND,
             &rpc,
-            option.hard_ttl(),
+            self.network.timeout,
         );
-        if entries <= 1 {
-            return sent.await;
-        }
-        // A busy follower may never be able to append this many entries within the request timeout
-        // of one heartbeat interval. So on a timeout, ask openraft to retry with half as many. Use
-        // openraft's soft deadline as the timeout. At the hard deadline, openraft cancels this
-        // call, and the request for fewer entries would never reach it.
-        let fewer = || PayloadTooLarge::new_entries_hint(entries / 2).into();
-        match tokio::time::timeout(option.soft_ttl(), sent).await {
-            Ok(Err(RPCError::Timeout(_))) | Err(_) => Err(fewer()),
-            Ok(result) => result,
+        match sent.await {
+            // A busy follower may never be able to append this many entries in time.
+            Err(RPCError::Timeout(_)) if entries > 1 => {
+                Err(PayloadTooLarge::new_entries_hint(entries / 2).into())
+            }
+            result => result,
         }
     }
 
@@ -344,7 +366,7 @@ impl RaftNetwork<TypeConfig> for Peer {
 
     #[cfg_attr(feature = "mutations", without(
         OneControllerDecides => {
-            let sent = self.send(RPCTypes::Vote, PATH_VOTE, &rpc, option.hard_ttl());
+            let sent = self.send(RPCTypes::Vote, PATH_VOTE, &rpc, _option.hard_ttl());
             let response: RpcResult<_, openraft::error::Infallible> = sent.await;
             Ok(response.unwrap_or_else(|_| VoteResponse::new(rpc.vote, None, true)))
         }
@@ -352,9 +374,9 @@ impl RaftNetwork<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         rpc: VoteRequest<ControllerId>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> RpcResult<VoteResponse<ControllerId>, openraft::error::Infallible> {
-        self.send(RPCTypes::Vote, PATH_VOTE, &rpc, option.hard_ttl())
+        self.send(RPCTypes::Vote, PATH_VOTE, &rpc, self.network.timeout)
             .await
     }
 

@@ -19,6 +19,8 @@ pub(super) struct View {
     pub elected: bool,
     /// The id of the last entry in this member's log.
     pub last_log_id: Option<LogId>,
+    /// How long this member's latest write to its disk took.
+    pub write_time: Duration,
 }
 
 impl View {
@@ -31,7 +33,7 @@ impl View {
         let trusted = if self.elected {
             config.election_timeout_max
         } else {
-            config.election_timeout_min
+            config.election_timeout_min + self.election_writes(config)
         };
         self.silent > trusted && last_log_id >= self.last_log_id
     }
@@ -46,9 +48,16 @@ impl View {
         let wait = if self.elected {
             config.election_timeout_max + timeout.saturating_sub(config.election_timeout_min)
         } else {
-            timeout
+            timeout + self.election_writes(config)
         };
         wait.saturating_sub(self.silent)
+    }
+
+    /// How long a running election may spend on writes, if all disks are like this one. Before the
+    /// winner's first heartbeat, it and a voter write their votes, and it writes its victory and an
+    /// entry.
+    fn election_writes(&self, config: &QuorumConfig) -> Duration {
+        4 * self.write_time.min(config.request_timeout())
     }
 }
 
@@ -97,6 +106,7 @@ mod tests {
                 silent,
                 elected,
                 last_log_id: mine,
+                write_time: ms(0),
             };
             let what = format!("{view:?}, asked by one with {candidate:?}");
             assert_eq!(view.would_vote(candidate, &config), granted, "{what}");
@@ -118,8 +128,29 @@ mod tests {
                 silent,
                 elected,
                 last_log_id: None,
+                write_time: ms(0),
             };
             assert_eq!(view.time_until_pre_vote(ms(300), &config), left, "{view:?}");
+        }
+    }
+
+    #[test]
+    fn slow_writes_prolong_an_election_but_not_the_wait_for_a_lost_leader() {
+        let config = QuorumConfig::default();
+        for (elected, write_time, left, granted) in [
+            (true, ms(300), ms(0), true),
+            (false, ms(1), ms(0), true),
+            (false, ms(300), ms(500), false),
+            (false, ms(60_000), ms(7_300), false),
+        ] {
+            let view = View {
+                silent: ms(1_000),
+                elected,
+                last_log_id: None,
+                write_time,
+            };
+            assert_eq!(view.time_until_pre_vote(ms(300), &config), left, "{view:?}");
+            assert_eq!(view.would_vote(None, &config), granted, "{view:?}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! Tests of the quorum's stores: openraft's own suite, and recovery after a power failure.
 
 mod changes;
+mod degraded;
 mod elections;
 mod members;
 mod parts;

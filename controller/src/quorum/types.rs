@@ -18,7 +18,7 @@ openraft::declare_raft_types!(
         Node = Voter,
         Entry = openraft::Entry<TypeConfig>,
         SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = openraft::TokioRuntime,
+        AsyncRuntime = super::runtime::LongTimeouts,
 );
 
 /// A controller's number, chosen by the operator.

@@ -39,6 +39,25 @@ pub(super) async fn check_member(State(rpc): State<Rpc>, request: Request, next:
     }
 }
 
+/// Refuses the Raft requests of a voter to which a majority cannot connect, so that another leads.
+pub(super) async fn check_reachable(
+    State(rpc): State<Rpc>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let sender = text(request.headers(), HEADER_FROM).unwrap_or_default();
+    if !rpc.quorum.is_cut_off(sender) {
+        return next.run(request).await;
+    }
+    let message =
+        format!("{sender} may not lead: most voters cannot reach its controller.listener");
+    tracing::warn!("{message}");
+    refuse(
+        StatusCode::SERVICE_UNAVAILABLE,
+        RpcError::new(ErrorCode::NetworkException, message),
+    )
+}
+
 fn check_request(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
     let me = rpc.quorum.identity();
     let cluster = text(headers, HEADER_CLUSTER_ID)?;

@@ -21,6 +21,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use kuorum_metadata::command::{Command, MeteredCommand};
 use kuorum_metadata::rpc::mirror::{AlterMirrorsRequest, PATH_ALTER_MIRRORS};
+use kuorum_metadata::rpc::presence::{PATH_PRESENCE, PresenceRequest};
 use kuorum_metadata::rpc::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AssignDirectoriesRequest, CommandQuery,
     HeartbeatRequest, PATH_ALTER_PARTITION, PATH_ASSIGN_DIRECTORIES, PATH_CHANGE_VOTERS,
@@ -38,7 +39,10 @@ pub use self::nodes::NodeCheck;
 
 use crate::active::Active;
 use crate::feed;
-use crate::quorum::{PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, Quorum};
+use crate::quorum::{
+    PATH_APPEND, PATH_IDENTITY, PATH_LEASE, PATH_LINK, PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE,
+    Quorum,
+};
 
 /// Path prefix of admin requests forwarded by another controller.
 pub const RELAY: &str = "/relay";
@@ -64,6 +68,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
     let short = Router::new()
         .route(PATH_REGISTER, post(register))
         .route(PATH_HEARTBEAT, post(heartbeat))
+        .route(PATH_PRESENCE, post(presence))
         .route(PATH_GOODBYE, post(goodbye))
         .route(PATH_ALTER_PARTITION, post(alter_partition))
         .route(PATH_ASSIGN_DIRECTORIES, post(assign_directories))
@@ -80,6 +85,12 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
         .route(PATH_VOTE, post(raft::vote))
         .route(PATH_PRE_VOTE, post(raft::pre_vote))
         .route(PATH_SNAPSHOT, post(raft::snapshot))
+        .route(PATH_LEASE, post(raft::lease))
+        .route_layer(middleware::from_fn_with_state(
+            rpc.clone(),
+            headers::check_reachable,
+        ))
+        .route(PATH_LINK, post(raft::link))
         .layer(DefaultBodyLimit::max(RAFT_BODY_BYTES))
         .layer(middleware::from_fn_with_state(
             rpc.clone(),
@@ -157,6 +168,10 @@ async fn heartbeat(
     Payload(request): Payload<HeartbeatRequest>,
 ) -> Response {
     reply(rpc.active.heartbeat(request).await)
+}
+
+async fn presence(State(rpc): State<Rpc>, Payload(request): Payload<PresenceRequest>) -> Response {
+    reply(Ok(rpc.active.presence(request)))
 }
 
 async fn goodbye(State(rpc): State<Rpc>, Payload(request): Payload<SessionRequest>) -> Response {

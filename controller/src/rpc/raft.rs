@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
+use openraft::Vote;
 use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest, VoteRequest};
 
 use super::{Payload, Rpc};
@@ -35,6 +36,17 @@ pub(super) async fn snapshot(
     Payload(request): Payload<InstallSnapshotRequest<TypeConfig>>,
 ) -> Response {
     Json(rpc.quorum.on_snapshot(request).await).into_response()
+}
+
+pub(super) async fn lease(
+    State(rpc): State<Rpc>,
+    Payload(leader): Payload<Vote<ControllerId>>,
+) -> Response {
+    Json(rpc.quorum.on_lease(leader)).into_response()
+}
+
+pub(super) async fn link(State(rpc): State<Rpc>, Payload(()): Payload<()>) -> Response {
+    Json(rpc.quorum.on_link_check()).into_response()
 }
 
 pub(super) async fn identity(State(rpc): State<Rpc>) -> Response {

@@ -47,8 +47,9 @@ settings! {
         /// The lower bound of the randomized election timeout. Kuorum only.
         quorum_election_timeout_min: Duration = "quorum.election.timeout.min.ms", int(1), "250";
         /// The upper bound of the randomized election timeout. It is also the leader's lease: after
-        /// hearing from the leader, a controller votes for no other candidate for this long. Kuorum
-        /// only.
+        /// hearing from the leader, a controller votes for no other candidate for this long.
+        /// Requests between controllers may take four times as long. For slow disks, set it to four
+        /// times the duration of a sync. Kuorum only.
         quorum_election_timeout_max: Duration = "quorum.election.timeout.max.ms", int(1), "500";
         /// The timeout for sending one chunk of a snapshot. Kuorum only.
         quorum_install_snapshot_timeout: Duration = "quorum.install.snapshot.timeout.ms", int(1), "5000";

@@ -1,9 +1,8 @@
 //! Broker liveness tracking: the active controller's in-memory (soft) state.
 //!
-//! Invariant: nothing here is persisted. A newly active controller grants every unfenced broker a
-//! full session, so a failover fences no broker. A broker that died together with the old
-//! controller is detected early if its address refuses connections, and otherwise when that session
-//! expires.
+//! Invariant: nothing here is persisted. A broker that does not refuse connections is fenced only
+//! after a full session of silence, so a failover fences no live broker. A newly active controller
+//! counts that session from when it last heard the broker as a standby, or else from its activation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +13,7 @@ use super::election::Eligibility;
 use super::impairments::Impairments;
 use crate::image::MetadataImage;
 use crate::rpc::HeartbeatRequest;
+use crate::rpc::presence::PresenceRequest;
 pub use crate::timings::Timings;
 use crate::timings::{FALLBACK_SESSION, default_session};
 
@@ -22,6 +22,10 @@ use crate::timings::{FALLBACK_SESSION, default_session};
 /// notice them all. Otherwise, fencing the first could elect another dead broker or shrink the ISR
 /// to it.
 const MIN_DISCONNECT_GRACE: Duration = Duration::from_millis(50);
+
+/// The time that every broker gets to contact a newly active controller, unless its session is
+/// shorter. Brokers contact all controllers twice a second.
+const ACTIVATION_GRACE: Duration = Duration::from_secs(1);
 
 /// Identifies one session stream, the long-lived connection from a broker to the controller. The id
 /// keeps the close of an old stream from being mistaken for the close of the one that replaced it.
@@ -42,8 +46,8 @@ pub struct Heartbeats {
 #[derive(Clone, Debug)]
 struct Contact {
     epoch: BrokerEpoch,
-    /// When the broker last contacted this controller. If it has not done so yet, the time at which
-    /// this controller became active.
+    /// When the broker last contacted this controller. If it has not done so since this controller
+    /// became active, the start of its first session.
     last_heard: Monotonic,
     /// Whether the broker has contacted this controller since this controller became active.
     heard: bool,
@@ -170,6 +174,32 @@ impl Heartbeats {
             .filter(|broker| !broker.fenced)
             .map(|broker| (broker.id, Contact::new(broker.epoch, now.monotonic, false)))
             .collect();
+    }
+
+    /// Continues the session of a broker that this controller heard `at` a time when it was a
+    /// standby. Call this right after [`Self::activate`].
+    #[cfg_attr(feature = "mutations", without(NewControllerWaitsLong => ()))]
+    pub fn resume(&mut self, presence: &PresenceRequest, at: Monotonic, now: Now) {
+        let contact = self.brokers.get_mut(&presence.broker_id);
+        let Some(contact) = contact.filter(|it| it.epoch == presence.broker_epoch) else {
+            return;
+        };
+        contact.interval = Some(Duration::from_millis(presence.interval_ms));
+        let (silence, session) = (now.monotonic.since(at), contact.session(&self.timings));
+        // After a longer silence, this controller itself may have been paused or cut off.
+        if silence < session {
+            contact.last_heard =
+                now.monotonic - silence.min(session.saturating_sub(ACTIVATION_GRACE));
+        }
+    }
+
+    /// Restarts the sessions of all unfenced brokers, because they cannot reach this controller.
+    pub fn renew_all(&mut self, image: &MetadataImage, now: Now) {
+        for broker in image.brokers().filter(|broker| !broker.fenced) {
+            if let Some(contact) = self.brokers.get_mut(&broker.id) {
+                contact.last_heard = now.monotonic;
+            }
+        }
     }
 
     /// Counts a broker's registration as a sign of life, like a heartbeat. Call this once the

@@ -58,6 +58,7 @@ mod config_security;
 mod configs;
 mod election;
 mod events;
+mod failover;
 mod features;
 mod image;
 mod impairments;

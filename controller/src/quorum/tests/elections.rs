@@ -8,9 +8,9 @@ use kuorum_protocol::{ControllerEpoch, Timestamp};
 use super::members::Members;
 use crate::quorum::QuorumConfig;
 
-const ALL: [u64; 3] = [1, 2, 3];
+pub(super) const ALL: [u64; 3] = [1, 2, 3];
 
-fn others(id: u64) -> Vec<u64> {
+pub(super) fn others(id: u64) -> Vec<u64> {
     ALL.into_iter().filter(|other| *other != id).collect()
 }
 

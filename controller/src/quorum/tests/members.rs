@@ -13,7 +13,7 @@ use kuorum_metadata::control::heartbeats::Timings;
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::SimDir;
 use kuorum_transport::http::client::{self, Body, Client, Transport};
-use kuorum_transport::{Clock, Supervisor};
+use kuorum_transport::{Clock, Resolver, Supervisor};
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
@@ -22,14 +22,15 @@ use uuid::Uuid;
 use super::fresh;
 use crate::active::Active;
 use crate::quorum::{
-    ControllerId, HEADER_TO_DIRECTORY, Identity, PATH_APPEND, PATH_IDENTITY, PATH_PRE_VOTE,
-    PATH_SNAPSHOT, PATH_VOTE, Quorum, QuorumConfig, Threads, TypeConfig,
+    ControllerId, HEADER_TO_DIRECTORY, Identity, PATH_APPEND, PATH_IDENTITY, PATH_LEASE, PATH_LINK,
+    PATH_PRE_VOTE, PATH_SNAPSHOT, PATH_VOTE, Quorum, QuorumConfig, Threads, TypeConfig,
+    controller_name,
 };
 
 /// The latency of a request.
 const LATENCY: Duration = Duration::from_millis(1);
 /// The timeout for any wait, in simulated time.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The network between the members. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -41,10 +42,14 @@ pub(super) struct Network {
 struct Inner {
     members: BTreeMap<ControllerId, Quorum>,
     cut_off: BTreeSet<ControllerId>,
+    /// The senders and recipients between which requests are lost.
+    dropped: BTreeSet<(ControllerId, ControllerId)>,
+    /// The latency of both requests and responses, in place of the default.
+    delay: Option<Duration>,
     /// Whether to cut off from the network the next member that proposes to become the active
     /// controller.
     interrupts_activation: bool,
-    /// Members that respond to pre-votes with 404, as older releases do, even when partitioned.
+    /// Members that respond to newer paths with 404, as older releases do, even when partitioned.
     old: BTreeSet<ControllerId>,
     /// Members that answer only the question who they are.
     stalled: BTreeSet<ControllerId>,
@@ -70,6 +75,14 @@ impl Network {
         self.inner.lock().interrupts_membership = Some(sets.collect());
     }
 
+    pub(super) fn drop_link(&self, from: ControllerId, to: ControllerId) {
+        self.inner.lock().dropped.insert((from, to));
+    }
+
+    pub(super) fn delay(&self, one_way: Duration) {
+        self.inner.lock().delay = Some(one_way);
+    }
+
     pub(super) fn stall(&self, id: ControllerId) {
         self.inner.lock().stalled.insert(id);
     }
@@ -81,6 +94,7 @@ impl Network {
 
     pub(super) fn mend(&self) {
         self.inner.lock().cut_off.clear();
+        self.inner.lock().dropped.clear();
     }
 }
 
@@ -89,9 +103,14 @@ impl Network {
 struct Wire {
     from: ControllerId,
     network: Network,
+    resolver: Resolver,
 }
 
 impl Transport for Wire {
+    fn resolver(&self) -> &Resolver {
+        &self.resolver
+    }
+
     fn send(
         &self,
         request: Request<Bytes>,
@@ -100,7 +119,8 @@ impl Transport for Wire {
         let to: ControllerId = host.trim_start_matches("controller-").parse().unwrap();
         let (from, network) = (self.from, self.network.clone());
         async move {
-            tokio::time::sleep(LATENCY).await;
+            let delay = network.inner.lock().delay;
+            tokio::time::sleep(delay.unwrap_or(LATENCY)).await;
             let path = request.uri().path();
             let (member, passes, is_old) = {
                 let mut inner = network.inner.lock();
@@ -118,6 +138,7 @@ impl Transport for Wire {
                 }
                 let passes = !inner.cut_off.contains(&from)
                     && !inner.cut_off.contains(&to)
+                    && !inner.dropped.contains(&(from, to))
                     && (path == PATH_IDENTITY || !inner.stalled.contains(&to));
                 (
                     inner.members.get(&to).cloned(),
@@ -126,12 +147,24 @@ impl Transport for Wire {
                 )
             };
             let response = match member {
-                _ if is_old && path == PATH_PRE_VOTE => not_found(),
+                _ if is_old && [PATH_PRE_VOTE, PATH_LEASE, PATH_LINK].contains(&path) => {
+                    not_found()
+                }
+                Some(member)
+                    if ![PATH_LINK, PATH_IDENTITY].contains(&path)
+                        && passes
+                        && member.is_cut_off(&controller_name(from)) =>
+                {
+                    return Err(client::Error::Request("refused".into()));
+                }
                 Some(member) if passes && is_for(&member, &request) => {
                     response(&member, path, request.body()).await
                 }
                 _ => std::future::pending().await,
             };
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
             Ok(response.map(|body| stream::iter([Ok(body)]).boxed()))
         }
         .boxed()
@@ -190,6 +223,8 @@ async fn response(member: &Quorum, path: &str, body: &[u8]) -> Response<Bytes> {
             let request = serde_json::from_slice(body).unwrap();
             serde_json::to_vec(&member.on_snapshot(request).await)
         }
+        PATH_LEASE => serde_json::to_vec(&member.on_lease(serde_json::from_slice(body).unwrap())),
+        PATH_LINK => serde_json::to_vec(&member.on_link_check()),
         PATH_IDENTITY => serde_json::to_vec(&member.info()),
         _ => return not_found(),
     };
@@ -201,6 +236,8 @@ pub(super) struct Members {
     pub(super) network: Network,
     pub(super) clock: Clock,
     pub(super) controllers: BTreeMap<ControllerId, Active>,
+    /// The disk speeds of members that start from now on, if not the default.
+    pub(super) threads: BTreeMap<ControllerId, Threads>,
     disks: BTreeMap<ControllerId, (DirectoryId, SimDir)>,
     seed: u64,
     config: QuorumConfig,
@@ -209,21 +246,31 @@ pub(super) struct Members {
 impl Members {
     /// Bootstraps a quorum of three in which the members `old` do not support pre-vote.
     pub(super) async fn bootstrap(seed: u64, config: &QuorumConfig, old: &[ControllerId]) -> Self {
-        let mut members = Self {
+        let mut members = Self::new(seed, config);
+        members.network.inner.lock().old.extend(old);
+        members.found().await;
+        members
+    }
+
+    pub(super) fn new(seed: u64, config: &QuorumConfig) -> Self {
+        Self {
             network: Network::default(),
             clock: Clock::seeded(seed),
             controllers: BTreeMap::new(),
+            threads: BTreeMap::new(),
             disks: BTreeMap::new(),
             seed,
             config: config.clone(),
-        };
-        members.network.inner.lock().old.extend(old);
+        }
+    }
+
+    /// Starts three members, and bootstraps their quorum.
+    pub(super) async fn found(&mut self) {
         for id in 1..=3 {
-            members.start_empty(id).await;
+            self.start_empty(id).await;
         }
         let voters = (1..=3).map(|id| (id, format!("controller-{id}:9093")));
-        members.quorum(1).bootstrap(voters.collect()).await;
-        members
+        self.quorum(1).bootstrap(voters.collect()).await;
     }
 
     /// Starts a controller on a new directory.
@@ -242,7 +289,17 @@ impl Members {
         }
         let clock = Clock::seeded(self.seed * 10 + id);
         let (directory, disk) = self.disks[&id].clone();
-        let quorum = open(disk, id, directory, &self.config, &self.network, &clock).await;
+        let threads = self.threads.get(&id).copied();
+        let quorum = open(
+            disk,
+            id,
+            directory,
+            &self.config,
+            &self.network,
+            &clock,
+            threads,
+        )
+        .await;
         self.network.inner.lock().members.insert(id, quorum.clone());
         let timings = Timings {
             session_timeout: None,
@@ -279,6 +336,7 @@ async fn open(
     config: &QuorumConfig,
     network: &Network,
     clock: &Clock,
+    threads: Option<Threads>,
 ) -> Quorum {
     let identity = Identity {
         cluster_id: "members".to_owned(),
@@ -287,11 +345,12 @@ async fn open(
     };
     let wire = Wire {
         from: id,
+        resolver: Resolver::new(|_| async { Ok(vec![[127, 0, 0, 1].into()]) }),
         network: network.clone(),
     };
-    let threads = Threads::Borrowed {
+    let threads = threads.unwrap_or(Threads::Borrowed {
         slowest_write: LATENCY,
-    };
+    });
     let supervisor = Supervisor::new();
     let opening = Quorum::open(
         disk,

@@ -13,6 +13,7 @@ mod damaged_logs;
 pub(super) mod finding;
 mod hanging_transactions;
 mod listeners;
+mod machines;
 mod metadata;
 pub(super) mod mirrors;
 mod notes;
@@ -55,6 +56,7 @@ const CHECKS: &[Check] = &[
     |cx| Box::pin(coordinator_topics::check(cx)),
     |cx| Box::pin(listeners::check(cx)),
     |cx| Box::pin(notes::check(cx)),
+    |cx| Box::pin(machines::check(cx)),
     |cx| Box::pin(timestamps::check(cx)),
     |cx| Box::pin(security::check(cx)),
     |cx| Box::pin(balancer::check(cx)),

@@ -1,0 +1,40 @@
+//! What every node regularly tells every controller, so that a standby is ready to take over.
+
+use kuorum_protocol::{BrokerEpoch, BrokerId};
+use serde::{Deserialize, Serialize};
+
+/// POST, [`PresenceRequest`] → [`ControllerRole`]. Older controllers respond with 404.
+pub const PATH_PRESENCE: &str = "/rpc/v1/brokers/presence";
+
+/// A broker's sign of life to a controller that does not get its heartbeats.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PresenceRequest {
+    pub broker_id: BrokerId,
+    pub broker_epoch: BrokerEpoch,
+    /// The broker's heartbeat interval, which determines its default session timeout.
+    pub interval_ms: u64,
+    pub report: NodeReport,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ControllerRole {
+    Active,
+    /// It has just heard from the quorum's leader, so its metadata is current.
+    Standby,
+    Leaderless,
+}
+
+/// Problems with a node's machine and network, for the health report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    /// The controllers that do not answer this node.
+    pub unreachable: Vec<u64>,
+    /// A name lookup that is slow or has failed.
+    pub lookup_problem: Option<String>,
+    /// Whether the node's stderr fails or is not read.
+    pub log_blocked: bool,
+    /// A controller's slowest recent disk write, if that is too slow for its election timeout.
+    pub slow_write_ms: Option<u64>,
+}

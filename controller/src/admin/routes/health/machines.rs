@@ -1,0 +1,110 @@
+//! Notes about the nodes' machines and links, which the cluster tolerates until a second fault.
+
+use std::collections::BTreeMap;
+
+use kuorum_metadata::rpc::presence::NodeReport;
+use kuorum_protocol::BrokerId;
+
+use super::Context;
+use super::finding::{Finding, Item};
+use crate::quorum::{ControllerId, advice_for_slow_writes, controller_name};
+
+pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+    findings(
+        &cx.admin.quorum.node_reports(),
+        &cx.admin.active.broker_reports(),
+    )
+}
+
+fn findings(
+    controllers: &BTreeMap<ControllerId, NodeReport>,
+    brokers: &BTreeMap<BrokerId, NodeReport>,
+) -> Vec<Finding> {
+    let nodes = || {
+        let controller = |id| Item::cluster(controller_name(id));
+        let controllers = controllers
+            .iter()
+            .map(move |(id, it)| (controller(*id), it));
+        controllers.chain(brokers.iter().map(|(id, it)| (Item::broker(*id), it)))
+    };
+    let links = nodes().filter_map(|(node, report)| {
+        // Another check reports the controllers that are down.
+        let up = report
+            .unreachable
+            .iter()
+            .filter(|id| controllers.contains_key(id));
+        let names = Vec::from_iter(up.copied().map(controller_name)).join(", ");
+        (!names.is_empty()).then(|| node.detail(format!("cannot reach {names}")))
+    });
+    let lookups = nodes()
+        .filter_map(|(node, it)| Some(node.detail(format!("({})", it.lookup_problem.as_ref()?))));
+    let disks =
+        nodes().filter_map(|(node, it)| Some(node.detail(format!("({} ms)", it.slow_write_ms?))));
+    let slowest = controllers.values().filter_map(|it| it.slow_write_ms).max();
+    let advice = advice_for_slow_writes(slowest.unwrap_or(0));
+    vec![
+        Finding::note(
+            "CONTROLLER_LINK_DOWN",
+            links,
+            "these nodes cannot reach a controller that is up, so the next failover may fence a \
+             broker or fail; check firewalls and routes to its controller.listener",
+        ),
+        Finding::note(
+            "SLOW_NAME_LOOKUPS",
+            lookups,
+            "name lookups (DNS) are slow or fail; these nodes use the last good answers, and will \
+             be slow to restart or to notice a changed address",
+        ),
+        Finding::note(
+            "SLOW_QUORUM_DISK",
+            disks,
+            format!("slow syncs delay the quorum, and can prevent elections; {advice}"),
+        ),
+        Finding::note(
+            "LOG_BLOCKED",
+            nodes().filter_map(|(node, it)| it.log_blocked.then_some(node)),
+            "the stderr of these nodes fails or is not read, so their log lines are delayed or \
+             lost; records are not affected",
+        ),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::finding::unfiltered;
+    use super::*;
+
+    #[test]
+    fn each_note_names_its_node() {
+        let controller = NodeReport {
+            unreachable: vec![3],
+            slow_write_ms: Some(900),
+            ..NodeReport::default()
+        };
+        let broker = NodeReport {
+            unreachable: vec![2, 3],
+            lookup_problem: Some("slow".to_owned()),
+            log_blocked: true,
+            slow_write_ms: None,
+        };
+        let controllers = [(1, NodeReport::default()), (2, controller)].into();
+        let notes = unfiltered(findings(&controllers, &[(BrokerId(7), broker)].into())).notes;
+        let lines = notes
+            .iter()
+            .map(|it| format!("{} {}", it.code, it.sample.join("; ")));
+        assert_eq!(
+            Vec::from_iter(lines),
+            [
+                "CONTROLLER_LINK_DOWN broker-7 cannot reach controller-2",
+                "SLOW_NAME_LOOKUPS broker-7 (slow)",
+                "SLOW_QUORUM_DISK controller-2 (900 ms)",
+                "LOG_BLOCKED broker-7",
+            ]
+        );
+        assert!(
+            notes[2]
+                .meaning
+                .contains("quorum.election.timeout.max.ms to at least 2000")
+        );
+    }
+}
