@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use kuorum_chaos_tests::chaos::lab::{Lab, Options};
 use kuorum_chaos_tests::chaos::stock::{self, Kind, Streaming};
 use kuorum_chaos_tests::chaos::{sandbox, watch};
@@ -26,6 +26,8 @@ const STOCK_RATE: u64 = 200;
 const OURS: &str = "our own producer";
 /// How often another client connects anew while the leader is frozen.
 const FRESH_EVERY: Duration = Duration::from_millis(250);
+/// The longest time from the loss of a machine until another broker leads.
+const MACHINE_LIMIT_MS: f64 = 3_500.0;
 
 /// Kills and freezes leaders under streams of acks=all writes, and measures the time without an
 /// acknowledgement.
@@ -37,6 +39,9 @@ pub struct Arguments {
     /// How often it is frozen.
     #[arg(long, env = "PAUSES", default_value_t = 5)]
     pauses: u32,
+    /// How often it is frozen together with the active controller, as if their machine were lost.
+    #[arg(long, env = "MACHINES", default_value_t = 5)]
+    machines: u32,
     /// In how many of the kills, the first ones, other people's clients write as well; 0 for none.
     #[arg(long, env = "STOCK_KILLS", default_value_t = 50)]
     stock_kills: u32,
@@ -125,6 +130,7 @@ async fn measure(arguments: &Arguments) -> Result<ExitCode> {
     series.extend(kinds.iter().map(|kind| Series::new(kind.name, Some(kind))));
     kill_rounds(&lab, arguments, &kinds, &mut series).await?;
     freeze_rounds(&lab, arguments, &kinds, &mut series).await?;
+    let slowest_machine = machine_rounds(&lab, arguments.machines).await?;
     lab.finish().await?;
     let ended = lab.judge();
     let broken: Vec<&str> = ended
@@ -137,7 +143,8 @@ async fn measure(arguments: &Arguments) -> Result<ExitCode> {
         .iter()
         .map(|one| Account::of(one.name, &ended.entries))
         .collect();
-    let held = broken.is_empty() && series.iter().all(Series::held);
+    let held =
+        broken.is_empty() && series.iter().all(Series::held) && slowest_machine <= MACHINE_LIMIT_MS;
     println!("\n{}", page::table(&series));
     println!("{}", page::accounts(&accounts));
     println!(
@@ -245,6 +252,42 @@ async fn freeze_rounds(
         }
     }
     stop_all(others).await
+}
+
+/// Freezes the leader and the active controller together. Returns the longest time until another
+/// broker led.
+async fn machine_rounds(lab: &Lab, rounds: u32) -> Result<f64> {
+    let name = format!("{OURS}, lost machine");
+    let stream = lab.write(Stream {
+        first: 200 * RANGE,
+        ..Stream::endless(&name, TOPIC, RATE)
+    });
+    let mut slowest: f64 = 0.0;
+    for round in 1..=rounds {
+        lab.flow(&stream, 2 * RATE).await?;
+        let leader = lab.leader(TOPIC).await?;
+        let active = lab.admin.active_controller().await?;
+        let machine = [Process::Controller(active), Process::Broker(leader)];
+        let (wall, at) = (watch::wall_clock(), lab.history.now());
+        machine.iter().try_for_each(|it| lab.faults.pause(*it))?;
+        let acknowledged = acknowledged_by(lab, &[&name], (wall, at)).await?[0];
+        let [fenced, _, led] = moments(lab, leader, wall)?;
+        println!(
+            "machine {round:>2}: fenced after {fenced:.0} ms, a new leader after {led:.0} ms (limit \
+             {MACHINE_LIMIT_MS}), a write after {acknowledged:.0} ms"
+        );
+        slowest = slowest.max(led);
+        let bystander = |line: &watch::LogLine| line.number("broker") != Some(leader.into());
+        let mistake = said(lab, Process::Controller, wall, "broker fenced", bystander)?;
+        ensure!(
+            mistake.is_none(),
+            "machine {round}: a live broker was fenced"
+        );
+        machine.iter().try_for_each(|it| lab.faults.resume(*it))?;
+        lab.whole().await?;
+    }
+    stream.stop().await?;
+    Ok(slowest)
 }
 
 /// Numbers that no other producer uses: a range each.
