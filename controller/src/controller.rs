@@ -33,6 +33,7 @@ use crate::rpc::{self, NodeCheck, Rpc};
 use crate::setup::identity::{self, IdentityError, MetadataDir};
 use crate::setup::initial_users;
 use crate::tasks::balancer;
+use crate::tasks::config_files;
 use crate::tasks::probe;
 use crate::tasks::salvage_replay::Replays;
 use crate::tasks::ticker;
@@ -294,6 +295,10 @@ impl Controller {
         supervisor.spawn_until_shutdown(
             "broker probe",
             probe::run(active.clone(), network.clone(), clock.clone()),
+        );
+        supervisor.spawn_until_shutdown(
+            "config files",
+            config_files::run(active.clone(), broker_client.clone(), clock.clone()),
         );
         supervisor.spawn_until_shutdown(
             "balancer",

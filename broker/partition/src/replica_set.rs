@@ -233,12 +233,10 @@ impl<S: Shell> ReplicaSet<S> {
     /// Returns the effective settings for a topic's replicas on this broker.
     fn settings(&self, image: &MetadataImage, topic: &str) -> TopicSettings {
         let mut settings = TopicSettings::of(image, topic, self.defaults.replica_lag_time_max);
-        let of_the_file = self.defaults.producer_id_expiration.as_millis();
-        settings.log.producer_id_expiration_ms = image.live_number(
-            self.me,
-            "producer.id.expiration.ms",
-            i64::try_from(of_the_file).unwrap_or(i64::MAX),
-        );
+        let key = "producer.id.expiration.ms";
+        let of_files = image.longest_retention(key, self.defaults.producer_id_expiration);
+        let of_files = i64::try_from(of_files.as_millis()).unwrap_or(i64::MAX);
+        settings.log.producer_id_expiration_ms = image.live_number(self.me, key, of_files);
         settings
     }
 }

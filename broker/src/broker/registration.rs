@@ -3,36 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_metadata::config_def::{self, ListenAddress};
-use kuorum_metadata::control::activation;
+use kuorum_metadata::config_def::ListenAddress;
 use kuorum_partition::replica_set::Opened;
 use kuorum_transport::descriptors;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::services::BrokerServices;
+use crate::cluster::ControllerClient;
 use crate::cluster::lifecycle::{Lifecycle, RegistrationInfo};
-use crate::cluster::{self, ControllerClient};
 use crate::config::{BrokerConfig, INTERNAL};
-
-/// Warns about cluster-wide settings for which this broker's config file differs from the value
-/// that the controllers recorded.
-fn compare_file(services: &BrokerServices) {
-    let file = services.config.cluster_values();
-    for difference in activation::differences(&services.metadata.image(), &file) {
-        let built_in = config_def::file_key(&difference.name).and_then(|key| key.default_value());
-        let holds = difference.recorded.as_deref().or(built_in);
-        // Warn only if the file sets the key. An omitted key takes the cluster's value, so it is
-        // not a conflict.
-        if difference.file.is_some() && difference.file.as_deref() != holds {
-            tracing::warn!(
-                key = difference.name,
-                file = difference.file,
-                cluster = holds,
-                "this broker's config file differs from the cluster-wide value, which takes precedence"
-            );
-        }
-    }
-}
 
 /// Runs the broker's cluster membership, from the initial metadata catch-up to controlled shutdown.
 pub(super) async fn run(
@@ -69,6 +48,7 @@ pub(super) async fn run(
                 .map(|(directory, _)| directory)
                 .collect(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            file: config.cluster_values(),
             logs,
             some_offline,
             replica_limit: Some(descriptors::for_replicas()),
@@ -79,16 +59,8 @@ pub(super) async fn run(
             false => Duration::ZERO,
         },
     };
-    let compare = async {
-        tokio::select! {
-            () = leave.cancelled() => {}
-            // Compare the config file with the cluster's settings only after joining. The metadata
-            // has no such settings until a controller has become active.
-            () = cluster::joined(&services.membership, &services.metadata) => compare_file(&services),
-        }
-        drop(services);
-    };
-    tokio::join!(lifecycle.run(leave.clone()), compare);
+    drop(services);
+    lifecycle.run(leave).await;
 }
 
 /// Returns the advertised address of `http.listener`. A wildcard host is replaced with the

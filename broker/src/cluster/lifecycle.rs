@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use kuorum_metadata::LogStates;
+use kuorum_metadata::control::config_files::File;
 use kuorum_metadata::control::features;
 use kuorum_metadata::record::Listener;
 use kuorum_metadata::rpc::condition::{Condition, DiskCondition, MAX_DAMAGED};
@@ -205,6 +206,8 @@ pub struct RegistrationInfo {
     /// The online log directories.
     pub directories: Vec<DirectoryId>,
     pub version: String,
+    /// The values in the config file that all nodes must agree on.
+    pub file: File,
     /// The state of the replica logs at startup.
     pub logs: LogStates,
     /// A log directory could not be read, or has failed since.
@@ -296,6 +299,7 @@ impl Lifecycle {
             rack: self.registration.rack.clone(),
             directories,
             version: self.registration.version.clone(),
+            file: Some(self.registration.file.clone()),
             logs: self.registration.logs.clone(),
             some_offline: self.registration.some_offline || !offline.is_empty(),
             replica_limit: self.registration.replica_limit,

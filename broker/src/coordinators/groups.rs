@@ -48,6 +48,8 @@ impl Coordinated for Groups {
 
     fn set_image(&self, shard: &mut Shard<Token>, image: Arc<MetadataImage>) {
         shard.allow_mixed_groups(image.feature(KUORUM_VERSION) >= 1);
+        let own = self.settings.offsets_retention;
+        shard.set_offsets_retention(image.longest_retention("offsets.retention.minutes", own));
         let known = Arc::new(KnownTopics(image));
         shard.learn_configs(known.clone());
         shard.learn(known);

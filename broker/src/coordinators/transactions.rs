@@ -64,7 +64,10 @@ impl Coordinated for Transactions {
         Shard::new(self.settings.clone(), now)
     }
 
-    fn set_image(&self, _: &mut Self::Shard, _: Arc<MetadataImage>) {}
+    fn set_image(&self, shard: &mut Self::Shard, image: Arc<MetadataImage>) {
+        let own = self.settings.expiration;
+        shard.set_expiration(image.longest_retention("transactional.id.expiration.ms", own));
+    }
 
     /// Does nothing, because transactions need no cleanup when a topic is deleted. Its partitions
     /// are simply skipped when their transaction markers are due to be sent.

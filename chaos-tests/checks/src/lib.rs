@@ -28,6 +28,7 @@ pub const MUTATIONS_OF_REAL_PROCESSES: &[Mutation] = &[
 
 /// Rules that need whole nodes. For each, a case of `make faults` must fail when it is disabled.
 pub const MUTATIONS_OF_FAULTS: &[Mutation] = &[
+    Mutation::ActiveFileWins,
     Mutation::CachedTailCounts,
     Mutation::LogStartCheckpointIsBelieved,
     Mutation::NewControllerWaitsLong,

@@ -141,6 +141,8 @@ pub enum Mutation {
     DiskFailureGoesUntold,
     /// A session ends when the wall clock says so.
     SessionsByWallClock,
+    /// Only the active controller's config file sets the cluster's defaults.
+    ActiveFileWins,
     /// A controller that nobody answers decides alone.
     OneControllerDecides,
     /// A controller that has lost its directory takes the place of the voter with its id (before
@@ -270,6 +272,7 @@ impl Mutation {
         Self::EmptyLogsGoUntold,
         Self::DiskFailureGoesUntold,
         Self::SessionsByWallClock,
+        Self::ActiveFileWins,
         Self::OneControllerDecides,
         Self::WipedControllerVotes,
         Self::TornTailStays,

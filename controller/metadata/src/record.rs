@@ -527,7 +527,7 @@ pub enum ConfigResource {
     ClusterDefault,
     /// One broker's dynamic value.
     Broker(BrokerId),
-    /// The values from the active controller's config file, recorded when it became active.
+    /// The values in force from the config files of all nodes. See [`crate::control::config_files`].
     ControllerFile,
     /// One group's override. Needs `kuorum.version` 1.
     Group(String),

@@ -156,6 +156,9 @@ pub struct RegisterRequest {
     pub rack: Option<String>,
     pub directories: Vec<DirectoryId>,
     pub version: String,
+    /// The values in the broker's config file that all nodes must agree on. Older brokers omit it.
+    #[serde(default)]
+    pub file: Option<BTreeMap<String, String>>,
     /// How complete the log of each of the broker's replicas is.
     #[serde(flatten)]
     pub logs: LogStates,

@@ -20,7 +20,7 @@ A topic uses the first of these values that exists:
 
 1. The topic's own setting.
 2. The cluster's default, set at runtime.
-3. The active controller's file. A node whose file differs logs both values.
+3. The value that the [nodes' files agree on](operations.md#defaults-in-files).
 4. The built-in default.
 
 TLS, SASL and login settings, `plaintext.allowed`, `max.connections` and `max.connection.creation.rate` can be set for one listener, as
@@ -47,7 +47,7 @@ const SECTIONS: [(Scope, &str, &str); 7] = [
     (
         Scope::Cluster,
         "The whole cluster",
-        "Set in the controllers' files, or at runtime for all brokers. Replication throttles can also be set per broker.",
+        "Set in the controllers' or brokers' files, or at runtime for all brokers. Replication throttles can also be set per broker.",
     ),
     (
         Scope::Process,

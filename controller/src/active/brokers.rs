@@ -19,8 +19,11 @@ impl Active {
     ///
     /// If the registration is rejected, or NOT_CONTROLLER.
     pub async fn register(&self, request: RegisterRequest) -> Result<RegisterReply, RpcError> {
-        self.decide(|image, heartbeats, now, _| {
-            control::brokers::register(image, heartbeats, &request, now)
+        self.decide_with(|state, now, _| {
+            let image = &state.projected;
+            let mut decision = control::brokers::register(image, &state.heartbeats, &request, now)?;
+            state.files.register(image, &request, &mut decision.records);
+            Ok(decision)
         })
         .await?;
         let image = self.inner.quorum.image();

@@ -9,6 +9,7 @@
 mod balancer;
 mod brokers;
 mod commands;
+mod config_files;
 mod logging;
 mod metrics;
 mod mirrors;
@@ -74,7 +75,6 @@ struct Inner {
     clock: Clock,
     timings: Timings,
     /// The cluster-wide settings, including topic defaults, from this controller's config file.
-    /// They are written to the metadata log when this controller becomes active.
     file: BTreeMap<String, String>,
     /// The users from `format --add-scram`. They are written to the metadata log if this controller
     /// becomes the cluster's first active controller.
@@ -148,7 +148,6 @@ impl Active {
     /// quorum shuts down.
     pub async fn run(self) {
         let mut changes = self.inner.quorum.changes();
-        let mut compared = ControllerEpoch(0);
         loop {
             let term = changes.leading();
             let held = self.inner.state.lock().as_ref().map(|state| state.term);
@@ -162,33 +161,10 @@ impl Active {
             {
                 self.inner.clock.sleep(ACTIVATION_BACKOFF).await;
             }
-            if self.epoch().is_none() {
-                self.compare_file(&mut compared);
-            }
             if !changes.changed().await {
                 self.deactivate("the quorum has stopped");
                 return;
             }
-        }
-    }
-
-    /// Logs how this controller's config file differs from the active controller's, once per
-    /// controller epoch.
-    fn compare_file(&self, compared: &mut ControllerEpoch) {
-        let image = self.inner.quorum.image();
-        let epoch = image.controller_epoch();
-        if std::mem::replace(compared, epoch) == epoch {
-            return;
-        }
-        for difference in control::activation::differences(&image, &self.inner.file) {
-            tracing::warn!(
-                key = difference.name,
-                file = difference.file,
-                recorded = difference.recorded,
-                controller_epoch = %epoch,
-                "this controller's configuration differs from the active controller's, which \
-                 applies until this one becomes active"
-            );
         }
     }
 
@@ -211,23 +187,16 @@ impl Active {
         }
         let id = quorum.identity().controller_id;
         let before = quorum.image();
-        for difference in control::activation::differences(&before, &self.inner.file) {
-            tracing::info!(
-                key = difference.name,
-                file = difference.file,
-                recorded = difference.recorded,
-                "recording this controller's configuration on activation"
-            );
-        }
+        let mut files = self.files_at_activation(&before).await;
         let mut batch = loop {
             let controllers = match before.feature(METADATA_VERSION) {
                 0 => quorum.controller_features().await,
                 _ => ControllerFeatures::new(),
             };
             let quorum_id = QuorumId(Uuid::from_u128(self.inner.clock.random_u128()));
-            let (file, users) = (&self.inner.file, &self.inner.initial_users);
+            let users = &self.inner.initial_users;
             let mut batch =
-                control::activation::activate(&before, id, file, &controllers, quorum_id);
+                control::activation::activate(&before, id, &mut files, &controllers, quorum_id);
             match control::security::add_initial_credentials(&before, &mut batch, users) {
                 Ok(()) => break batch,
                 Err(refusal) => tracing::warn!("cannot found the quorum yet: {}", refusal.message),
@@ -267,6 +236,7 @@ impl Active {
                 epoch,
                 projected: MetadataImage::clone(&image),
                 heartbeats,
+                files,
                 mutation_quotas: Default::default(),
                 standings: Default::default(),
                 in_flight: VecDeque::new(),

@@ -135,7 +135,7 @@ impl Active {
         state.as_ref().map(|state| state.projected.clone())
     }
 
-    fn with_state(&self, act: impl FnOnce(&mut ActiveState, Now)) {
+    pub(super) fn with_state(&self, act: impl FnOnce(&mut ActiveState, Now)) {
         if self.inner.quorum.has_recent_majority() {
             let mut state = self.inner.state.lock();
             if let Some(state) = state.as_mut() {

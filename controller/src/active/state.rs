@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use kuorum_metadata::control::Heartbeats;
 use kuorum_metadata::control::balance::Standings;
+use kuorum_metadata::control::config_files::ConfigFiles;
 use kuorum_metadata::control::election::Eligibility;
 use kuorum_metadata::control::mutation_quota::MutationQuotas;
 use kuorum_metadata::parts::{self, Step};
@@ -28,6 +29,7 @@ pub(super) struct ActiveState {
     /// The metadata image as it will be once all queued and in-flight records are applied.
     pub projected: MetadataImage,
     pub heartbeats: Heartbeats,
+    pub files: ConfigFiles,
     pub mutation_quotas: MutationQuotas,
     pub standings: Standings,
     /// Entries that have been proposed, oldest first.

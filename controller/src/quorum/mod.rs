@@ -453,6 +453,7 @@ impl Quorum {
             pristine: self.inner.log.is_pristine(),
             started_at_ms: Some(self.inner.started_at_ms),
             features: features::supported(),
+            file: None,
             applied_end: Some(self.inner.published.applied_end()),
             quorum_id: self.image().quorum_id(),
             members: members.map(|member| member.directory_id).collect(),

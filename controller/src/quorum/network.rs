@@ -67,6 +67,9 @@ pub struct ControllerInfo {
     /// The highest level of each feature that the controller supports. Older releases report none.
     #[serde(default)]
     pub features: BTreeMap<String, i16>,
+    /// The cluster-wide settings in the controller's config file. Older releases do not report them.
+    #[serde(default)]
+    pub file: Option<BTreeMap<String, String>>,
     /// The offset after the last metadata log entry that the controller has applied. Older releases
     /// do not report this.
     #[serde(default)]

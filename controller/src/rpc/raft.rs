@@ -50,5 +50,7 @@ pub(super) async fn link(State(rpc): State<Rpc>, Payload(()): Payload<()>) -> Re
 }
 
 pub(super) async fn identity(State(rpc): State<Rpc>) -> Response {
-    Json(rpc.quorum.info()).into_response()
+    let mut info = rpc.quorum.info();
+    info.file = Some(rpc.active.file().clone());
+    Json(info).into_response()
 }

@@ -1,6 +1,7 @@
 //! Background tasks of the active controller.
 
 pub mod balancer;
+pub(crate) mod config_files;
 pub(crate) mod probe;
 pub mod salvage_replay;
 pub mod ticker;

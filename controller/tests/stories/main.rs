@@ -5,6 +5,7 @@
 mod access;
 mod admin;
 mod balancer;
+mod config_files;
 mod elections;
 mod events;
 mod failover;

@@ -314,6 +314,7 @@ pub fn registration(id: i32) -> RegisterRequest {
         rack: None,
         directories: vec![DirectoryId(Uuid::from_u128(id as u128))],
         version: "test".to_owned(),
+        file: Some(Default::default()),
         logs: LogStates::default(),
         some_offline: false,
         replica_limit: None,

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{Now, Timestamp};
@@ -250,6 +251,11 @@ impl<T> Shard<T> {
         for part in entries.chunks(EXPIRY_BATCH_SIZE) {
             self.write(id, part.to_vec(), None, Then::Nothing, fx);
         }
+    }
+
+    /// Changes how long committed offsets are kept.
+    pub fn set_offsets_retention(&mut self, retention: Duration) {
+        self.settings.offsets_retention = retention;
     }
 
     pub(super) fn expire(&mut self, now: Timestamp, fx: &mut Effects<T>) {

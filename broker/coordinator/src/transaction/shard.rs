@@ -130,6 +130,11 @@ impl<T> Shard<T> {
         }
     }
 
+    /// Changes how long an idle transactional id is kept.
+    pub fn set_expiration(&mut self, expiration: Duration) {
+        self.settings.expiration = expiration;
+    }
+
     /// Handles a request that has passed [`Request::check`].
     pub fn request(&mut self, id: &str, request: Request, token: T, now: Now, fx: &mut Effects<T>) {
         let waiting = Waiting {

@@ -127,6 +127,7 @@ impl Broker {
             rack: None,
             directories: vec![directory],
             version: "simulated".to_owned(),
+            file: None,
             logs: LogStates::default(),
             some_offline: false,
             replica_limit: None,

@@ -160,6 +160,7 @@ impl Outsider {
                     rack: None,
                     directories: vec![DirectoryId(Uuid::from_u128(100 + self.id as u128))],
                     version: "0".to_owned(),
+                    file: Some(Default::default()),
                     logs: LogStates::default(),
                     some_offline: false,
                     replica_limit: None,

@@ -13,6 +13,7 @@ use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource, ConfigOp, ConfigOpKind, CreateTopics, ElectLeaders,
     ElectionType, NewTopic, Reassign, ReassignPartition,
 };
+use kuorum_metadata::control::config_files::ConfigFiles;
 use kuorum_metadata::control::heartbeats::{SessionId, Timings};
 use kuorum_metadata::control::{
     Command, CommandReply, Decision, Heartbeats, Refusal, activation, brokers, decide, isr, tick,
@@ -200,7 +201,8 @@ impl Controller {
         }
         self.next_id += 1;
         self.active = Some(id);
-        let batch = activation::activate(&self.image, id, &self.file, &BTreeMap::new(), QUORUM);
+        let mut files = ConfigFiles::new(id, self.file.clone());
+        let batch = activation::activate(&self.image, id, &mut files, &BTreeMap::new(), QUORUM);
         self.append(batch);
         self.soft = Heartbeats::new(self.timings);
         self.soft.activate(&self.image, now);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use kuorum_metadata::control::config_files::ConfigFiles;
 use kuorum_metadata::control::{Random, activation};
 use kuorum_metadata::parts::{self, Assembled, Assembler};
 use kuorum_metadata::record::PartitionRecord;
@@ -35,9 +36,9 @@ impl Follower {
     }
 
     fn elect(&mut self) {
-        let (file, features) = (BTreeMap::new(), BTreeMap::new());
+        let (mut files, features) = (ConfigFiles::new(1, BTreeMap::new()), BTreeMap::new());
         let quorum = QuorumId(uuid::Uuid::from_u128(1));
-        let batch = activation::activate(&self.image, 1, &file, &features, quorum);
+        let batch = activation::activate(&self.image, 1, &mut files, &features, quorum);
         self.apply(&batch);
         assert!(!self.assembler.is_holding());
     }

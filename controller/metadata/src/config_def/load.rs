@@ -29,6 +29,14 @@ const BROKER: &[Scope] = &[
 ];
 const CONTROLLER: &[Scope] = &[Scope::Cluster, Scope::Process, Scope::Controller];
 
+/// The broker settings that expire replicated state. Any broker may come to lead that state, so the
+/// brokers' files must agree on them.
+pub(crate) const BROKER_RETENTION_KEYS: [&str; 3] = [
+    "offsets.retention.minutes",
+    "producer.id.expiration.ms",
+    "transactional.id.expiration.ms",
+];
+
 impl BrokerConfig {
     /// Validates a raw config and converts it to typed values.
     pub fn load(raw: &RawConfig) -> Result<Self, ConfigErrors> {
@@ -43,8 +51,7 @@ impl BrokerConfig {
         values.finish(config)
     }
 
-    /// Returns the cluster-wide values set in this file. They take effect only when set in the
-    /// active controller's file.
+    /// Returns the values in this file that all nodes must agree on.
     pub fn cluster_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
     }
@@ -64,8 +71,7 @@ impl ControllerConfig {
         values.finish(config)
     }
 
-    /// Returns the cluster-wide settings from this controller's config file. The controller writes
-    /// them to the metadata log when it becomes the active controller.
+    /// Returns the values in this file that all nodes must agree on.
     pub fn recorded_values(&self) -> BTreeMap<String, String> {
         cluster_values(&self.given)
     }
@@ -73,7 +79,10 @@ impl ControllerConfig {
 
 fn cluster_values(given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let mut values = given.clone();
-    values.retain(|name, _| file_key(name).is_some_and(|key| key.scope == Scope::Cluster));
+    values.retain(|name, _| {
+        BROKER_RETENTION_KEYS.contains(&name.as_str())
+            || file_key(name).is_some_and(|key| key.scope == Scope::Cluster)
+    });
     values
 }
 

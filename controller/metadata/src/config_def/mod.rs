@@ -38,6 +38,7 @@ pub use keys::{
 };
 pub(crate) use listeners::HTTP;
 pub use listeners::{CLIENT, INTERNAL, ListenerConfig};
+pub(crate) use load::BROKER_RETENTION_KEYS;
 pub use node::LogFormat;
 pub use properties::{RawConfig, parse_properties, read_properties};
 pub use providers::{External, ReadExternal, resolve_providers};

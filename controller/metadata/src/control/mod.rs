@@ -8,6 +8,7 @@ pub mod activation;
 pub mod annotations;
 pub mod balance;
 pub mod brokers;
+pub mod config_files;
 pub mod configs;
 pub mod election;
 pub mod features;

@@ -456,7 +456,7 @@ impl Derivation {
             return;
         }
         let cause = match resource {
-            ConfigResource::ControllerFile => "set in the active controller's config file",
+            ConfigResource::ControllerFile => "set in the nodes' config files",
             _ => "changed on request",
         };
         let what = EventKind::ConfigChanged {

@@ -1,12 +1,12 @@
 //! Resolves the effective value of a setting.
 //!
 //! The order of precedence is the topic's override, the cluster's dynamic default, the value
-//! recorded from the controller's file, and the built-in default. Internal topics never allow
+//! recorded from the nodes' files, and the built-in default. Internal topics never allow
 //! unclean elections, whatever is set.
 
-use std::str::FromStr;
-
 use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::time::Duration;
 
 use imbl::OrdMap;
 use kuorum_protocol::BrokerId;
@@ -50,8 +50,8 @@ pub enum ConfigSource {
     Broker = 2,
     /// The cluster's dynamic default.
     ClusterDefault = 3,
-    /// The value comes from a config file. For a cluster-wide setting, that is the active
-    /// controller's file, whose values are copied into the metadata log.
+    /// The value comes from a config file. For a cluster-wide setting, it is the value that the
+    /// active controller derived from the files of all nodes.
     File = 4,
     /// The built-in default.
     BuiltIn = 5,
@@ -154,6 +154,19 @@ impl MetadataImage {
             .iter()
             .find_map(|place| self.config_value(place, name));
         live.and_then(|value| value.parse().ok()).unwrap_or(file)
+    }
+
+    /// Returns how long a broker keeps the state that setting `name` expires: as long as its own
+    /// `file` says, or longer if another broker's file would keep it longer.
+    pub fn longest_retention(&self, name: &str, file: Duration) -> Duration {
+        let unit_ms = if name.ends_with(".minutes") {
+            60_000
+        } else {
+            1
+        };
+        let recorded = self.config_value(&ConfigResource::ControllerFile, name);
+        let units: u64 = recorded.and_then(|it| it.parse().ok()).unwrap_or(0);
+        file.max(Duration::from_millis(units.saturating_mul(unit_ms)))
     }
 
     /// Returns the effective value of a topic setting, or `None` if the key is unknown.
@@ -292,12 +305,12 @@ impl MetadataImage {
             let dynamic = self.config_value(&ConfigResource::ClusterDefault, key.name);
             add(dynamic, ConfigSource::ClusterDefault);
         }
-        if key.scope == Scope::Cluster {
-            let recorded = self.config_value(&ConfigResource::ControllerFile, key.name);
-            add(recorded, ConfigSource::File);
-        } else {
-            add(own_file.map(String::as_str), ConfigSource::File);
-        }
+        let recorded = self.config_value(&ConfigResource::ControllerFile, key.name);
+        let own_file = own_file.filter(|_| key.scope != Scope::Cluster);
+        add(
+            recorded.or(own_file.map(String::as_str)),
+            ConfigSource::File,
+        );
         add(key.default_value(), ConfigSource::BuiltIn);
         let strongest = synonyms.first();
         EffectiveValue {
@@ -370,7 +383,7 @@ impl MetadataImage {
 
 /// Converts a cluster-wide value to the unit of the topic setting by multiplying it by `factor`,
 /// for example from hours to milliseconds. Negative values, which mean no limit, are unchanged.
-fn in_units_of_the_topic(value: &str, factor: i64) -> String {
+pub(crate) fn in_units_of_the_topic(value: &str, factor: i64) -> String {
     let value = value.trim();
     match value.parse::<i64>() {
         Ok(number) if factor != 1 && number >= 0 => number.saturating_mul(factor).to_string(),

@@ -270,7 +270,7 @@ impl MetadataImage {
         epoch.parse().ok().map(LeaderEpoch)
     }
 
-    fn quorum_setting(&self, name: &str) -> Option<&str> {
+    pub(crate) fn quorum_setting(&self, name: &str) -> Option<&str> {
         let settings = self.configs_of(&ConfigResource::Topic(CLUSTER_METADATA.to_owned()))?;
         settings.get(name).map(String::as_str)
     }

@@ -138,7 +138,7 @@ fn a_scenario_and_its_events() {
             },
             &[
                 "controller_changed | controller 2 is active in epoch 2 | controller became active",
-                "config_changed | controllers' file num.partitions = 7, was (default) | set in the active controller's config file",
+                "config_changed | controllers' file num.partitions = 7, was (default) | set in the nodes' config files",
             ],
         ),
         (

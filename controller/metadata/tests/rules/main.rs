@@ -54,6 +54,7 @@ mod acls;
 mod balance;
 mod brokers;
 mod committed;
+mod config_files;
 mod config_security;
 mod configs;
 mod election;

@@ -7,6 +7,7 @@ use kuorum_metadata::acl::AclFilter;
 use kuorum_metadata::command::{
     AlterQuotas, Command, CommandReply, Outcome, ScramAction, ScramChange,
 };
+use kuorum_metadata::control::config_files::ConfigFiles;
 use kuorum_metadata::control::{self, activation, security};
 use kuorum_metadata::record::{Actor, Listener, UserCredential};
 use kuorum_metadata::rpc::CommandQuery;
@@ -256,7 +257,7 @@ fn initial_credentials_are_committed_only_when_the_quorum_is_founded() {
     let mut batch = activation::activate(
         &image,
         1,
-        &file,
+        &mut ConfigFiles::new(1, file.clone()),
         &voter_is_down,
         QuorumId(Uuid::from_u128(1)),
     );

@@ -7,6 +7,7 @@ use std::time::Duration;
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource, ConfigOp, ConfigOpKind, CreateTopics, NewTopic,
 };
+use kuorum_metadata::control::config_files::ConfigFiles;
 use kuorum_metadata::control::heartbeats::{FenceReason, SessionId, Timings};
 use kuorum_metadata::control::tick::{Ticked, tick};
 use kuorum_metadata::control::{
@@ -177,6 +178,7 @@ impl World {
             rack: None,
             directories: vec![home(broker)],
             version: "0.1.0".to_owned(),
+            file: None,
             logs: LogStates::default(),
             some_offline: false,
             replica_limit: None,
@@ -331,8 +333,13 @@ impl World {
 }
 
 /// Builds the batch that controller `id` writes when it becomes active, assuming that all
-/// controllers run this version. If the quorum has no id yet, it gets one derived from `id`.
+/// controllers run this version with `file`, and that the brokers' files set nothing. If the quorum
+/// has no id yet, it gets one derived from `id`.
 pub fn activate(image: &MetadataImage, id: u64, file: &BTreeMap<String, String>) -> RecordBatch {
     let quorum_id = kuorum_protocol::QuorumId(Uuid::from_u128(id.into()));
-    activation::activate(image, id, file, &BTreeMap::new(), quorum_id)
+    let mut files = ConfigFiles::new(id, file.clone());
+    for broker in image.brokers() {
+        files.set_broker(broker.id, broker.incarnation_id, BTreeMap::new());
+    }
+    activation::activate(image, id, &mut files, &BTreeMap::new(), quorum_id)
 }

@@ -44,6 +44,7 @@ impl World {
             rack: None,
             directories: vec![directory],
             version: "sim".to_owned(),
+            file: None,
             logs: logs.unwrap_or_default(),
             some_offline: false,
             replica_limit: None,

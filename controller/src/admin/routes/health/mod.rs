@@ -8,6 +8,7 @@
 //! To add a check, write a module that returns [`Finding`]s and list it in [`CHECKS`].
 
 mod balancer;
+mod config_files;
 mod coordinator_topics;
 mod damaged_logs;
 pub(super) mod finding;
@@ -55,6 +56,7 @@ const CHECKS: &[Check] = &[
     |cx| Box::pin(hanging_transactions::check(cx)),
     |cx| Box::pin(coordinator_topics::check(cx)),
     |cx| Box::pin(listeners::check(cx)),
+    |cx| Box::pin(config_files::check(cx)),
     |cx| Box::pin(notes::check(cx)),
     |cx| Box::pin(machines::check(cx)),
     |cx| Box::pin(timestamps::check(cx)),
