@@ -170,10 +170,9 @@ test('settings are changed, and records and topics deleted', async () => {
   await visit(page, '/topics/hostile')
   await button(page.getByRole('row', { name: /^retention\.ms/ }), 'Edit').click()
   await page.getByLabel('Value').fill('soon')
-  await page.getByLabel(/^Type/).fill('hostile')
-  await button(page, 'Save').click()
   await shows(page.getByRole('dialog').getByRole('alert'), 'soon')
   await page.getByLabel('Value').fill('7200000')
+  await shows(page.getByRole('dialog'), 'This lowers retention: the next check deletes')
   await confirm(page, 'hostile', 'Save')
   await shows(page, '2 h')
 

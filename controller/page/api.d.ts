@@ -209,6 +209,15 @@ declare namespace Api {
     doc: string
   }
 
+  interface RetentionPreview {
+    topics: number
+    records: number
+    bytes: number
+    total_bytes: number
+    unknown_partitions: number
+    compacted_topics: number
+  }
+
   interface Data {
     size: number
     text?: string

@@ -4,6 +4,7 @@
 //! deletes records must carry this cluster's id. The controller has checked the caller's ACLs.
 
 mod batches;
+mod retention;
 mod scan;
 mod truncate;
 mod view;
@@ -19,7 +20,8 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use kuorum_metadata::rpc::activity::{ActivityCursor, BROKER_INTERVAL_MS, PATH_ACTIVITY};
 use kuorum_metadata::rpc::inspection::{
-    PATH_CLIENTS, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE, RecordScan, TruncateRequest,
+    PATH_CLIENTS, PATH_RETENTION, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE, RecordScan,
+    RetentionLimits, TruncateRequest,
 };
 use kuorum_metadata::rpc::mirror_sync::{PATH_READ_BATCHES, ReadBatches};
 use tokio::sync::Semaphore;
@@ -41,6 +43,7 @@ pub fn routes(shutdown: CancellationToken) -> Router<Weak<HttpServices>> {
         .route(PATH_SCAN, post(scan_records))
         .route(PATH_READ_BATCHES, post(read_batches))
         .route(PATH_TRUNCATE, post(truncate_records))
+        .route(PATH_RETENTION, post(preview_retention))
         .route(PATH_SETTINGS, get(settings))
         .route(PATH_CLIENTS, get(clients))
         .layer(Extension(shutdown))
@@ -131,6 +134,19 @@ async fn truncate_records(
         return wrong_cluster();
     }
     Json(truncate::partitions(&services, &request).await).into_response()
+}
+
+async fn preview_retention(
+    State(services): WeakServices,
+    Json(topics): Json<Vec<RetentionLimits>>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    match tokio::task::spawn_blocking(move || retention::count(&services, &topics)).await {
+        Ok(count) => Json(count).into_response(),
+        Err(_) => shutting_down(),
+    }
 }
 
 async fn settings(State(services): WeakServices) -> Response {

@@ -57,3 +57,31 @@ pub struct ConfigPatch {
     #[serde(default)]
     pub dry_run: bool,
 }
+
+/// The response to a configuration change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ConfigReport {
+    /// The values in effect.
+    pub items: Vec<ConfigEntry>,
+    pub next_page_token: Option<String>,
+    /// In a dry run, what the change would delete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RetentionPreview>,
+}
+
+/// What the next retention check would delete after a configuration change. Replicas count once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RetentionPreview {
+    /// The number of topics whose retention the change lowers.
+    pub topics: usize,
+    /// The number of offsets deleted, including transaction markers and gaps left by compaction.
+    pub records: u64,
+    pub bytes: u64,
+    /// The present size of the partitions that were counted.
+    pub total_bytes: u64,
+    /// The number of partitions that were not counted, because no leader answered for them.
+    pub unknown_partitions: usize,
+    /// The number of topics in which compaction would begin, or remove records sooner. What
+    /// compaction removes is not counted.
+    pub compacted_topics: usize,
+}

@@ -53,7 +53,7 @@ pub use balancer::{
 pub use broker::{Broker, BrokerState, ListenerAddress};
 pub use client::{ConnectedClient, ConnectedClients};
 pub use cluster::{Health, HealthNote, HealthReason};
-pub use config::{ConfigEntry, ConfigPatch, ConfigSource};
+pub use config::{ConfigEntry, ConfigPatch, ConfigReport, ConfigSource, RetentionPreview};
 pub use election::{
     ElectionOutcome, ElectionReport, ElectionRequest, ElectionType, Loss, TopicPartition,
 };

@@ -24,6 +24,7 @@ pub mod parts;
 pub mod quota;
 pub mod record;
 mod refusal;
+pub mod retention_change;
 pub mod rpc;
 pub mod snapshot;
 mod timings;

@@ -2,16 +2,16 @@
 
 import { list, send } from '../lib/api.js'
 import { h } from '../lib/dom.js'
-import { UNKNOWN, bytes, duration, words } from '../lib/format.js'
+import { UNKNOWN, bytes, counted, duration, words } from '../lib/format.js'
 import { chosen } from '../lib/route.js'
 import { watch } from '../lib/screen.js'
 import { action } from './dialog.js'
 import { field, search, searched, toggle } from './fields.js'
-import { badge, card, empty, loaded, prose } from './panel.js'
+import { badge, card, empty, loaded, notice, prose } from './panel.js'
 import { table } from './table.js'
 
 /** Changing these can delete records. */
-const DESTRUCTIVE = /^(retention\.|cleanup\.policy|unclean\.)/
+const RETENTION = /^(retention\.|cleanup\.policy|delete\.retention\.|min\.compaction\.lag\.)/
 const GUARANTEES = ['acks.durability', 'min.insync.replicas', 'unclean.leader.election.enable']
 const ALWAYS_SHOWN = [...GUARANTEES, 'cleanup.policy', 'retention.ms', 'retention.bytes']
 
@@ -23,15 +23,34 @@ function shownValue({ name, value }) {
   return value ? [h('code', value), hint] : UNKNOWN
 }
 
+/** @param {string} name @param {string} value */
+const patchOf = (name, value) => (value ? { set: { [name]: value } } : { unset: [name] })
+
+/** @param {string} route @param {object} patch */
+async function previewRetention(route, patch) {
+  /** @type {{ retention?: Api.RetentionPreview | null }} */
+  const { retention } = await send('PATCH', route, { ...patch, dry_run: true })
+  if (!retention) return notice('warn', 'The active controller is too old to count what this deletes.')
+  const { topics, records, unknown_partitions: unknown, compacted_topics: compacted } = retention
+  const share = `${bytes(retention.bytes)} of ${bytes(retention.total_bytes)}`
+  const sentences = [
+    topics && `This lowers retention: the next check deletes ${counted(records, 'record')} (${share}).`,
+    unknown && `It may delete more: no leader answered for ${counted(unknown, 'partition')}.`,
+    compacted && 'Compaction may then remove all but the latest record of each key.',
+  ].filter(Boolean)
+  return sentences.length ? notice('warn', sentences.join(' ')) : h('p.quiet', 'This does not lower retention.')
+}
+
 /** @param {string} route @param {string} topic @param {Api.Config} config @returns {import('./dialog.js').Change} */
 const edit = (route, topic, { name, value, doc }) => ({
   title: name,
   verb: 'Save',
   about: prose(doc),
-  typed: DESTRUCTIVE.test(name) ? topic : undefined,
+  typed: RETENTION.test(name) || name.startsWith('unclean.') ? topic : undefined,
   fields: () => field('Value', 'value', { value }, 'Leave it empty to use the default.'),
+  preview: RETENTION.test(name) ? values => previewRetention(route, patchOf(name, values.value)) : undefined,
   async run(values) {
-    await send('PATCH', route, values.value ? { set: { [name]: values.value } } : { unset: [name] })
+    await send('PATCH', route, patchOf(name, values.value))
     return `${name} was changed`
   },
 })

@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use kuorum_admin_api::TopicRecord;
 use kuorum_metadata::rpc::activity::{ActivityCursor, ActivityReport, PATH_ACTIVITY};
 use kuorum_metadata::rpc::inspection::{
-    ClientsReport, PATH_CLIENTS, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE, RecordScan,
-    ScannedPartition, TruncateRequest, Truncated,
+    ClientsReport, PATH_CLIENTS, PATH_RETENTION, PATH_SCAN, PATH_SETTINGS, PATH_TRUNCATE,
+    RecordScan, RetentionCount, RetentionLimits, ScannedPartition, TruncateRequest, Truncated,
 };
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, RpcError};
 use kuorum_metadata::{BrokerImage, MetadataImage};
@@ -20,6 +20,8 @@ use super::coordinated::CHANGE_TIMEOUT;
 
 /// Timeout for requests during which the broker waits or reads from disk.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
+/// Keeps the request for a retention preview below the broker's limit on bodies.
+const TOPICS_PER_PREVIEW: usize = 5_000;
 
 impl BrokerClient {
     /// Fetches the traffic counts and leadership changes that a broker has recorded after the
@@ -40,6 +42,22 @@ impl BrokerClient {
     pub async fn settings(&self, broker: &BrokerImage) -> Option<BTreeMap<String, String>> {
         self.fetch_json(self.client.get(&broker.http, PATH_SETTINGS))
             .await
+    }
+
+    /// Returns what each unfenced broker that responds would delete under these limits.
+    pub async fn preview_retention(
+        &self,
+        image: &MetadataImage,
+        topics: &[RetentionLimits],
+    ) -> Vec<RetentionCount> {
+        let mut requests = Vec::new();
+        for broker in image.brokers().filter(|broker| !broker.fenced) {
+            for part in topics.chunks(TOPICS_PER_PREVIEW) {
+                let request = self.client.post(&broker.http, PATH_RETENTION).json(&part);
+                requests.push(self.fetch_within::<RetentionCount>(request, SLOW_TIMEOUT));
+            }
+        }
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Returns the clients of each unfenced broker, or `None` for one that did not respond.

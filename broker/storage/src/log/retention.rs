@@ -12,6 +12,7 @@ use super::deleted::keep;
 use super::producers::{keep_snapshot, remove_snapshots};
 use crate::checkpoint::mark::{START, Start};
 use crate::compaction::Source;
+use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
 use crate::retention::{self, Candidate, Deletion};
@@ -210,16 +211,8 @@ impl<D: Dir> Log<D> {
         self.producers.states.expire(now.wall, expiration);
         self.roll_expired(now)
             .map_err(|cause| self.fail_unless_transient("roll", cause))?;
-        let candidate = |segment: &Segment<D>| Candidate {
-            base: segment.base,
-            end: segment.next,
-            size: segment.size,
-            newest: segment.confirmed_newest(),
-            max_timestamp: segment.max_timestamp.map(|(highest, _)| highest),
-        };
-        let candidates: Vec<Candidate> = self.segments.iter().map(candidate).collect();
         let expired = retention::expired(
-            &candidates,
+            &self.candidates(Segment::confirmed_newest),
             &self.config,
             high_watermark,
             self.start.at,
@@ -232,15 +225,62 @@ impl<D: Dir> Log<D> {
         Ok(expired.map(|(_, deletion)| deletion))
     }
 
+    /// Returns what retention would delete now if it had these limits. Changes nothing.
+    pub fn would_delete(
+        &self,
+        retention_ms: Option<i64>,
+        retention_bytes: Option<i64>,
+        now: Now,
+        high_watermark: Offset,
+    ) -> Option<Deletion> {
+        let config = LogConfig {
+            retention_ms,
+            retention_bytes,
+            delete: true,
+            ..LogConfig::default()
+        };
+        let mut candidates = self.candidates(Segment::newest);
+        if self.has_active_expired(&config, now) {
+            // Stands for the empty segment that retention would roll to.
+            candidates.push(Candidate {
+                size: 0,
+                ..*candidates.last()?
+            });
+        }
+        retention::expired(
+            &candidates,
+            &config,
+            high_watermark,
+            self.start.at,
+            now.wall,
+        )
+        .map(|(_, deletion)| deletion)
+    }
+
+    fn candidates(&self, newest: fn(&Segment<D>) -> Option<Timestamp>) -> Vec<Candidate> {
+        let candidate = |segment: &Segment<D>| Candidate {
+            base: segment.base,
+            end: segment.next,
+            size: segment.size,
+            newest: newest(segment),
+            max_timestamp: segment.max_timestamp.map(|(highest, _)| highest),
+        };
+        self.segments.iter().map(candidate).collect()
+    }
+
+    fn has_active_expired(&self, config: &LogConfig, now: Now) -> bool {
+        let active = self.segments.active();
+        let age = active.newest().map(|newest| now.wall.millis_since(newest));
+        let is_too_old = age
+            .zip(config.retention_ms)
+            .is_some_and(|(age, keep)| age > keep);
+        config.delete && active.size > 0 && is_too_old
+    }
+
     /// Rolls the active segment if its newest record is past retention.
     fn roll_expired(&mut self, now: Now) -> io::Result<()> {
         let active = self.segments.active();
-        let outlived = self.config.delete
-            && self.config.retention_ms.is_some_and(|keep| {
-                let newest = active.newest();
-                newest.is_some_and(|newest| now.wall.millis_since(newest) > keep)
-            });
-        if active.size > 0 && outlived {
+        if self.has_active_expired(&self.config, now) {
             self.roll(active.next)
         } else {
             Ok(())

@@ -651,9 +651,11 @@ fn retention_takes_whole_segments_below_the_high_watermark() {
         retention_ms: None,
         ..small_segments()
     };
-    log.set_config(config);
     let high_watermark = segments[2].base_offset;
+    let preview = log.would_delete(None, Some(4_000), now(2_000), high_watermark);
+    log.set_config(config);
     let deleted = log.delete_expired(now(2_000), high_watermark).unwrap();
+    assert_eq!(preview, deleted);
     assert_eq!(log.start_offset(), high_watermark);
     let expected = Deletion {
         first: Offset(0),
@@ -675,7 +677,9 @@ fn retention_takes_whole_segments_below_the_high_watermark() {
         ..small_segments()
     });
     let end = log.end_offset();
+    let preview = log.would_delete(Some(1_000), None, now(10_000), end);
     let deleted = log.delete_expired(now(10_000), end).unwrap().unwrap();
+    assert_eq!(preview, Some(deleted));
     assert_eq!(deleted.reason, DeletionReason::Time);
     assert_eq!(log.start_offset(), end, "the active one is rolled");
     assert_eq!(log.size_bytes(), 0);

@@ -3,10 +3,15 @@
 //! Uses the admin API, or the Kafka protocol if `--bootstrap-server` is given or the entity is a
 //! broker or group. Both give the same result.
 
+mod retention;
+
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
 
 use clap::{Args, ValueEnum};
-use kuorum_admin_api::{ConfigEntry, ConfigPatch, ConfigSource, Page, Topic};
+use kuorum_admin_api::{
+    ConfigEntry, ConfigPatch, ConfigReport, ConfigSource, RetentionPreview, Topic,
+};
 use kuorum_client::{ClientError, Cluster};
 use kuorum_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -25,7 +30,7 @@ use crate::Global;
 use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
 use crate::key_values;
-use crate::output::{Output, json, note, or_dash, print_line, table};
+use crate::output::{Output, confirm, json, note, or_dash, print_line, table};
 use crate::waiting;
 
 /// Kafka's config resource types.
@@ -73,6 +78,9 @@ pub(crate) struct Configs {
     /// With --alter: validate without changing anything
     #[arg(long, requires = "alter")]
     dry_run: bool,
+    /// With --alter: lower retention without the prompt that a terminal gets
+    #[arg(long, requires = "alter")]
+    yes: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -144,6 +152,13 @@ impl Configs {
             (None, _) => Backend::Controllers(Box::new(Admin::new(global)?)),
         };
         if let Some(patch) = patch {
+            if let Some(warning) = backend.retention_warning(&entity, &patch).await? {
+                let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
+                match is_interactive && !self.yes && !self.dry_run {
+                    true => confirm(&warning, false)?,
+                    false => note(&warning),
+                }
+            }
             backend.alter(&entity, &patch).await?;
             let replicas = match &entity {
                 Entity::Topic(name) if patch.set.contains_key("min.insync.replicas") => {
@@ -283,13 +298,40 @@ impl Backend {
         }
     }
 
-    async fn alter(&self, entity: &Entity, patch: &ConfigPatch) -> Result<(), Failure> {
+    /// Says what a change would delete, if it lowers retention.
+    async fn retention_warning(
+        &self,
+        entity: &Entity,
+        patch: &ConfigPatch,
+    ) -> Result<Option<String>, Failure> {
+        if retention::keys(patch).next().is_none() {
+            return Ok(None);
+        }
+        let trial = ConfigPatch {
+            dry_run: true,
+            ..patch.clone()
+        };
+        if let Some(preview) = self.alter(entity, &trial).await? {
+            return Ok(retention::counted_warning(&preview));
+        }
+        Ok(retention::uncounted_warning(
+            patch,
+            &self.describe(entity).await?,
+        ))
+    }
+
+    /// Sends a change. A dry run through the admin API returns what the change would delete.
+    async fn alter(
+        &self,
+        entity: &Entity,
+        patch: &ConfigPatch,
+    ) -> Result<Option<RetentionPreview>, Failure> {
         match self {
             Self::Controllers(admin) => {
-                let _: Page<ConfigEntry> = admin.send(Method::PATCH, &path(entity)?, patch).await?;
-                Ok(())
+                let report: ConfigReport = admin.send(Method::PATCH, &path(entity)?, patch).await?;
+                Ok(report.retention)
             }
-            Self::Brokers(wire) => wire.alter(entity, patch).await,
+            Self::Brokers(wire) => wire.alter(entity, patch).await.map(|()| None),
         }
     }
 }

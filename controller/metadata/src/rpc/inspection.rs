@@ -15,6 +15,8 @@ use super::RpcError;
 pub const PATH_SCAN: &str = "/internal/v1/records/scan";
 /// POST [`TruncateRequest`] → an array of [`Truncated`].
 pub const PATH_TRUNCATE: &str = "/internal/v1/records/truncate";
+/// POST an array of [`RetentionLimits`] → [`RetentionCount`]. Nothing is deleted.
+pub const PATH_RETENTION: &str = "/internal/v1/retention-preview";
 /// GET → the settings in the broker's file, as an object. The values of secrets are empty.
 pub const PATH_SETTINGS: &str = "/internal/v1/settings";
 /// GET → [`ClientsReport`].
@@ -68,6 +70,25 @@ pub struct Truncated {
     pub partition: PartitionIndex,
     /// The log start offset before and after the truncation.
     pub starts: Result<(Offset, Offset), RpcError>,
+}
+
+/// The `retention.ms` and `retention.bytes` that a topic would get. `None` is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionLimits {
+    pub topic_id: TopicId,
+    pub ms: Option<i64>,
+    pub bytes: Option<i64>,
+}
+
+/// What retention would delete from the partitions that a broker leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetentionCount {
+    /// The number of partitions that were examined.
+    pub partitions: usize,
+    pub records: u64,
+    pub bytes: u64,
+    /// The present size of the examined partitions.
+    pub total_bytes: u64,
 }
 
 /// The clients that are connected to a broker.

@@ -1,7 +1,9 @@
 //! `GET|PATCH /topics/{t}/configs`, `GET|PATCH /cluster/configs`, `GET /brokers/{id}/configs`.
 
 use axum::extract::State;
-use kuorum_admin_api::{ConfigEntry, ConfigPatch, ConfigSource, NameQuery, Page};
+use kuorum_admin_api::{
+    ConfigEntry, ConfigPatch, ConfigReport, ConfigSource, NameQuery, Page, RetentionPreview,
+};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def;
 use kuorum_metadata::control::command::{
@@ -13,6 +15,7 @@ use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
+use super::retention_preview;
 use super::topics::{config_pointer, unknown};
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, Path, Query};
@@ -39,15 +42,15 @@ pub(crate) async fn get_topic(
 
 /// Changes a topic's config overrides atomically.
 #[utoipa::path(patch, operation_id = "changeTopicConfigs", tag = "configs", path = "/api/v1/topics/{topic}/configs", params(("topic" = String, Path)),
-    request_body = ConfigPatch, responses((status = 200, body = Page<ConfigEntry>)))]
+    request_body = ConfigPatch, responses((status = 200, body = ConfigReport)))]
 pub(crate) async fn patch_topic(
     State(admin): State<Admin>,
     Path(name): Path<String>,
     Body(patch): Body<ConfigPatch>,
-) -> Result<Json<Page<ConfigEntry>>, ApiError> {
-    alter(&admin, ConfigResource::Topic(name.clone()), patch).await?;
+) -> Result<Json<ConfigReport>, ApiError> {
+    let retention = alter(&admin, ConfigResource::Topic(name.clone()), patch).await?;
     let values = of_topic(&admin.quorum.image(), &name);
-    entries(&NameQuery::default(), "", values)
+    report(values, retention)
 }
 
 /// Lists the cluster-wide configs: topic defaults and controller settings.
@@ -62,14 +65,14 @@ pub(crate) async fn get_cluster(
 
 /// Changes the cluster-wide config defaults without a restart.
 #[utoipa::path(patch, operation_id = "changeClusterConfigs", tag = "configs", path = "/api/v1/cluster/configs", request_body = ConfigPatch, responses(
-    (status = 200, body = Page<ConfigEntry>)))]
+    (status = 200, body = ConfigReport)))]
 pub(crate) async fn patch_cluster(
     State(admin): State<Admin>,
     Body(patch): Body<ConfigPatch>,
-) -> Result<Json<Page<ConfigEntry>>, ApiError> {
-    alter(&admin, ConfigResource::ClusterDefault, patch).await?;
+) -> Result<Json<ConfigReport>, ApiError> {
+    let retention = alter(&admin, ConfigResource::ClusterDefault, patch).await?;
     let values = of_cluster(&admin.quorum.image());
-    entries(&NameQuery::default(), "", values)
+    report(values, retention)
 }
 
 /// Lists a broker's effective settings, including those from its config file, which are fetched
@@ -119,11 +122,24 @@ pub(crate) async fn get_broker(
     Ok(Json(found))
 }
 
+fn report(
+    values: Vec<WithFallback>,
+    retention: Option<RetentionPreview>,
+) -> Result<Json<ConfigReport>, ApiError> {
+    let Json(page) = entries(&NameQuery::default(), "", values)?;
+    Ok(Json(ConfigReport {
+        items: page.items,
+        next_page_token: page.next_page_token,
+        retention,
+    }))
+}
+
+/// Applies a change, or in a dry run returns what it would delete.
 async fn alter(
     admin: &Admin,
     resource: ConfigResource,
     patch: ConfigPatch,
-) -> Result<(), ApiError> {
+) -> Result<Option<RetentionPreview>, ApiError> {
     if let Some(twice) = patch.set.keys().find(|key| patch.unset.contains(*key)) {
         return Err(ApiError::kafka(
             ErrorCode::InvalidRequest,
@@ -144,11 +160,12 @@ async fn alter(
         kind: ConfigOpKind::Delete,
         value: None,
     });
+    let change = AlterConfigsResource {
+        resource,
+        ops: set.chain(unset).collect(),
+    };
     let command = Command::AlterConfigs(AlterConfigs {
-        resources: vec![AlterConfigsResource {
-            resource,
-            ops: set.chain(unset).collect(),
-        }],
+        resources: vec![change.clone()],
         validate_only: patch.dry_run,
     });
     let CommandReply::AlterConfigs(mut results) = admin.decide(command).await? else {
@@ -156,7 +173,10 @@ async fn alter(
     };
     let result = results.pop().ok_or_else(mismatched)?;
     if result.outcome.is_ok() {
-        return Ok(());
+        return Ok(match patch.dry_run {
+            true => Some(retention_preview::of(admin, change).await),
+            false => None,
+        });
     }
     let refused = ApiError::outcome(&result.outcome);
     if refused.kafka_code() != Some(ErrorCode::InvalidConfig) {

@@ -26,6 +26,7 @@ pub(super) mod rates;
 pub(super) mod reassignments;
 pub(super) mod records;
 pub(super) mod recovery;
+mod retention_preview;
 pub(super) mod salvage;
 pub(super) mod sizes;
 pub(super) mod stop_checks;
