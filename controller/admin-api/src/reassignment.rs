@@ -5,7 +5,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The body of `POST /reassignments`. Give either `partitions`, or `topics` and `brokers`.
+/// The body of `POST /reassignments`. Give either `partitions`, or `topics` with `brokers` or
+/// `replication_factor`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReassignmentRequest {
@@ -18,6 +19,9 @@ pub struct ReassignmentRequest {
     /// The brokers to place `topics` on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub brokers: Option<Vec<i32>>,
+    /// Instead of `brokers`: adds replicas until every partition of `topics` has this many.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_factor: Option<usize>,
     /// The replication throttle for each broker, in bytes per second in each direction. Removed
     /// when the reassignments end.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -155,6 +155,7 @@ impl Run {
             partitions: (!planned).then_some(partitions),
             topics: planned.then_some(self.topics),
             brokers: planned.then_some(self.brokers),
+            replication_factor: None,
             throttle: self.throttle,
             allow_replication_factor_change: self.allow_replication_factor_change,
             dry_run: self.dry_run,

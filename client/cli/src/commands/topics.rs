@@ -1,6 +1,8 @@
 //! `kuorum topics`: creates, lists, describes and deletes topics, and adds partitions. Irreversible
 //! changes need confirmation or `--yes`.
 
+mod replicate;
+
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
@@ -30,6 +32,8 @@ pub(crate) enum Topics {
     Describe(Describe),
     /// Show a partition's leader epochs: leader, offsets, start time and cause
     Epochs(Epochs),
+    /// Add replicas to topics. With three or more, also raise min.insync.replicas to 2
+    Replicate(replicate::Replicate),
     /// Delete topics with all their records
     Delete(Delete),
     /// Add partitions to a topic; this changes which partition keys map to
@@ -112,6 +116,7 @@ impl Topics {
             Self::List(command) => command.run(&admin, global.output).await,
             Self::Describe(command) => command.run(&admin, global.output).await,
             Self::Epochs(command) => command.run(&admin, global.output).await,
+            Self::Replicate(command) => command.run(&admin, global.output).await,
             Self::Delete(command) => command.run(&admin).await,
             Self::AddPartitions(command) => command.run(&admin, global).await,
         }

@@ -666,6 +666,48 @@ pub fn plan(
         .collect())
 }
 
+/// Proposes more replicas, on active brokers, for the partitions of `topics` that have fewer than
+/// `factor`. No replica is moved or removed.
+pub fn plan_more_replicas(
+    image: &MetadataImage,
+    topics: &[String],
+    factor: usize,
+) -> Result<Vec<Planned>, Refusal> {
+    let usable = image
+        .brokers()
+        .filter(|it| it.is_active() && !it.decommissioning);
+    let brokers: BTreeSet<BrokerId> = usable.map(|broker| broker.id).collect();
+    if !(1..=brokers.len()).contains(&factor) {
+        let most = brokers.len();
+        return Err(Refusal::new(
+            ErrorCode::InvalidReplicationFactor,
+            format!("replication_factor: must be from 1 to the number of active brokers, {most}"),
+        ));
+    }
+    let mut shares = PlannedLoad::new(image, &brokers, 0);
+    let mut planned = Vec::new();
+    for name in BTreeSet::from_iter(topics) {
+        let topic = image.topic(name).ok_or_else(|| {
+            let message = format!("topics: there is no topic {name}");
+            Refusal::new(ErrorCode::UnknownTopicOrPartition, message)
+        })?;
+        for (index, partition) in &topic.partitions {
+            let now = partition.target_replicas();
+            let mut replicas = shares.fill(now.clone(), factor, planned.len());
+            if replicas != now {
+                replicas = shares.lead(replicas, None, 0);
+            }
+            planned.push(Planned {
+                topic: name.clone(),
+                partition: *index,
+                now,
+                replicas,
+            });
+        }
+    }
+    Ok(planned)
+}
+
 /// The replicas and leaderships assigned to each broker so far in a plan.
 struct PlannedLoad {
     racks: BTreeMap<BrokerId, Option<String>>,

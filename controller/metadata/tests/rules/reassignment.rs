@@ -845,3 +845,21 @@ fn a_full_broker_gets_no_more() {
         assert!(outcome.is_ok(), "{topic}: {outcome:?}");
     }
 }
+
+#[test]
+fn more_replicas_are_planned_on_active_brokers_and_none_is_removed() {
+    use kuorum_metadata::control::reassignment::plan_more_replicas;
+    let mut world = World::with_brokers(4);
+    for (name, replicas) in [("a", "1"), ("b", "1"), ("c", "4,3,2,1")] {
+        world.topic(name, replicas);
+    }
+    world.fence(2);
+    let topics = ["a", "b", "c", "a"].map(str::to_owned);
+    let planned = plan_more_replicas(&world.image, &topics, 3).unwrap();
+    let found: Vec<_> = planned.into_iter().map(|it| it.replicas).collect();
+    assert_eq!(found, ["1,3,4", "3,1,4", "4,3,2,1"].map(ids));
+    for factor in [0, 4] {
+        let refusal = plan_more_replicas(&world.image, &topics, factor).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::InvalidReplicationFactor);
+    }
+}

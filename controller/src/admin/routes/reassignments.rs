@@ -107,7 +107,8 @@ pub(crate) async fn run(
     let (wanted, named) = wanted(&image, &request)?;
     let command = Command::Reassign(Reassign {
         partitions: wanted.iter().map(to_command).collect(),
-        allow_replication_factor_change: request.allow_replication_factor_change,
+        allow_replication_factor_change: request.allow_replication_factor_change
+            || request.replication_factor.is_some(),
         all_or_nothing: true,
         throttle: request.throttle,
         validate_only: request.dry_run,
@@ -190,6 +191,14 @@ fn wanted(
     let refuse = |field: &str, detail: &str| {
         Err(ApiError::kafka(ErrorCode::InvalidRequest, detail).in_field(field))
     };
+    if request.replication_factor.is_some()
+        && (request.partitions.is_some() || request.brokers.is_some())
+    {
+        return refuse(
+            "/replication_factor",
+            "cannot be combined with partitions or brokers",
+        );
+    }
     match (&request.partitions, &request.topics, &request.brokers) {
         (Some(partitions), None, None) if !partitions.is_empty() => Ok((partitions.clone(), true)),
         (Some(_), None, None) => refuse("/partitions", "names no partition"),
@@ -197,12 +206,19 @@ fn wanted(
             "/partitions",
             "name either partitions with their replicas, or topics and brokers to plan for",
         ),
-        (None, Some(topics), Some(brokers)) => {
+        (None, Some(topics), brokers) => {
             if topics.is_empty() {
                 return refuse("/topics", "names no topic");
             }
-            let brokers: Vec<BrokerId> = brokers.iter().copied().map(BrokerId).collect();
-            let planned = reassignment::plan(image, topics, &brokers).map_err(|refusal| {
+            let planned = match (brokers, request.replication_factor) {
+                (Some(brokers), _) => {
+                    let brokers: Vec<BrokerId> = brokers.iter().copied().map(BrokerId).collect();
+                    reassignment::plan(image, topics, &brokers)
+                }
+                (None, Some(factor)) => reassignment::plan_more_replicas(image, topics, factor),
+                (None, None) => return refuse("/brokers", "the brokers to plan for are missing"),
+            };
+            let planned = planned.map_err(|refusal| {
                 let refused = ApiError::kafka(refusal.code, &refusal.message);
                 match refusal.message.split_once(": ") {
                     Some((field, detail)) => refused.field(format!("/{field}"), detail),
@@ -223,7 +239,6 @@ fn wanted(
             });
             Ok((partitions.collect(), false))
         }
-        (None, Some(_), None) => refuse("/brokers", "the brokers to plan for are missing"),
         (None, None, Some(_)) => refuse("/topics", "the topics to plan for are missing"),
         (None, None, None) => refuse(
             "/partitions",

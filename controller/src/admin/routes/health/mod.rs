@@ -20,6 +20,7 @@ pub(super) mod mirrors;
 mod notes;
 mod orphans;
 mod quorum;
+mod replication;
 mod security;
 mod stuck_groups;
 #[cfg(test)]
@@ -57,6 +58,7 @@ const CHECKS: &[Check] = &[
     |cx| Box::pin(coordinator_topics::check(cx)),
     |cx| Box::pin(listeners::check(cx)),
     |cx| Box::pin(config_files::check(cx)),
+    |cx| Box::pin(replication::check(cx)),
     |cx| Box::pin(notes::check(cx)),
     |cx| Box::pin(machines::check(cx)),
     |cx| Box::pin(timestamps::check(cx)),

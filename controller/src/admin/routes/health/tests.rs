@@ -554,3 +554,46 @@ fn quorum_problems_have_a_cause_and_a_remedy() {
         }
     }
 }
+
+#[test]
+fn topics_that_one_fault_can_harm_are_noted() {
+    let (internal, weak) = ("INTERNAL_TOPICS_FEW_REPLICAS", "TOPICS_WEAK_DURABILITY");
+    // Columns: topic, replicas, min.insync.replicas, unclean elections, the expected note.
+    #[rustfmt::skip]
+    let rows = [
+        ("t", "1,2,3", "2", "false", None),
+        ("t", "1", "1", "true", None),
+        ("t", "1,2", "2", "false", Some((weak, "t (2 replica(s))"))),
+        ("t", "1,2,3", "1", "false", Some((weak, "t (min.insync.replicas=1)"))),
+        ("t", "1,2,3", "3", "false", Some((weak, "t (min.insync.replicas=3)"))),
+        ("t", "1,2,3", "2", "true", Some((weak, "t (unclean.leader.election.enable=true)"))),
+        ("__consumer_offsets", "1", "1", "false", Some((internal, "__consumer_offsets (1 replica(s))"))),
+        ("__consumer_offsets", "1,2,3", "2", "true", None),
+    ];
+    for (topic, replicas, min_isr, unclean, expected) in rows {
+        let mut records = image("alive=1,2,3 leader=1 isr=1").to_records();
+        records.retain(|it| !matches!(it, MetadataRecord::Config { .. }));
+        for record in &mut records {
+            match record {
+                MetadataRecord::Topic { name, .. } => topic.clone_into(name),
+                MetadataRecord::Partition(partition) => partition.replicas = ids(replicas),
+                _ => {}
+            }
+        }
+        let settings = [
+            ("min.insync.replicas", min_isr),
+            ("unclean.leader.election.enable", unclean),
+        ];
+        records.extend(settings.map(|(name, value)| MetadataRecord::Config {
+            resource: ConfigResource::ClusterDefault,
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        }));
+        let image = MetadataImage::from_records(0, &records);
+        let notes = unfiltered(super::replication::findings(&image)).notes;
+        assert_eq!(
+            notes.first().map(|it| (&*it.code, &*it.sample[0])),
+            expected
+        );
+    }
+}

@@ -1,0 +1,71 @@
+//! Topics whose replicas or settings do not protect them from a fault on one node.
+
+use kuorum_metadata::image::is_internal_topic;
+use kuorum_metadata::{MetadataImage, TopicImage};
+
+use super::Context;
+use super::finding::{Finding, Item};
+
+/// With these, a partition loses no record and stays writable when one node fails.
+const REPLICAS: usize = 3;
+const MIN_ISR: usize = 2;
+
+pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+    findings(cx.image)
+}
+
+pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
+    let brokers = image.brokers().filter(|it| !it.decommissioning).count();
+    let possible = brokers.min(REPLICAS);
+    let (mut internal, mut weak) = (Vec::new(), Vec::new());
+    for topic in image.topics() {
+        let factors = || topic.partitions.values().map(|it| it.replication_factor());
+        let fewest = factors().min().unwrap_or(REPLICAS);
+        if is_internal_topic(&topic.name) && fewest < possible {
+            let item = Item::topic(&topic.name).command(&topic.name);
+            internal.push(item.detail(format!("({fewest} replica(s))")));
+        } else if factors().any(|factor| factor > 1) {
+            weak.extend(weakness(image, topic, fewest));
+        }
+    }
+    vec![
+        Finding::note(
+            "INTERNAL_TOPICS_FEW_REPLICAS",
+            internal,
+            "losing one broker can stop consumer groups or transactions, and losing its disk can \
+             lose their state. Add replicas: ",
+        )
+        .advise(move |sample| {
+            let names: Vec<&str> = sample.iter().map(|it| it.command.as_str()).collect();
+            let names = if names.is_empty() {
+                "TOPIC".to_owned()
+            } else {
+                names.join(" ")
+            };
+            format!("kuorum topics replicate {names} --replication-factor {possible}")
+        }),
+        Finding::note(
+            "TOPICS_WEAK_DURABILITY",
+            weak,
+            "in these replicated topics, a fault on one node can lose acknowledged records or stop \
+             writes. They need three replicas, min.insync.replicas=2 and clean elections. `kuorum \
+             topics replicate TOPIC` raises the first two, and `kuorum configs` changes settings",
+        ),
+    ]
+}
+
+fn weakness(image: &MetadataImage, topic: &TopicImage, replicas: usize) -> Option<Item> {
+    let min_isr = image.min_insync_replicas(&topic.name);
+    let mut causes = Vec::new();
+    if replicas < REPLICAS {
+        causes.push(format!("{replicas} replica(s)"));
+    }
+    if !(MIN_ISR..replicas.max(REPLICAS)).contains(&min_isr) {
+        causes.push(format!("min.insync.replicas={min_isr}"));
+    }
+    if image.unclean_election_allowed(&topic.name) {
+        causes.push("unclean.leader.election.enable=true".to_owned());
+    }
+    (!causes.is_empty())
+        .then(|| Item::topic(&topic.name).detail(format!("({})", causes.join(", "))))
+}
