@@ -149,6 +149,9 @@ pub enum AppendError {
     /// The batch is not transactional, but its producer has an open transaction.
     #[error("the producer has an open transaction and the batch is not part of it")]
     InvalidTransactionState,
+    /// The batch cannot be checked against its producer's state until the log is repaired.
+    #[error("the producer state is incomplete until the log is repaired")]
+    AwaitsRepair,
     /// The disk failed.
     #[error(transparent)]
     Storage(#[from] StorageFailure),
@@ -226,7 +229,7 @@ impl From<&AppendError> for ErrorCode {
             AppendError::InvalidProducerEpoch { .. } => Self::InvalidProducerEpoch,
             AppendError::CoordinatorFenced { .. } => Self::TransactionCoordinatorFenced,
             AppendError::InvalidTransactionState => Self::InvalidTxnState,
-            AppendError::Storage(_) => Self::KafkaStorageError,
+            AppendError::AwaitsRepair | AppendError::Storage(_) => Self::KafkaStorageError,
         }
     }
 }

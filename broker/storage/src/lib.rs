@@ -49,8 +49,10 @@ pub use disk::space::{Space, SpaceGauge, SpaceLevel};
 pub use error::{AppendError, LogError, ReadError, StorageFailure};
 pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
 pub use log::read_plan::{ReadPlan, UnvalidatedRead};
+pub use log::repair;
 pub use log::{
     AppendInfo, Backlog, BacklogScan, CheckpointedState, FileJob, Log, RecoveryPoint, SegmentInfo,
+    Verification, Verified,
 };
 pub use log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_to_text};
 pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PendingDeletion, RestorableLog, Stray};

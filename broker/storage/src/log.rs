@@ -6,9 +6,10 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use kuorum_protocol::{Now, Offset, Timestamp};
+use parking_lot::Mutex;
 
 use crate::checkpoint::epochs_file::EpochsFile;
 use crate::checkpoint::flushed::Flushed;
@@ -29,6 +30,7 @@ mod append;
 mod backlog;
 mod checkpoint;
 mod compaction;
+mod damage;
 pub(crate) mod deleted;
 mod epochs;
 mod flush;
@@ -37,12 +39,14 @@ mod mirror;
 pub(crate) mod producers;
 mod read;
 pub(crate) mod read_plan;
+pub mod repair;
 mod retention;
 mod transactions;
 mod truncate;
 
 pub use append::AppendInfo;
 pub use backlog::{Backlog, BacklogScan};
+pub use damage::{Verification, Verified};
 use deleted::DeletedFiles;
 pub use flush::RecoveryPoint;
 pub use job::FileJob;
@@ -107,8 +111,10 @@ pub struct Log<D: Dir> {
     /// The maximum timestamp of the most recent batch that had a timestamp. Transaction markers are
     /// ignored, because their timestamp is the broker's time and not a producer's.
     latest: Option<Timestamp>,
-    /// The offsets at which reads found corruption.
-    damaged: Mutex<BTreeSet<Offset>>,
+    /// The offsets at which damage was met, until their segments are surveyed.
+    suspects: Mutex<BTreeSet<Offset>>,
+    /// Unset only if no segment is damaged, which saves looking at each.
+    may_have_holes: bool,
 }
 
 impl<D: Dir> Log<D> {
@@ -151,6 +157,7 @@ impl<D: Dir> Log<D> {
             dir,
             config,
             health,
+            may_have_holes: opened.segments.iter().any(Segment::is_damaged),
             segments: opened.segments,
             start: opened.start,
             flushed: opened.flushed,
@@ -164,7 +171,7 @@ impl<D: Dir> Log<D> {
             history: 0,
             wall: now.wall,
             latest: latest.map(|(time, _)| time),
-            damaged: Mutex::default(),
+            suspects: Mutex::default(),
         };
         let expiration = log.config.producer_id_expiration_ms;
         log.producers.states.expire(now.wall, expiration);

@@ -124,6 +124,8 @@ pub enum SequenceCheck {
 pub struct ProducerStates {
     producers: BTreeMap<ProducerId, Producer>,
     transactions: Transactions,
+    /// The first offset that a replay had to skip because the log is damaged there.
+    pub(crate) incomplete_from: Option<Offset>,
 }
 
 impl ProducerStates {
@@ -180,8 +182,11 @@ impl ProducerStates {
     /// coordinator batches have no sequence.
     ///
     /// # Errors
-    /// `OutOfOrderSequence`, `InvalidProducerEpoch`, `InvalidTransactionState`.
+    /// `OutOfOrderSequence`, `InvalidProducerEpoch`, `InvalidTransactionState`, `AwaitsRepair`.
     pub fn check(&self, batch: &BatchView<'_>) -> Result<SequenceCheck, AppendError> {
+        if self.incomplete_from.is_some() && batch.producer_id() != ProducerId::NONE {
+            return Err(AppendError::AwaitsRepair);
+        }
         let Some(producer) = self.known(batch) else {
             return Ok(SequenceCheck::New);
         };
@@ -229,8 +234,11 @@ impl ProducerStates {
     /// after the producer's next transaction has begun, and must not end that new transaction.
     ///
     /// # Errors
-    /// `InvalidProducerEpoch`, `CoordinatorFenced`.
+    /// `InvalidProducerEpoch`, `CoordinatorFenced`, `AwaitsRepair`.
     pub fn check_end(&self, end: &TransactionEnd) -> Result<bool, AppendError> {
+        if self.incomplete_from.is_some() {
+            return Err(AppendError::AwaitsRepair);
+        }
         let Some(producer) = self.producers.get(&end.producer_id) else {
             return Ok(true);
         };

@@ -3,7 +3,8 @@
 //! Data known to be flushed is not read again and is never truncated silently. Later data is
 //! scanned, and the log ends at the last valid batch. Trailing zeros are preallocated space, not
 //! damage. The scan also checks that offsets are contiguous and that leader epochs do not decrease,
-//! because a batch's CRC covers neither field.
+//! because a batch's CRC covers neither field. Damage that is known to end before the log does
+//! becomes a hole, which is repaired from another replica.
 //!
 //! Invariant: before bytes that may include valid batches are truncated, they are saved in a
 //! separate file. The log start is the offset recorded before segments were deleted, and is not
@@ -29,7 +30,7 @@ use crate::segment::aborted_index::AbortedIndex;
 use crate::segment::list::{Segments, remove_files};
 use crate::segment::scan::{Scan, Step};
 use crate::segment::{
-    CLEANED, INDEX, LOG, SNAPSHOT, SWAP, Segment, TIME_INDEX, file_name, parse_name,
+    CLEANED, INDEX, LOG, SNAPSHOT, SUSPECT, SWAP, Segment, TIME_INDEX, file_name, parse_name,
 };
 
 mod aborted;
@@ -39,6 +40,7 @@ mod epochs;
 mod tail;
 mod walk;
 
+pub(crate) use aborted::segment_of;
 use claims::Claims;
 pub(crate) use epochs::write_epoch;
 
@@ -48,7 +50,7 @@ const LEFTOVERS: [&str; 4] = [TEMPORARY, ".deleted", CLEANED, SWAP];
 /// Corrupt or missing data in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The first lost offset, which is now the log end.
+    /// The first offset that is affected.
     pub at: Offset,
     /// A description of the problem.
     pub reason: String,
@@ -64,9 +66,11 @@ pub struct Recovery {
     /// Set if the log ended in an incomplete write to its unflushed part, as is normal after a
     /// crash. No data known to be flushed is lost.
     pub torn: Option<Damage>,
-    /// Set if data that should have survived the restart is damaged or missing. The replica may
-    /// then lack records that it had acknowledged.
+    /// Set if the end of the log should have survived the restart, but is damaged or missing. The
+    /// log may then end before records that the replica had acknowledged.
     pub corruption: Option<Damage>,
+    /// The first range within the log that is damaged or missing, and awaits a repair.
+    pub range: Option<Damage>,
     /// Set if the log was truncated to this offset after its checkpoints were written. Checkpointed
     /// offsets above it refer to removed records and must be ignored.
     pub cut_back_to: Option<Offset>,
@@ -127,6 +131,8 @@ struct Recoverer<'a, D: Dir> {
     /// Whether recovery has already searched for a batch whose leader epoch was corrupted by a
     /// single flipped bit.
     searched_for_flip: bool,
+    /// The log end at a clean shutdown, if two files agree on it.
+    closed_at: Option<Offset>,
     names_dirty: bool,
     recovery: Recovery,
 }
@@ -177,6 +183,7 @@ impl<D: Dir> Recoverer<'_, D> {
             epochs_on_file: epochs.clone().unwrap_or_default(),
             epochs: epochs.unwrap_or_default(),
             searched_for_flip: false,
+            closed_at: None,
             names_dirty: false,
             recovery: Recovery {
                 cut_back_to: floor,
@@ -188,6 +195,7 @@ impl<D: Dir> Recoverer<'_, D> {
 
     fn open(&mut self, entries: &[Entry]) -> io::Result<Opened<D>> {
         let mut list = self.open_segments(entries)?;
+        self.note_holes(&mut list, entries)?;
         let end = list.last().map(|segment| segment.next);
         let found = self.recovery.corruption.take();
         self.recovery.corruption = found.or_else(|| self.claims.lost(end));
@@ -289,8 +297,7 @@ impl<D: Dir> Recoverer<'_, D> {
         self.dir.sync_parent()
     }
 
-    /// Opens the segments in order, stopping at the first that is not contiguous with its
-    /// predecessor.
+    /// Opens the segments in order.
     fn open_segments(&mut self, entries: &[Entry]) -> io::Result<Vec<Segment<D>>> {
         let log_start = self.claims.start;
         // Delete only the segments below the offset in the `log-start` file. The checkpointed log
@@ -298,21 +305,14 @@ impl<D: Dir> Recoverer<'_, D> {
         // state.
         let deleted_below = self.marked_start.unwrap_or(log_start);
         let mut bases = self.drop_below_start(&bases(entries), deleted_below)?;
-        if self.marked_start.is_some()
-            && let Some(first) = bases.first().filter(|first| **first > log_start)
-        {
-            let reason = format!("the log starts at {log_start}, and its first segment at {first}");
-            tracing::error!(
-                dir = self.dir.path(),
-                offset = log_start.0,
-                reason,
-                "a segment is missing"
-            );
-            self.quarantine_segments(&bases)?;
-            let at = log_start;
-            self.recovery.corruption = Some(Damage { at, reason });
-            return Ok(Vec::new());
-        }
+        let names = entries.iter().filter_map(|entry| parse_name(&entry.name));
+        let snapshot = names.filter(|it| it.1 == SNAPSHOT).map(|it| it.0).max();
+        self.closed_at = snapshot.filter(|end| {
+            self.known.clean
+                && !self.epochs_lost
+                && *end == self.claims.recovery_point
+                && *end > log_start
+        });
         if let Some(list) = self.walk_and_repair(&bases)? {
             if self.epochs_cover(&list, log_start)? && self.epochs_match(&list)? {
                 return Ok(list);
@@ -370,7 +370,7 @@ fn remove_leftovers<D: Dir>(dir: &D) -> io::Result<Vec<Entry>> {
     let (gone, kept): (Vec<_>, _) = entries.into_iter().partition(|entry| {
         let leftover = LEFTOVERS.iter().any(|ending| entry.name.ends_with(ending))
             && parse_deleted_name(&entry.name).is_none();
-        let orphan = matches!(parse_name(&entry.name), Some((base, INDEX | TIME_INDEX))
+        let orphan = matches!(parse_name(&entry.name), Some((base, INDEX | TIME_INDEX | SUSPECT))
             if logs.binary_search(&base).is_err());
         !entry.is_dir && (leftover || orphan)
     });

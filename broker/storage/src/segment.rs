@@ -1,12 +1,13 @@
 //! A log segment: one log file with its offset index and time index.
 //!
 //! Invariant: the log file holds only batches followed by zeros, with no Kuorum-specific data.
-//! Batches that this process did not write are CRC-checked on every read. An index entry is only
-//! used after checking the batch it points to.
+//! Only recently written batches of the active segment are served without a CRC check. An index
+//! entry is only used after checking the batch it points to.
 
 pub(crate) mod aborted_index;
 mod entry_file;
 pub(crate) mod extent;
+pub(crate) mod holes;
 pub(crate) mod horizon;
 pub(crate) mod list;
 pub(crate) mod offset_index;
@@ -16,6 +17,7 @@ mod time_index;
 pub(crate) mod times;
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use kuorum_protocol::record::{BatchView, DecompressLimit, find_record};
@@ -23,11 +25,13 @@ use kuorum_protocol::{Offset, Timestamp};
 
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
+use crate::error::is_removed;
 use crate::segment::offset_index::{IndexEntry, OffsetIndex};
 use crate::segment::scan::{BatchHeader, Scan, Step};
 use crate::segment::time_index::TimeIndex;
 pub(crate) use extent::Extent;
 use extent::header_at;
+use holes::{Boundary, Hole};
 use horizon::Horizon;
 use recent::RecentBatches;
 
@@ -41,12 +45,16 @@ const COPY_SYNC: u64 = 8 * COPY_CHUNK as u64;
 const FIRST_STEP: u64 = 64 * 1024;
 /// The largest step of preallocation.
 const LARGEST_STEP: u64 = 16 * 1024 * 1024;
+/// The most bytes at the end of the active segment that count as recently written.
+const MAX_TRUSTED_BYTES: u64 = 256 * 1024 * 1024;
 
 pub(crate) const LOG: &str = "log";
 pub(crate) const INDEX: &str = "index";
 pub(crate) const TIME_INDEX: &str = "timeindex";
 pub(crate) const SNAPSHOT: &str = "snapshot";
 pub(crate) const DAMAGED: &str = "damaged";
+/// The extension of an empty file that marks a segment as damaged until it is repaired.
+pub(crate) const SUSPECT: &str = "suspect";
 /// The suffix of files that compaction is still writing.
 pub(crate) const CLEANED: &str = ".cleaned";
 /// The suffix of a segment that compaction has finished writing, and that is about to replace the
@@ -66,6 +74,35 @@ pub(crate) fn parse_name(name: &str) -> Option<(Offset, &str)> {
         .then(|| digits.parse().ok())
         .flatten()
         .map(|offset| (Offset(offset), extension))
+}
+
+/// Durably copies the bytes at `positions` of one file to position `at` of another.
+pub(crate) fn copy_bytes<F: DirFile>(
+    from: &F,
+    positions: Range<u64>,
+    to: &F,
+    at: u64,
+) -> io::Result<()> {
+    let size = positions.end - positions.start;
+    for done in (0..size).step_by(COPY_CHUNK) {
+        let wanted = COPY_CHUNK.min((size - done) as usize);
+        to.write_at(&from.read_up_to(wanted, positions.start + done)?, at + done)?;
+        // Sync as the copy grows, because one sync of a whole segment could take so long that the
+        // disk counts as hung.
+        if (done + wanted as u64).is_multiple_of(COPY_SYNC) {
+            to.sync_data()?;
+        }
+    }
+    to.sync_data()
+}
+
+fn open_or_create<D: Dir>(dir: &D, base: Offset, extension: &str) -> io::Result<D::File> {
+    match dir.open(&file_name(base, extension)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            dir.create_file(&file_name(base, extension))
+        }
+        result => result,
+    }
 }
 
 /// An error from reading a segment.
@@ -114,9 +151,14 @@ pub(crate) struct Segment<D: Dir> {
     /// Length of the log file.
     pub(crate) allocated: u64,
     step: u64,
-    /// The file position from which this process wrote the data itself. Batches before it are
-    /// CRC-checked on every read.
+    /// The position from which the data was written recently, and may be sent without a check.
     pub(crate) trusted_from: u64,
+    /// The size at the last call of [`Self::age`].
+    aged_size: u64,
+    /// The damage that recovery or a survey has found, in order.
+    pub(crate) holes: Vec<Hole>,
+    /// Whether the segment's files must be written again, even if it has no holes.
+    pub(crate) needs_rewrite: bool,
     /// Zero-copy sends may still reference the file's pages before this byte position. A truncation
     /// below it must therefore switch to a copy of the file instead of changing it in place.
     pub(crate) protected: u64,
@@ -147,13 +189,8 @@ impl<D: Dir> Segment<D> {
     pub(crate) fn open(dir: &D, base: Offset, now: Timestamp) -> io::Result<Self> {
         let log = dir.open(&file_name(base, LOG))?;
         let written = log.modified()?.unwrap_or(now);
-        let open_or_create = |extension| match dir.open(&file_name(base, extension)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                dir.create_file(&file_name(base, extension))
-            }
-            result => result,
-        };
-        let files = [log, open_or_create(INDEX)?, open_or_create(TIME_INDEX)?];
+        let index = |extension| open_or_create(dir, base, extension);
+        let files = [log, index(INDEX)?, index(TIME_INDEX)?];
         Self::new(base, files, written)
     }
 
@@ -181,6 +218,9 @@ impl<D: Dir> Segment<D> {
             allocated,
             step: FIRST_STEP,
             trusted_from: allocated,
+            aged_size: 0,
+            holes: Vec::new(),
+            needs_rewrite: false,
             protected: 0,
             recent: RecentBatches::default(),
             bytes_since_entry: 0,
@@ -196,6 +236,66 @@ impl<D: Dir> Segment<D> {
             times: TimeIndex::open(open(TIME_INDEX)?, self.base)?,
             ..self
         })
+    }
+
+    /// Creates an empty segment that stands for missing `offsets` until they are repaired.
+    pub(crate) fn missing(dir: &D, offsets: Range<Offset>, now: Timestamp) -> io::Result<Self> {
+        let mut segment = Self::create(dir, offsets.start, now)?;
+        segment.skip_to(Boundary::new(offsets.end, 0));
+        Ok(segment)
+    }
+
+    /// Extends the segment to `end` with a hole.
+    pub(crate) fn skip_to(&mut self, end: Boundary) {
+        let start = Boundary::new(self.next, self.size);
+        self.holes.push(Hole { start, end });
+        (self.next, self.size) = (end.offset, end.position);
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.needs_rewrite || !self.holes.is_empty()
+    }
+
+    pub(crate) fn hole_at(&self, offset: Offset) -> Option<Hole> {
+        let mut holes = self.holes.iter().copied();
+        holes.find(|hole| hole.offsets().contains(&offset))
+    }
+
+    pub(crate) fn ends_in_hole(&self) -> bool {
+        self.hole_at(self.next.plus(-1)).is_some()
+    }
+
+    /// Returns the batches between the holes on either side of `offset`, or those just before the
+    /// hole that contains it.
+    pub(crate) fn valid_around(&self, offset: Offset) -> Range<Boundary> {
+        let at = self.holes.partition_point(|hole| hole.end.offset <= offset);
+        let (before, after) = (self.holes[..at].last(), self.holes.get(at));
+        let start = before.map_or(Boundary::new(self.base, 0), |hole| hole.end);
+        start..after.map_or(Boundary::new(self.next, self.size), |hole| hole.start)
+    }
+
+    /// Replaces the handles of files that were deleted or replaced while their descriptors were
+    /// closed.
+    pub(crate) fn reopen_lost_files(&mut self, dir: &D) -> io::Result<()> {
+        let is_lost = |file: Arc<D::File>| file.len().is_err_and(|error| is_removed(&error));
+        let [log, offsets, times] = self.files().map(is_lost);
+        if log {
+            self.log = Arc::new(open_or_create(dir, self.base, LOG)?);
+        }
+        if offsets || times {
+            let create = |extension| dir.create_file(&file_name(self.base, extension));
+            self.offsets = OffsetIndex::open(Arc::new(create(INDEX)?), self.base)?;
+            self.times = TimeIndex::open(Arc::new(create(TIME_INDEX)?), self.base)?;
+            self.needs_rewrite = true;
+        }
+        Ok(())
+    }
+
+    /// Frees the batches in memory, and stops trusting the bytes from before the previous call.
+    pub(crate) fn age(&mut self) {
+        self.recent.clear();
+        let aged = std::mem::replace(&mut self.aged_size, self.size);
+        self.trusted_from = self.trusted_from.max(aged.min(self.size));
     }
 
     /// Returns the wall-clock time of the last write.
@@ -364,6 +464,7 @@ impl<D: Dir> Segment<D> {
     /// Finishes a segment that takes no more appends: trims the file and writes out the indexes.
     pub(crate) fn seal(&mut self) -> io::Result<()> {
         self.recent.clear();
+        self.trusted_from = self.size;
         if let Some((timestamp, offset)) = self.max_timestamp {
             self.times.push(timestamp, offset)?;
         }
@@ -403,11 +504,19 @@ impl<D: Dir> Segment<D> {
     /// Durably removes the batch that contains `end` and all later ones.
     pub(crate) fn truncate(&mut self, dir: &D, end: Offset) -> Result<(), SegmentError> {
         self.recent.clear();
-        let Some(first_cut) = self.find(end)? else {
-            return Ok(());
+        let cut = match self.hole_at(end) {
+            Some(hole) => hole.start,
+            None => match self.find(end)? {
+                Some(first) => Boundary::new(first.view().base_offset(), first.position),
+                None => return Ok(()),
+            },
         };
-        self.next = first_cut.view().base_offset().max(self.base);
-        self.size = first_cut.position;
+        let is_in_hole = self.hole_at(end).is_some() && cut.offset < end;
+        self.holes.retain(|hole| hole.end.offset <= cut.offset);
+        (self.next, self.size) = (cut.offset, cut.position);
+        if is_in_hole {
+            self.skip_to(Boundary::new(end, cut.position));
+        }
         self.allocated = self.size;
         self.trusted_from = self.trusted_from.min(self.size);
         if self.size < self.protected {
@@ -428,18 +537,8 @@ impl<D: Dir> Segment<D> {
         let name = file_name(self.base, LOG);
         // Recovery removes leftover files with this suffix.
         let temporary = format!("{name}.cut{CLEANED}");
-        let copied = dir.create_file(&temporary).and_then(|copy| {
-            for at in (0..self.size).step_by(COPY_CHUNK) {
-                let wanted = COPY_CHUNK.min((self.size - at) as usize);
-                copy.write_at(&self.log.read_up_to(wanted, at)?, at)?;
-                // Sync as the copy grows, because one sync of a whole segment could take so long
-                // that the disk counts as hung.
-                if (at + wanted as u64).is_multiple_of(COPY_SYNC) {
-                    copy.sync_data()?;
-                }
-            }
-            copy.sync_data()
-        });
+        let copy = dir.create_file(&temporary);
+        let copied = copy.and_then(|copy| copy_bytes(&*self.log, 0..self.size, &copy, 0));
         if let Err(cause) = copied {
             let _ = dir.remove(&temporary);
             if cause.kind() != io::ErrorKind::StorageFull {
@@ -465,9 +564,11 @@ impl<D: Dir> Segment<D> {
         if self.size == 0 {
             return Ok(());
         }
-        let from = match self.times.last() {
-            Some((_, offset)) => self.find(offset)?.map_or(0, |header| header.position),
-            None => 0,
+        let from = match self.times.last().map(|(_, offset)| self.find(offset)) {
+            Some(Ok(Some(header))) => header.position,
+            Some(Err(error @ SegmentError::Io(_))) => return Err(error),
+            // Damage must not fail a truncation. Its repair computes the timestamps again.
+            _ => 0,
         };
         let log = Arc::clone(&self.log);
         let mut scan = Scan::new(&*log, from, self.size);
@@ -491,13 +592,26 @@ impl<D: Dir> Segment<D> {
     /// Returns a snapshot of the segment's bounds and an index hint for `offset`, so that the
     /// caller can look up the offset later without holding the log's lock. Does no I/O.
     pub(crate) fn extent(&self, offset: Offset) -> io::Result<Extent> {
+        let valid = self.valid_around(offset);
+        let recent = self.size.saturating_sub(MAX_TRUSTED_BYTES);
         Ok(Extent {
             base: self.base,
             next: self.next,
-            size: self.size,
-            trusted_from: self.trusted_from,
+            start: valid.start,
+            size: valid.end.position,
+            trusted_from: self.trusted_from.max(recent),
             hint: self.offsets.hint(offset)?,
         })
+    }
+
+    /// Fails if a hole overlaps `from..until`, because its timestamps are unknown.
+    fn check_whole(&self, from: Offset, until: Offset) -> Result<(), SegmentError> {
+        match self.holes.iter().find(|hole| hole.end.offset > from) {
+            Some(Hole { start, .. }) if start.offset < until => {
+                Err(SegmentError::Corrupt(start.offset))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Finds the first record in `from..until` whose timestamp is at least `wanted`.
@@ -507,6 +621,7 @@ impl<D: Dir> Segment<D> {
         from: Offset,
         until: Offset,
     ) -> Result<Option<(Timestamp, Offset)>, SegmentError> {
+        self.check_whole(from, until)?;
         if self
             .max_timestamp
             .is_none_or(|(highest, _)| highest < wanted)
@@ -520,12 +635,12 @@ impl<D: Dir> Segment<D> {
         let mut scan = Scan::new(&*self.log, first.position, self.size);
         let mut reached = first.view().base_offset();
         loop {
-            let header = match scan.next_header()? {
+            // Read whole batches, because a damaged timestamp would make the search skip records.
+            let batch = match scan.next_batch()? {
                 Step::End => return Ok(None),
-                Step::Bad(_) => return Err(SegmentError::Corrupt(reached)),
-                Step::Batch(header) => header,
+                Step::Batch(batch) if batch.base_offset() == reached => batch,
+                _ => return Err(SegmentError::Corrupt(reached)),
             };
-            let batch = header.view();
             if batch.base_offset() >= until {
                 return Ok(None);
             }
@@ -536,7 +651,8 @@ impl<D: Dir> Segment<D> {
             let matches = |timestamp: Timestamp, offset: Offset| {
                 timestamp >= wanted && offset >= from && offset < until
             };
-            if let Some(found) = self.first_record(&header, matches)? {
+            let found = find_record(&batch, DecompressLimit::CONSUMED, matches);
+            if let Some(found) = found.map_err(|_| SegmentError::Corrupt(batch.base_offset()))? {
                 return Ok(Some(found));
             }
         }
@@ -548,6 +664,7 @@ impl<D: Dir> Segment<D> {
         from: Offset,
         until: Offset,
     ) -> Result<Option<(Timestamp, Offset)>, SegmentError> {
+        self.check_whole(from, until)?;
         let Some((highest, last)) = self.max_timestamp else {
             return Ok(None);
         };
@@ -577,8 +694,8 @@ impl<D: Dir> Segment<D> {
         loop {
             let header = match scan.next_header()? {
                 Step::End => return Ok(best),
-                Step::Bad(_) => return Err(SegmentError::Corrupt(reached)),
-                Step::Batch(header) => header,
+                Step::Batch(header) if header.view().base_offset() == reached => header,
+                _ => return Err(SegmentError::Corrupt(reached)),
             };
             reached = header.view().next_offset();
             if reached > until {

@@ -135,6 +135,10 @@ pub enum Mutation {
     EmptyEpochsStay,
     /// A broker that finds a log damaged when it opens it keeps that to itself.
     DamageGoesUntold,
+    /// A replica never fetches its damaged ranges from the others.
+    DamageIsNotRepaired,
+    /// Batches are served from disk without a CRC check.
+    ReadsGoUnchecked,
     /// A broker that finds nothing in a log when it opens it keeps that to itself.
     EmptyLogsGoUntold,
     /// Nobody is told that a directory has failed.
@@ -269,6 +273,8 @@ impl Mutation {
         Self::WipedCountsAsIntact,
         Self::EmptyEpochsStay,
         Self::DamageGoesUntold,
+        Self::DamageIsNotRepaired,
+        Self::ReadsGoUnchecked,
         Self::EmptyLogsGoUntold,
         Self::DiskFailureGoesUntold,
         Self::SessionsByWallClock,

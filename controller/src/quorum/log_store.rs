@@ -211,7 +211,7 @@ impl<D: Dir> LogStore<D> {
         };
         let (mut log, recovery) =
             Log::open(log_dir, config, known, clock.now()).map_err(io::Error::other)?;
-        if let Some(corruption) = &recovery.corruption {
+        if let Some(corruption) = recovery.corruption.as_ref().or(recovery.range.as_ref()) {
             let (at, reason) = (corruption.at, &corruption.reason);
             let damage = format!(
                 "the metadata log is damaged at {at} ({reason}): the removed part is kept in files \

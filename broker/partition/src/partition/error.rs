@@ -73,7 +73,9 @@ impl From<&ProduceError> for ErrorCode {
             ProduceError::Opening => Self::LeaderNotAvailable,
             ProduceError::DiskFull
             | ProduceError::Storage(_)
-            | ProduceError::Refused(AppendError::Storage(_)) => Self::KafkaStorageError,
+            | ProduceError::Refused(AppendError::AwaitsRepair | AppendError::Storage(_)) => {
+                Self::KafkaStorageError
+            }
             ProduceError::Refused(AppendError::TooLarge { .. }) => Self::MessageTooLarge,
             ProduceError::Refused(AppendError::LargerThanSegment { .. }) => {
                 Self::RecordListTooLarge

@@ -33,8 +33,8 @@ impl<D: Dir> HorizonScan<D> {
             scan.limit_reads(step_limit(&pace));
             let batch = match scan.next_batch()? {
                 Step::End => return Ok(horizon),
-                Step::Bad(_) => return Err(CompactionError::Damaged(reached)),
-                Step::Batch(batch) => batch,
+                Step::Batch(batch) if batch.base_offset() == reached => batch,
+                _ => return Err(CompactionError::Damaged(reached)),
             };
             pace.advance(batch.size() as u64)?;
             horizon.note(&batch);

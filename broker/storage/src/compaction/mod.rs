@@ -47,6 +47,9 @@ pub enum CompactionError {
     /// The log is corrupt at this offset.
     #[error("the log cannot be read at offset {0}")]
     Damaged(Offset),
+    /// The batch at this offset is as it was written, but its records cannot be decoded.
+    #[error("the records at offset {0} cannot be decoded")]
+    Undecodable(Offset),
     /// The keys of the first dirty batch do not fit into the dedupe buffer.
     #[error("the keys of {0} bytes of records do not fit into log.cleaner.dedupe.buffer.size")]
     TooManyKeys(u64),
@@ -170,13 +173,15 @@ impl<D: Dir> Compaction<D> {
         'all: for source in dirty {
             let (mut whole, mut is_plain) = (None::<Gap>, true);
             let mut scan = Scan::uncached(&*source.log, source.size);
+            let mut reached = source.base;
             loop {
                 scan.limit_reads(step_limit(&pace));
                 let batch = match scan.next_batch()? {
-                    Step::End => break,
-                    Step::Bad(_) => return Err(CompactionError::Damaged(until)),
-                    Step::Batch(batch) => batch,
+                    Step::End if reached == source.next => break,
+                    Step::Batch(batch) if batch.base_offset() == reached => batch,
+                    _ => return Err(CompactionError::Damaged(reached)),
                 };
+                reached = batch.next_offset();
                 pace.advance(batch.size() as u64)?;
                 let counts = !batch.is_control() && !self.outcomes.is_aborted(&batch);
                 if batch.next_offset() > self.cleaned && counts {
@@ -237,7 +242,7 @@ impl<D: Dir> Compaction<D> {
 }
 
 fn damage(batch: &BatchView<'_>, _: RecordError) -> CompactionError {
-    CompactionError::Damaged(batch.base_offset())
+    CompactionError::Undecodable(batch.base_offset())
 }
 
 impl<D: Dir> Rewriting<D> {
@@ -293,20 +298,8 @@ impl<D: Dir> Rewriting<D> {
         first: Source<D>,
         pace: &mut impl Pace,
     ) -> Result<Compacted<D>, CompactionError> {
-        let config = LogConfig {
-            preallocate: false,
-            ..self.round.config.clone()
-        };
         let segment = Segment::create_as(&self.round.dir, first.base, CLEANED, first.written)?;
-        let mut output = Output {
-            segment,
-            run: Vec::new(),
-            run_limit: RUN_BYTES,
-            gap: None,
-            removed_markers: Vec::new(),
-            written: first.written,
-            config,
-        };
+        let mut output = Output::new(segment, &self.round.config);
         let mut bases = Vec::new();
         let mut source = Some(first);
         while let Some(this) = source {
@@ -353,7 +346,7 @@ impl<D: Dir> Rewriting<D> {
             output.run_limit = RUN_BYTES.min(limit);
             if let Step::Batch(header) = scan.next_header()? {
                 let batch = header.view();
-                if self.is_overwritten(&batch) {
+                if batch.base_offset() == reached && self.is_overwritten(&batch) {
                     reached = batch.next_offset();
                     pace.advance(batch.size() as u64)?;
                     output.skip(self.round.gap_of(&batch));
@@ -362,9 +355,9 @@ impl<D: Dir> Rewriting<D> {
                 scan.step_back(header.position);
             }
             let batch = match scan.next_batch()? {
-                Step::End => return Ok(()),
-                Step::Bad(_) => return Err(CompactionError::Damaged(reached)),
-                Step::Batch(batch) => batch,
+                Step::End if reached == source.next => return Ok(()),
+                Step::Batch(batch) if batch.base_offset() == reached => batch,
+                _ => return Err(CompactionError::Damaged(reached)),
             };
             reached = batch.next_offset();
             pace.advance(batch.size() as u64)?;
@@ -459,8 +452,9 @@ struct Gap {
     epoch: LeaderEpoch,
 }
 
-struct Output<D: Dir> {
-    segment: Segment<D>,
+/// A segment that is being written to replace others.
+pub(crate) struct Output<D: Dir> {
+    pub(crate) segment: Segment<D>,
     /// Batches that are not written yet.
     run: Vec<u8>,
     /// The size at which `run` is written and synced.
@@ -472,11 +466,26 @@ struct Output<D: Dir> {
 }
 
 impl<D: Dir> Output<D> {
-    fn size(&self) -> u64 {
+    pub(crate) fn new(segment: Segment<D>, config: &LogConfig) -> Self {
+        Self {
+            written: segment.written(),
+            segment,
+            run: Vec::new(),
+            run_limit: RUN_BYTES,
+            gap: None,
+            removed_markers: Vec::new(),
+            config: LogConfig {
+                preallocate: false,
+                ..config.clone()
+            },
+        }
+    }
+
+    pub(crate) fn size(&self) -> u64 {
         self.segment.size + self.run.len() as u64
     }
 
-    fn push(&mut self, batch: &[u8], epoch: LeaderEpoch) -> io::Result<()> {
+    pub(crate) fn push(&mut self, batch: &[u8], epoch: LeaderEpoch) -> io::Result<()> {
         self.fill_gap();
         let begin = self.run.len();
         self.run.extend_from_slice(batch);
@@ -511,7 +520,7 @@ impl<D: Dir> Output<D> {
         }
     }
 
-    fn write_run(&mut self) -> io::Result<()> {
+    pub(crate) fn write_run(&mut self) -> io::Result<()> {
         let run = std::mem::take(&mut self.run);
         self.segment.write(&run, &self.config, self.written)?;
         for batch in batches(&run) {
@@ -522,7 +531,7 @@ impl<D: Dir> Output<D> {
         Ok(())
     }
 
-    fn finish(&mut self) -> io::Result<()> {
+    pub(crate) fn finish(&mut self) -> io::Result<()> {
         self.fill_gap();
         self.write_run()?;
         self.segment.close()
@@ -531,9 +540,14 @@ impl<D: Dir> Output<D> {
 
 /// Removes the files of a compacted segment that will not be installed.
 pub(crate) fn discard<D: Dir>(dir: &D, base: Offset) {
+    discard_as(dir, base, CLEANED);
+}
+
+/// Removes the files of the segment at `base` whose names end in `suffix`.
+pub(crate) fn discard_as<D: Dir>(dir: &D, base: Offset, suffix: &str) {
     for extension in [LOG, INDEX, TIME_INDEX] {
         // Ignore errors: recovery removes any file that is left.
-        let _ = dir.remove(&format!("{}{CLEANED}", file_name(base, extension)));
+        let _ = dir.remove(&format!("{}{suffix}", file_name(base, extension)));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Zero-copy sending of record batches from the page cache to a socket.
 //!
-//! Invariant: only bytes that this process wrote itself are sent without first being read. The
+//! Invariant: only recently written bytes of the active segment are sent without being read. The
 //! socket keeps referring to the cached pages after the send returns, so a log truncation could
 //! still change the bytes in transit, unless the caller has asked the log to
 //! [protect](crate::Log::protect) them.

@@ -77,7 +77,7 @@ impl<D: Dir> Log<D> {
     /// Plans a scan of the next segment that may hold tombstones with an unknown delete horizon, as
     /// happens after a restart.
     pub fn plan_horizon_scan(&self) -> Option<HorizonScan<D>> {
-        if !self.config.compact || self.usable().is_err() {
+        if !self.config.compact || self.usable().is_err() || self.damaged_at().is_some() {
             return None;
         }
         let segment = self.segments.iter().find(|it| it.needs_horizon_scan)?;
@@ -106,7 +106,7 @@ impl<D: Dir> Log<D> {
     /// Plans a compaction round if there is dirty data or an expired tombstone. Excludes unflushed
     /// records and those at or above `until`.
     pub fn plan_compaction(&self, until: Offset, now: Timestamp) -> Option<Compaction<D>> {
-        if !self.config.compact || self.usable().is_err() {
+        if !self.config.compact || self.usable().is_err() || self.damaged_at().is_some() {
             return None;
         }
         let plan = self.plan(until, now);
@@ -148,7 +148,8 @@ impl<D: Dir> Log<D> {
     pub fn begin_install_compacted(&mut self, compacted: Compacted<D>) -> Result<bool, LogError> {
         self.finish_jobs()?;
         let position = self.segments.position_of(&compacted.bases);
-        let Some(position) = position.filter(|_| compacted.history == self.history) else {
+        let is_valid = compacted.history == self.history && self.damaged_at().is_none();
+        let Some(position) = position.filter(|_| is_valid) else {
             self.defer_cleanup(COMPACT, move |dir| {
                 compacted.segment.log.retire();
                 discard(dir, compacted.segment.base);
@@ -176,7 +177,7 @@ impl<D: Dir> Log<D> {
             let segment = compacted.swap(dir, &mut aborted)?;
             Ok(move |log: &mut Self| {
                 let replaced = (
-                    log.segments.replace(position, count, segment),
+                    log.segments.replace(position, count, [segment]),
                     log.aborted.replace_below(end, aborted),
                 );
                 if removes_markers {
@@ -216,36 +217,47 @@ impl<D: Dir> Log<D> {
     }
 }
 
+/// Durably gives the files of `segment`, which end in `suffix`, their final names, and reopens them.
+/// It also replaces the later segments at `others`.
+pub(super) fn swap_files<D: Dir>(
+    dir: &D,
+    segment: Segment<D>,
+    suffix: &str,
+    others: &[Offset],
+) -> io::Result<Segment<D>> {
+    let base = segment.base;
+    let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
+    let mut from = suffix;
+    if !others.is_empty() {
+        // The new segment replaces several old ones. First rename it to the `.swap`
+        // suffix, so that recovery completes the replacement after a crash. Then remove the old
+        // segments in `others` before giving it its final name, or two segments would hold the
+        // same offsets.
+        dir.rename(&name(LOG, suffix), &name(LOG, SWAP))?;
+        dir.sync()?;
+        for other in others {
+            remove_files(dir, *other)?;
+        }
+        dir.sync()?;
+        from = SWAP;
+    }
+    // Indexes are only hints, so a crash that leaves them mismatched with the log file is
+    // harmless.
+    for extension in [INDEX, TIME_INDEX] {
+        dir.rename(&name(extension, suffix), &name(extension, ""))?;
+    }
+    dir.rename(&name(LOG, from), &name(LOG, ""))?;
+    // Make the swap durable now. If a power loss undid it but kept a later swap that dropped a
+    // tombstone, the deleted key would reappear.
+    dir.sync()?;
+    segment.renamed(dir)
+}
+
 impl<D: Dir> Compacted<D> {
     /// Durably replaces the sources' files with this segment's, and reopens those.
     fn swap(self, dir: &D, aborted: &mut AbortedIndex<D>) -> io::Result<Segment<D>> {
         self.forget_markers(dir, aborted)?;
-        let (base, others) = (self.segment.base, &self.bases[1..]);
-        let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
-        let mut from = CLEANED;
-        if !others.is_empty() {
-            // The compacted segment replaces several old ones. First rename it to the `.swap`
-            // suffix, so that recovery completes the replacement after a crash. Then remove the old
-            // segments in `others` before giving it its final name, or two segments would hold the
-            // same offsets.
-            dir.rename(&name(LOG, CLEANED), &name(LOG, SWAP))?;
-            dir.sync()?;
-            for other in others {
-                remove_files(dir, *other)?;
-            }
-            dir.sync()?;
-            from = SWAP;
-        }
-        // Indexes are only hints, so a crash that leaves them mismatched with the log file is
-        // harmless.
-        for extension in [INDEX, TIME_INDEX] {
-            dir.rename(&name(extension, CLEANED), &name(extension, ""))?;
-        }
-        dir.rename(&name(LOG, from), &name(LOG, ""))?;
-        // Make the swap durable now. If a power loss undid it but kept a later swap that dropped a
-        // tombstone, the deleted key would reappear.
-        dir.sync()?;
-        self.segment.renamed(dir)
+        swap_files(dir, self.segment, CLEANED, &self.bases[1..])
     }
 
     /// Deletes the removed transaction markers from the aborted transaction index, because a

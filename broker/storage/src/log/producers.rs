@@ -19,6 +19,7 @@ use crate::flush::unsynced::Unsynced;
 use crate::producer_state::{BadSnapshot, ProducerStates};
 use crate::recovery::newer;
 use crate::segment::aborted_index::AbortedIndex;
+use crate::segment::holes::visit_all;
 use crate::segment::list::Segments;
 use crate::segment::scan::{Scan, Step};
 use crate::segment::{SNAPSHOT, SegmentError, file_name, parse_name};
@@ -50,6 +51,15 @@ impl Producers {
         let from = loaded.snapshot_at.unwrap_or(segments.first().base);
         let read_bytes = replay(segments, from, end, now, &mut loaded.states)?;
         Ok((loaded, read_bytes))
+    }
+
+    /// Notes that the state may be wrong from `from` on. No later snapshot is kept or written, so
+    /// that every load replays those batches until they are repaired.
+    pub(crate) fn distrust<D: Dir>(&mut self, dir: &D, from: Offset) -> io::Result<()> {
+        let known = self.states.incomplete_from.unwrap_or(from);
+        self.states.incomplete_from = Some(known.min(from));
+        remove_snapshots(dir, |at| at > from)?;
+        dir.sync()
     }
 
     /// Loads the newest valid snapshot at or below `end`.
@@ -92,7 +102,7 @@ impl Producers {
         aborted: &AbortedIndex<D>,
         unsynced: &mut Unsynced<D>,
     ) -> io::Result<()> {
-        if self.snapshot_at == Some(end) {
+        if self.snapshot_at == Some(end) || self.states.incomplete_from.is_some() {
             return Ok(());
         }
         let bytes = self.states.encode(&aborted.bases(), &aborted.checksums());
@@ -108,7 +118,8 @@ impl Producers {
         end: Offset,
         aborted: &AbortedIndex<D>,
     ) -> Option<Vec<u8>> {
-        let is_new = self.snapshot_at.replace(end) != Some(end);
+        let is_new =
+            self.states.incomplete_from.is_none() && self.snapshot_at.replace(end) != Some(end);
         is_new.then(|| self.states.encode(&aborted.bases(), &aborted.checksums()))
     }
 
@@ -143,7 +154,7 @@ impl Producers {
 }
 
 /// Applies to `states` every batch from `from` on that starts before `end`. Returns the number of
-/// bytes read.
+/// bytes read. Damaged batches are skipped, which marks the state as incomplete.
 pub(crate) fn replay<D: Dir>(
     segments: &Segments<D>,
     from: Offset,
@@ -153,19 +164,25 @@ pub(crate) fn replay<D: Dir>(
 ) -> io::Result<u64> {
     let mut read_bytes = 0;
     for segment in segments.from(from) {
-        if segment.next <= from {
+        if segment.next <= from || segment.base >= end {
             continue;
         }
-        let position = match segment.find(from) {
-            Ok(Some(header)) => header.position,
+        let (position, base) = match segment.find(from) {
+            Ok(Some(header)) => (header.position, header.view().base_offset()),
             Ok(None) => continue,
-            // The lookup hit corrupt data, so scan the segment from its beginning. The corruption
-            // is reported later, when a read reaches it.
-            Err(SegmentError::Corrupt(_)) => 0,
+            Err(SegmentError::Corrupt(_)) => (0, segment.base),
             Err(SegmentError::Io(error)) => return Err(error),
         };
-        let scan = Scan::new(&*segment.log, position, segment.size);
-        read_bytes += apply_batches(scan, Offset(i64::MIN)..end, now, states)?;
+        let mut scan = Scan::new(&*segment.log, position, segment.size);
+        let holes = visit_all(&mut scan, base..segment.next, |batch| {
+            if batch.last_offset() >= from && batch.base_offset() < end {
+                states.apply(batch, now);
+            }
+        })?;
+        let skipped = holes.iter().find(|hole| hole.end.offset > from);
+        let skipped = skipped.map(|hole| hole.start.offset.max(from));
+        states.incomplete_from = states.incomplete_from.or(skipped.filter(|at| *at < end));
+        read_bytes += scan.read_bytes();
     }
     Ok(read_bytes)
 }

@@ -3,7 +3,6 @@
 //! Invariant: corrupt data is reported and never returned.
 
 use std::io;
-use std::sync::PoisonError;
 
 use bytes::Bytes;
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
@@ -12,14 +11,10 @@ use super::Log;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::disk::dir::Dir;
 use crate::disk::file_range::FileRange;
-use crate::error::{ReadError, StorageFailure};
+use crate::error::{ReadError, StorageFailure, is_removed};
 use crate::log::read_plan::{PlannedSegment, ReadPlan, UnvalidatedRead};
 use crate::segment::SegmentError;
 use crate::segment::extent::{FoundRecords, Wanted};
-
-/// The maximum number of distinct offsets at which a log reports corruption. Each offset is
-/// reported only once.
-pub(super) const MAX_REPORTED_CORRUPTIONS: usize = 32;
 
 impl<D: Dir> Log<D> {
     /// Reads about `max_bytes` of whole batches, starting with the one that contains `from` and
@@ -41,7 +36,7 @@ impl<D: Dir> Log<D> {
             Some(plan) => {
                 let read = plan.read().0;
                 read.map(|found| found.batches)
-                    .map_err(|error| self.read_error("read", error))
+                    .map_err(|error| self.read_error("read", from, error))
             }
             None => Ok(Bytes::new()),
         }
@@ -95,15 +90,16 @@ impl<D: Dir> Log<D> {
         }
         let segments = self
             .segments_for(&wanted)
-            .map_err(|cause| self.read_error("read", cause.into()))?;
+            .map_err(|cause| self.read_error("read", from, cause.into()))?;
         let active = self.segments.active();
+        let recent = active.recent.read(&wanted, active.next);
         Ok(Some(ReadPlan {
             wanted,
-            recent: active.recent.read(&wanted, active.next),
-            epochs: match segments.iter().all(|it| it.extent.trusted_from == 0) {
-                true => LeaderEpochs::new(),
-                false => self.epochs.known().clone(),
+            epochs: match recent {
+                Some(_) => LeaderEpochs::new(),
+                None => self.epochs.known().clone(),
             },
+            recent,
             segments,
             history: self.history,
             aborted: Vec::new(),
@@ -112,10 +108,11 @@ impl<D: Dir> Log<D> {
     }
 
     /// Frees the copy of the newest batches that a leader keeps in memory. Call this regularly, so
-    /// that idle logs leave that memory to busy ones.
+    /// that idle logs leave that memory to busy ones. Bytes written before the previous call are
+    /// checked on every read from now on.
     pub fn release_recent(&mut self) {
         if self.usable().is_ok() {
-            self.segments.active_mut().recent.clear();
+            self.segments.active_mut().age();
         }
     }
 
@@ -125,7 +122,7 @@ impl<D: Dir> Log<D> {
     fn segments_for(&self, wanted: &Wanted) -> io::Result<Vec<PlannedSegment<D>>> {
         let mut planned = Vec::new();
         let segments = self.segments.from(wanted.from).iter();
-        for segment in segments.take_while(|it| it.size > 0 && it.base < wanted.until) {
+        for segment in segments.take_while(|it| it.next > it.base && it.base < wanted.until) {
             planned.push(PlannedSegment::new(segment, wanted.from)?);
             // If a segment has a maximum timestamp, it holds at least one record, because the empty
             // batches that compaction leaves do not update that timestamp.
@@ -151,7 +148,9 @@ impl<D: Dir> Log<D> {
         if plan.history != self.history || plan.wanted.from < self.start.at {
             return Ok(None);
         }
-        let read = read.0.map_err(|error| self.read_error("read", error))?;
+        let read = read
+            .0
+            .map_err(|error| self.read_error("read", plan.wanted.from, error))?;
         Ok(Some(read))
     }
 
@@ -164,38 +163,25 @@ impl<D: Dir> Log<D> {
         segment.protected = segment.protected.max(range.position + range.size as u64);
     }
 
-    pub(super) fn read_error(&self, what: &'static str, error: SegmentError) -> ReadError {
-        match error {
-            SegmentError::Corrupt(offset) => {
-                if self.is_new_corruption(offset) {
-                    tracing::error!(
-                        dir = self.dir.path(), %offset,
-                        "a batch on disk is corrupt, and reads of it will fail. If another replica is in \
-                         sync, stop this broker, move this directory away and restart; the partition is \
-                         then replicated again"
-                    );
-                }
-                ReadError::Corrupt { offset }
-            }
+    /// Records the damage or disk failure that a read at offset `from` met.
+    pub(super) fn read_error(
+        &self,
+        what: &'static str,
+        from: Offset,
+        error: SegmentError,
+    ) -> ReadError {
+        let offset = match error {
+            SegmentError::Corrupt(offset) => offset,
+            // The log still has the segment, so something else has deleted or replaced its file.
+            SegmentError::Io(cause) if is_removed(&cause) => from,
             SegmentError::Io(cause) => {
                 let failure = StorageFailure::new(self.dir.path(), what, cause);
                 self.health.fail(&failure);
-                failure.into()
+                return failure.into();
             }
-        }
-    }
-
-    /// Returns the lowest offset at which a read found corruption.
-    pub fn damaged_at(&self) -> Option<Offset> {
-        let damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
-        damaged.range(self.start.at..).next().copied()
-    }
-
-    /// Records corruption at `offset` and returns whether to log it. Readers keep retrying, so each
-    /// offset is logged only once.
-    pub(super) fn is_new_corruption(&self, offset: Offset) -> bool {
-        let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
-        damaged.len() < MAX_REPORTED_CORRUPTIONS && damaged.insert(offset)
+        };
+        self.suspect(offset);
+        ReadError::Corrupt { offset }
     }
 
     /// Finds the first record between the log start and `until` whose timestamp is at least
@@ -213,7 +199,7 @@ impl<D: Dir> Log<D> {
         for segment in self.segments.from(start) {
             let found = segment
                 .first_at_or_after(timestamp, start, until)
-                .map_err(|error| self.read_error("search by time", error))?;
+                .map_err(|error| self.read_error("search by time", segment.base, error))?;
             if let Some((timestamp, offset)) = found {
                 return Ok(Some((timestamp, offset, self.epoch_of(offset))));
             }
@@ -235,7 +221,7 @@ impl<D: Dir> Log<D> {
         for segment in self.segments.from(start) {
             let found = segment
                 .highest(start, until)
-                .map_err(|error| self.read_error("search by time", error))?;
+                .map_err(|error| self.read_error("search by time", segment.base, error))?;
             if let Some(found) = found
                 && best.is_none_or(|best| found.0 > best.0)
             {

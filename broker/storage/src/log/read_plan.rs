@@ -50,8 +50,7 @@ pub struct ReadPlan<D: Dir> {
     /// single segment.
     pub(crate) segments: Vec<PlannedSegment<D>>,
     /// The log's leader epochs. No checksum covers a batch's epoch field, so the read uses these
-    /// epochs to correct that field in batches that were written before this process started. Empty
-    /// if the read covers no such batches.
+    /// epochs to correct that field. Empty if the batches are in memory.
     pub(crate) epochs: LeaderEpochs,
     /// The log's `history` counter when the read was planned. A truncation changes it.
     pub(crate) history: u64,

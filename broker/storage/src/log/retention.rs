@@ -214,7 +214,8 @@ impl<D: Dir> Log<D> {
         let expired = retention::expired(
             &self.candidates(Segment::confirmed_newest),
             &self.config,
-            high_watermark,
+            // A damaged segment's age and size are unknown.
+            high_watermark.min(self.damaged_at().unwrap_or(high_watermark)),
             self.start.at,
             now.wall,
         );

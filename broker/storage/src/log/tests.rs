@@ -6,7 +6,7 @@ use kuorum_protocol::record::{BatchBuilder, BatchMut, BatchView, Codec, batches}
 use kuorum_protocol::{LeaderEpoch, Monotonic, ProducerEpoch, ProducerId, Sequence};
 use proptest::prelude::*;
 
-use super::read::MAX_REPORTED_CORRUPTIONS;
+use super::damage::MAX_SUSPECTS;
 use super::*;
 use crate::checkpoint::epochs_file::EPOCHS;
 use crate::checkpoint::mark::{Marked, START};
@@ -969,7 +969,7 @@ fn a_torn_tail_is_cut() {
     }
 }
 
-/// A bad batch below the flushed point is corruption, and its bytes are kept.
+/// A bad batch below the flushed point is a range to repair, and the log keeps its end.
 #[test]
 fn damage_below_the_flushed_point_is_not_a_torn_tail() {
     let rows = [
@@ -1009,11 +1009,10 @@ fn damage_below_the_flushed_point_is_not_a_torn_tail() {
             .write_at(&[0xff; 4], first as u64 + 70)
             .unwrap();
         let (log, recovery) = open(&dir, small_segments(), known);
-        assert_eq!(recovery.corruption.unwrap().at, Offset(1), "{name_of_row}");
-        assert_eq!(recovery.torn, None);
-        assert_eq!(log.end_offset(), Offset(1));
-        let kept = files.read_file(&name(1, "damaged")).unwrap().unwrap();
-        assert!(kept.len() as u64 >= recovery.truncated_bytes);
+        assert_eq!(recovery.range.unwrap().at, Offset(1), "{name_of_row}");
+        assert_eq!((recovery.torn, recovery.corruption), (None, None));
+        assert_eq!(log.end_offset(), Offset(3));
+        assert_eq!(log.damaged_ranges(), [Offset(1)..Offset(2)]);
     }
 }
 
@@ -1068,14 +1067,12 @@ fn a_log_without_its_oldest_segment_is_not_what_it_was() {
             };
             let (mut log, recovery) = open(&dir, small_segments(), known);
             let row = format!("{name_of_row}, the first {deleted} had been deleted");
-            assert_eq!(recovery.corruption.unwrap().at, start, "{row}");
-            assert_eq!((log.start_offset(), log.end_offset()), (start, start));
-            let kept = segments[deleted + 1..].iter();
-            for segment in kept {
-                let damaged = name(segment.base_offset.0, "damaged");
-                assert!(files.read_file(&damaged).unwrap().is_some(), "{row}");
-            }
-            assert_eq!(append(&mut log, plain(1, 10, 1)).first_offset, start);
+            assert_eq!(recovery.range.unwrap().at, start, "{row}");
+            assert_eq!((log.start_offset(), log.end_offset()), (start, end));
+            let next = segments[deleted + 1].base_offset;
+            assert_eq!(log.damaged_ranges(), [start..next], "{row}");
+            assert_eq!(log.delete_expired(now(1), end).unwrap(), None, "{row}");
+            assert_eq!(append(&mut log, plain(1, 10, 1)).first_offset, end);
         }
     }
 }
@@ -1107,7 +1104,7 @@ fn a_damaged_mark_is_not_one_that_never_was() {
             files.remove(&name(start.0, "log")).unwrap();
         }
         let (log, recovery) = open(&dir, small_segments(), known);
-        assert_eq!(recovery.corruption.is_some(), corrupt, "lost: {lost}");
+        assert_eq!(recovery.range.is_some(), corrupt, "lost: {lost}");
         assert_eq!(log.start_offset(), start);
         dir.kill();
         let mark = files.read_file("log-start").unwrap().unwrap();
@@ -1143,7 +1140,7 @@ fn a_log_of_an_older_version_begins_where_its_first_segment_does() {
         .remove(&name(segments[1].base_offset.0, "log"))
         .unwrap();
     let (_, recovery) = open(&dir, small_segments(), known);
-    assert_eq!(recovery.corruption.unwrap().at, segments[1].base_offset);
+    assert_eq!(recovery.range.unwrap().at, segments[1].base_offset);
 }
 
 /// An incomplete or wrong epochs file does not move the log start. The epochs are rebuilt from the
@@ -1563,7 +1560,10 @@ fn epochs_that_a_damaged_log_gets_anew_do_not_wait_for_a_checkpoint() {
         ..CheckpointedState::default()
     };
     dir.kill();
-    dir.subdirectory("t-0").remove(&name(0, "log")).unwrap();
+    for segment in log.segments() {
+        let file = name(segment.base_offset.0, "log");
+        dir.subdirectory("t-0").remove(&file).unwrap();
+    }
     let (mut log, recovery) = open(&dir, small_segments(), known);
     assert!(recovery.corruption.is_some());
     for at in 0..60 {
@@ -1841,13 +1841,9 @@ fn damage_in_a_flushed_segment_is_not_served() {
     assert!(log.read(Offset(0), end, 1, true).is_ok());
     let error = log.read(Offset(2), end, 1, true).unwrap_err();
     assert!(matches!(error, ReadError::Corrupt { offset: Offset(2) }));
-    assert!(!log.is_new_corruption(Offset(2)), "it was told of, once");
-    let told = (10..100).filter(|offset| log.is_new_corruption(Offset(*offset)));
-    assert_eq!(
-        told.count(),
-        MAX_REPORTED_CORRUPTIONS - 1,
-        "what is remembered has a bound"
-    );
+    assert_eq!(log.damaged_at(), Some(Offset(2)));
+    (0..40).for_each(|offset| log.suspect(Offset(offset)));
+    assert_eq!(log.damaged_ranges().len(), MAX_SUSPECTS);
     let until_damage = log.read(Offset(0), end, 9_999, true).unwrap();
     assert_eq!(batches(&until_damage).count(), 2);
     assert!(log.read(Offset(20), end, 1, true).is_ok());
@@ -1939,8 +1935,8 @@ fn a_clean_marker_over_an_older_file_is_tolerated_and_told() {
         ..CheckpointedState::default()
     };
     let (log, recovery) = open(&dir, small_segments(), known);
-    assert_eq!(log.end_offset(), Offset(1));
-    assert_eq!(recovery.corruption.unwrap().at, Offset(1));
+    assert_eq!(log.end_offset(), end);
+    assert_eq!(recovery.range.unwrap().at, Offset(1));
 }
 
 #[test]

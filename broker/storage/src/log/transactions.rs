@@ -60,7 +60,7 @@ impl<D: Dir> Log<D> {
     /// transactions in it.
     ///
     /// # Errors
-    /// `OutOfRange`, `Storage`.
+    /// `OutOfRange`, `Storage`; `Corrupt` while damage hides which transactions were aborted.
     pub fn plan_committed_read(
         &self,
         from: Offset,
@@ -69,6 +69,9 @@ impl<D: Dir> Log<D> {
         at_least_one: bool,
     ) -> Result<Option<ReadPlan<D>>, ReadError> {
         let plan = self.plan_consumer_read(from, until, max_bytes, at_least_one)?;
+        if let Some(offset) = self.producers.states.incomplete_from {
+            return Err(ReadError::Corrupt { offset });
+        }
         Ok(plan.map(|plan| {
             let end = plan.segments.last().map_or(from, |last| last.extent.next);
             ReadPlan {

@@ -33,6 +33,7 @@ impl<D: Dir> Log<D> {
             self.reset_to(end)?;
             return Ok(end);
         }
+        self.survey_before_cut(end)?;
         let boundary = self.boundary(end);
         let end = boundary.map_err(|error| self.fail_segment("truncate", error))?;
         if end <= self.start.at {
@@ -71,6 +72,7 @@ impl<D: Dir> Log<D> {
         if from >= end || self.start.at >= end {
             return Ok(Vec::new());
         }
+        self.survey_before_cut(from.max(self.start.at))?;
         let boundary = self.boundary(from.max(self.start.at));
         let first = boundary
             .map_err(|error| self.fail_segment("salvage records", error))?
@@ -135,6 +137,9 @@ impl<D: Dir> Log<D> {
 
     /// Returns the base offset of the batch that contains `offset`.
     fn boundary(&self, offset: Offset) -> Result<Offset, SegmentError> {
+        if self.segments.from(offset)[0].hole_at(offset).is_some() {
+            return Ok(offset);
+        }
         let found = self.find(offset)?;
         Ok(found.map_or(offset, |(_, header)| {
             header.view().base_offset().min(offset)
@@ -155,6 +160,12 @@ impl<D: Dir> Log<D> {
         // Removed segments may still be queued for a flush, which is harmless.
         self.segments.active_mut().truncate(&self.dir, end)?;
         let end = self.end_offset();
+        if self.segments.active().ends_in_hole() {
+            // Only the next segment's name tells recovery where the hole ends.
+            self.segments
+                .push(Segment::create(&self.dir, end, self.wall)?);
+            self.dir.sync()?;
+        }
         self.aborted.truncate(&self.dir, end)?;
         self.flushed.set(end.min(self.flushed.end));
         self.cleaned = self.cleaned.min(end);

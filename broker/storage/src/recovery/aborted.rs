@@ -10,6 +10,7 @@ use std::io;
 use std::ops::Range;
 
 use kuorum_protocol::Offset;
+use kuorum_protocol::record::is_filler;
 
 use super::Recoverer;
 use crate::checkpoint::write_atomically;
@@ -32,7 +33,7 @@ type Files = BTreeMap<Offset, Vec<EndedTransaction>>;
 #[derive(Default)]
 struct Replayed {
     aborted: Vec<EndedTransaction>,
-    is_damaged: bool,
+    damaged_at: Option<Offset>,
     /// Whether records were removed, so that a correct index may have other entries.
     is_compacted: bool,
 }
@@ -59,7 +60,11 @@ impl<D: Dir> Recoverer<'_, D> {
         if producers.checksums.is_empty() && segments.size_bytes() <= SMALL_LOG_BYTES {
             doubtful.extend(stored.keys());
         }
-        self.rebuild(&mut files, &doubtful, segments)?;
+        let damaged_at = self.rebuild(&mut files, &doubtful, segments)?;
+        if let Some((damaged_at, base)) = damaged_at.zip(wrong.first()) {
+            // The wrong files can be rebuilt only after the log is repaired.
+            producers.distrust(self.dir, damaged_at.min(*base).max(first))?;
+        }
         files.retain(|_, entries| entries.last().is_some_and(|last| last.marker >= first));
 
         for (base, entries) in &files {
@@ -74,22 +79,23 @@ impl<D: Dir> Recoverer<'_, D> {
             self.dir.sync()?;
         }
         let aborted = AbortedIndex::open(self.dir, files, self.config.index_checksums)?;
-        if !wrong.is_empty() {
+        if !wrong.is_empty() && producers.states.incomplete_from.is_none() {
             // Otherwise every start would rebuild the files that compaction has changed.
             producers.correct(self.dir, end, &aborted)?;
         }
         Ok(aborted)
     }
 
-    /// Takes the entries of the `doubtful` files from the batches.
+    /// Takes the entries of the `doubtful` files from the batches. Returns the base offset of the
+    /// first damaged segment that it met.
     fn rebuild(
         &mut self,
         files: &mut Files,
         doubtful: &BTreeSet<Offset>,
         segments: &Segments<D>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Option<Offset>> {
         let (Some(from), Some(last)) = (doubtful.first(), doubtful.last()) else {
-            return Ok(());
+            return Ok(None);
         };
         let (first, end) = (segments.first().base, segments.active().next);
         for base in doubtful {
@@ -110,7 +116,7 @@ impl<D: Dir> Recoverer<'_, D> {
         for (base, entries) in files.range_mut(*from..=*last).rev() {
             let earlier = replayed.aborted.partition_point(|it| it.marker < *base);
             let found = replayed.aborted.split_off(earlier);
-            if replayed.is_damaged && !entries.is_empty() {
+            if replayed.damaged_at.is_some() && !entries.is_empty() {
                 continue;
             }
             let effect = |it: &EndedTransaction| (it.producer_id, it.first.max(first), it.marker);
@@ -120,7 +126,7 @@ impl<D: Dir> Recoverer<'_, D> {
             }
             *entries = found;
         }
-        Ok(())
+        Ok(replayed.damaged_at)
     }
 
     /// Finds the aborted transactions whose markers are in `markers`.
@@ -139,8 +145,9 @@ impl<D: Dir> Recoverer<'_, D> {
         let (mut replayed, mut expected) = (Replayed::default(), segments[0].base);
         for segment in segments.iter().take_while(|it| it.base < markers.end) {
             let mut scan = Scan::new(&*segment.log, 0, segment.size);
-            while let Step::Batch(batch) = scan.next_batch()? {
-                replayed.is_damaged |= batch.base_offset() != expected;
+            while let Step::Batch(batch) = scan.next_batch()?
+                && batch.base_offset() == expected
+            {
                 replayed.is_compacted |= batch.record_count() == 0;
                 expected = batch.next_offset();
                 if expected > from {
@@ -152,7 +159,9 @@ impl<D: Dir> Recoverer<'_, D> {
                     states.settle(expected);
                 }
             }
-            replayed.is_damaged |= expected != segment.next;
+            if std::mem::replace(&mut expected, segment.next) != segment.next {
+                replayed.damaged_at.get_or_insert(segment.base);
+            }
             self.recovery.scanned_bytes += scan.read_bytes();
         }
         Ok(replayed)
@@ -221,12 +230,16 @@ fn differing(files: &Files, snapshot: &Producers, first: Offset) -> Vec<Offset> 
 /// Returns the base offset of the segment that holds the transaction marker at offset `marker`, or
 /// `None` if there is no marker there. A producer snapshot may list a marker that compaction has
 /// since removed.
-fn segment_of<D: Dir>(segments: &Segments<D>, marker: Offset) -> io::Result<Option<Offset>> {
+pub(crate) fn segment_of<D: Dir>(
+    segments: &Segments<D>,
+    marker: Offset,
+) -> io::Result<Option<Offset>> {
     let segment = &segments.from(marker)[0];
-    let found = match segment.find(marker) {
+    let is_there = match segment.find(marker) {
         Err(SegmentError::Io(error)) => return Err(error),
-        found => found.ok().flatten(),
+        // A repair will bring the marker back.
+        Err(SegmentError::Corrupt(_)) => true,
+        Ok(found) => marker >= segment.base && found.is_some_and(|it| !is_filler(&it.view())),
     };
-    let is_there = found.is_some_and(|batch| batch.view().is_control());
     Ok(is_there.then_some(segment.base))
 }

@@ -1,4 +1,4 @@
-//! The recovery scan, which reads as much of each segment as necessary and removes invalid data.
+//! The recovery scan, which reads as much of each segment as necessary and finds invalid data.
 //!
 //! Invariant: before bytes that may include valid batches are truncated, they are saved in a
 //! separate file.
@@ -9,14 +9,16 @@ use std::sync::Arc;
 use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::{Damage, Recoverer};
-use crate::disk::dir::{Dir, DirFile};
+use crate::disk::dir::{Dir, DirFile, Entry};
+use crate::log::producers::remove_snapshots;
+use crate::segment::holes::{Boundary, next_valid};
 use crate::segment::list::remove_files;
 use crate::segment::scan::{Remainder, Scan, Step, remainder};
-use crate::segment::{DAMAGED, LOG, Segment, file_name};
+use crate::segment::{DAMAGED, LOG, SUSPECT, Segment, copy_bytes, file_name, parse_name};
 
 /// How the scan of one segment ended.
 enum Ending {
-    /// The batches end at the end of the file, or only zeros follow.
+    /// The log continues in the next segment.
     Sound,
     /// Invalid data at the end of the segment was truncated, so all later segments must be removed
     /// too.
@@ -26,14 +28,18 @@ enum Ending {
 }
 
 impl<D: Dir> Recoverer<'_, D> {
-    /// Scans the segments with the base offsets `bases` in order and returns them, stopping at the
-    /// first that does not begin where the previous one ends. Returns `None` if a batch's leader
+    /// Scans the segments with the base offsets `bases` in order and returns them, with an empty
+    /// segment for each gap that a crash cannot explain. Returns `None` if a batch's leader
     /// epoch disagrees with the epoch checkpoint file or with the previous batch.
     pub(super) fn walk_all(&mut self, bases: &[Offset]) -> io::Result<Option<Vec<Segment<D>>>> {
         let mut list: Vec<Segment<D>> = Vec::new();
+        let start = self.marked_start.map(|_| self.claims.start);
         for (at, base) in bases.iter().enumerate() {
-            let expected = list.last().map_or(*base, |before| before.next);
-            if *base != expected {
+            let first = start.unwrap_or(*base).min(*base);
+            let expected = list.last().map_or(first, |before| before.next);
+            if *base > expected && (at == 0 || self.should_have_survived(expected)) {
+                self.add_missing(&mut list, expected, *base)?;
+            } else if *base != expected {
                 let reason = format!("a segment begins at {base} where {expected} was expected");
                 let rest = self.quarantine_segments(&bases[at..])?;
                 self.note_damage(expected, rest, reason);
@@ -55,7 +61,62 @@ impl<D: Dir> Recoverer<'_, D> {
                 break;
             }
         }
+        let end = list.last().map(|last| last.next).or(start);
+        if let Some((end, closed_at)) = end.zip(self.closed_at)
+            && self.recovery.corruption.is_none()
+        {
+            if end < closed_at {
+                self.add_missing(&mut list, end, closed_at)?;
+            }
+            if list.last().is_some_and(Segment::ends_in_hole) {
+                list.push(Segment::create(self.dir, closed_at, self.now)?);
+                self.names_dirty = true;
+            }
+        }
         Ok(Some(list))
+    }
+
+    /// Whether a crash cannot explain invalid data at `at` with valid data after it.
+    fn should_have_survived(&self, at: Offset) -> bool {
+        at < self.claims.flushed || self.known.same_boot
+    }
+
+    fn add_missing(
+        &self,
+        list: &mut Vec<Segment<D>>,
+        start: Offset,
+        end: Offset,
+    ) -> io::Result<()> {
+        // An empty segment already has the name.
+        list.pop_if(|last| last.base == start);
+        list.push(Segment::missing(self.dir, start..end, self.now)?);
+        Ok(())
+    }
+
+    /// Reports the holes that the scan found, and the segments that an earlier process marked.
+    pub(super) fn note_holes(
+        &mut self,
+        list: &mut [Segment<D>],
+        entries: &[Entry],
+    ) -> io::Result<()> {
+        for entry in entries {
+            if let Some((base, SUSPECT)) = parse_name(&entry.name)
+                && let Ok(at) = list.binary_search_by_key(&base, |segment| segment.base)
+            {
+                list[at].needs_rewrite = true;
+            }
+        }
+        for hole in list.iter().flat_map(|segment| &segment.holes) {
+            let (at, last) = (hole.start.offset, hole.end.offset.plus(-1));
+            let reason = format!("offsets {at} to {last} are damaged or missing");
+            tracing::error!(dir = self.dir.path(), reason, "the log is damaged");
+            self.recovery.range.get_or_insert(Damage { at, reason });
+            if last >= self.claims.flushed {
+                // These batches may never have reached any disk, so a retry is no duplicate.
+                self.names_dirty |= remove_snapshots(self.dir, |snapshot| snapshot > at)?;
+            }
+        }
+        Ok(())
     }
 
     /// Scans the batches of one segment. If the segment is known to be flushed, the scan starts at
@@ -113,11 +174,28 @@ impl<D: Dir> Recoverer<'_, D> {
         let log = Arc::clone(&segment.log);
         let mut scan = Scan::new(&*log, position, file_end);
         let reason = loop {
-            let begins = scan.position();
-            let batch = match scan.next_batch()? {
+            let checked = match scan.next_batch()? {
                 Step::End => break None,
-                Step::Bad(reason) => break Some(reason),
-                Step::Batch(batch) => batch,
+                Step::Bad(reason) => Err(reason),
+                Step::Batch(it) if it.last_offset_delta() < 0 || it.base_offset() != expected => {
+                    Err("the batch's offset does not follow the one before")
+                }
+                Step::Batch(it) if top.is_some_and(|top| it.next_offset() > top) => {
+                    Err("the batch reaches into the next segment")
+                }
+                Step::Batch(batch) => Ok(batch),
+            };
+            let batch = match checked {
+                Ok(batch) => batch,
+                Err(reason) => {
+                    let Some(end) = self.end_of_hole(segment, top)? else {
+                        break Some(reason);
+                    };
+                    segment.skip_to(end);
+                    scan.step_back(end.position);
+                    expected = end.offset;
+                    continue;
+                }
             };
             let base = batch.base_offset();
             let is_other = match self.epoch_on_file(&batch) {
@@ -130,19 +208,8 @@ impl<D: Dir> Recoverer<'_, D> {
                 return Ok(Ending::OtherEpochs);
             }
             is_from_file = false;
-            let follows = base == expected;
-            let bad = if batch.last_offset_delta() < 0 || !follows {
-                Some("the batch's offset does not follow the one before")
-            } else if batch.leader_epoch() < last_epoch {
-                Some("the batch's epoch is older than the one before")
-            } else if top.is_some_and(|top| batch.next_offset() > top) {
-                Some("the batch reaches into the next segment")
-            } else {
-                None
-            };
-            if let Some(bad) = bad {
-                scan.step_back(begins);
-                break Some(bad);
+            if batch.leader_epoch() < last_epoch {
+                break Some("the batch's epoch is older than the one before");
             }
             last_epoch = batch.leader_epoch();
             expected = batch.next_offset();
@@ -157,6 +224,22 @@ impl<D: Dir> Recoverer<'_, D> {
             return Ok(Ending::Sound);
         };
         self.end_segment(segment, expected, file_end, top, reason)
+    }
+
+    /// Returns where the log continues after the invalid data at the end of `segment`, or `None` if
+    /// it ends there.
+    fn end_of_hole(
+        &self,
+        segment: &Segment<D>,
+        top: Option<Offset>,
+    ) -> io::Result<Option<Boundary>> {
+        let (start, size) = (Boundary::new(segment.next, segment.size), segment.allocated);
+        if !self.should_have_survived(start.offset) {
+            return Ok(None);
+        }
+        let end = top.or(self.closed_at).filter(|end| *end > start.offset);
+        let valid = next_valid(&*segment.log, start, size, top.or(end))?;
+        Ok(valid.or(end.map(|end| Boundary::new(end, size))))
     }
 
     /// Handles bytes after the segment's last valid batch.
@@ -176,6 +259,12 @@ impl<D: Dir> Recoverer<'_, D> {
             if top.is_some() {
                 segment.trim()?;
             }
+            return Ok(Ending::Sound);
+        }
+        if top == Some(expected) {
+            // The extra bytes stand for no offset, so the later segments stay.
+            self.quarantine_bytes(segment, expected, file_end - segment.size)?;
+            segment.trim()?;
             return Ok(Ending::Sound);
         }
         self.cut_tail(segment, expected, file_end, &rest, reason)
@@ -229,25 +318,12 @@ impl<D: Dir> Recoverer<'_, D> {
     /// Saves a copy of bytes that are about to be truncated.
     fn quarantine_bytes(&self, segment: &Segment<D>, at: Offset, used: u64) -> io::Result<()> {
         let copy = self.dir.create_file(&file_name(at, DAMAGED))?;
-        let mut chunk = vec![0; 1024 * 1024];
-        let mut done = 0;
-        while done < used {
-            let wanted = chunk.len().min((used - done) as usize);
-            let read = segment
-                .log
-                .read_full_at(&mut chunk[..wanted], segment.size + done)?;
-            if read == 0 {
-                break;
-            }
-            copy.write_at(&chunk[..read], done)?;
-            done += read as u64;
-        }
-        copy.sync_data()
+        copy_bytes(&*segment.log, segment.size..segment.size + used, &copy, 0)
     }
 
     /// Removes the given segments from the log, newest first. Those with a valid batch are renamed
     /// to `.damaged` and the rest are deleted. Returns whether any had a valid batch.
-    pub(super) fn quarantine_segments(&mut self, bases: &[Offset]) -> io::Result<bool> {
+    fn quarantine_segments(&mut self, bases: &[Offset]) -> io::Result<bool> {
         let mut valid_batch = false;
         for base in bases.iter().rev() {
             let name = file_name(*base, LOG);

@@ -10,6 +10,7 @@ use kuorum_protocol::record::{
 };
 
 use super::SegmentError;
+use super::holes::Boundary;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::disk::dir::DirFile;
 use crate::disk::file_range::{FileRange, MIN_RANGE_BYTES};
@@ -81,10 +82,11 @@ pub(crate) struct Extent {
     pub(crate) base: Offset,
     /// The offset after the segment's last record.
     pub(crate) next: Offset,
-    /// Bytes of the log file that hold batches.
+    /// Where the batches around the offset begin: after the previous hole, if there is one.
+    pub(super) start: Boundary,
+    /// The position at which they end: at the next hole, if there is one.
     pub(crate) size: u64,
-    /// The file position from which this process wrote the data itself. Batches before it are
-    /// CRC-checked on every read.
+    /// The position from which batches may be sent without being checked.
     pub(crate) trusted_from: u64,
     pub(super) hint: Hint,
 }
@@ -92,15 +94,18 @@ pub(crate) struct Extent {
 impl Extent {
     /// Returns the file position from which to scan for `offset`. That is the position in the
     /// nearest offset index entry, provided that the batch found there matches the entry. Otherwise
-    /// the index is not trusted, and the result is 0.
-    fn walk_from<F: DirFile>(&self, log: &F, index: &F, offset: Offset) -> io::Result<u64> {
-        let Some(entry) = self.hint.look(index, self.base, offset)? else {
-            return Ok(0);
+    /// the index is not trusted, and the scan begins at `start`.
+    fn walk_from<F: DirFile>(&self, log: &F, index: &F, offset: Offset) -> io::Result<Boundary> {
+        let entry = self.hint.look(index, self.base, offset)?;
+        let positions = self.start.position..self.size;
+        let Some(entry) = entry.filter(|entry| positions.contains(&entry.position)) else {
+            return Ok(self.start);
         };
-        let lands = entry.position < self.size
-            && header_at(log, entry.position, self.size)?
-                .is_some_and(|header| header.view().last_offset() == entry.last);
-        Ok(if lands { entry.position } else { 0 })
+        let header = header_at(log, entry.position, self.size)?;
+        let header = header.filter(|header| header.view().last_offset() == entry.last);
+        Ok(header.map_or(self.start, |it| {
+            Boundary::new(it.view().base_offset(), it.position)
+        }))
     }
 
     /// Finds the first batch whose last offset is at least `offset`. This `Extent` must have been
@@ -111,21 +116,22 @@ impl Extent {
         index: &F,
         offset: Offset,
     ) -> Result<Option<BatchHeader>, SegmentError> {
+        if offset.max(self.base) >= self.next {
+            return Ok(None);
+        }
         let from = self.walk_from(log, index, offset)?;
-        let mut scan = Scan::new(log, from, self.size);
-        let mut reached = self.base;
-        loop {
-            match scan.next_header()? {
-                Step::End => return Ok(None),
-                Step::Bad(_) => return Err(SegmentError::Corrupt(reached)),
-                Step::Batch(header) => {
-                    reached = header.view().next_offset();
-                    if reached > offset {
-                        return Ok(Some(header));
-                    }
-                }
+        let mut scan = Scan::new(log, from.position, self.size);
+        let mut reached = from.offset;
+        // No checksum covers a base offset, so each must follow from the batch before.
+        while let Step::Batch(header) = scan.next_header()?
+            && header.view().base_offset() == reached
+        {
+            reached = header.view().next_offset();
+            if reached > offset {
+                return Ok(Some(header));
             }
         }
+        Err(SegmentError::Corrupt(offset.max(self.base)))
     }
 
     /// Finds the batch that contains `offset`. This `Extent` must have been created for the same
@@ -191,8 +197,8 @@ impl Extent {
             }
             size = first.size;
         }
-        // Zero-copy needs bytes that can be sent unchanged. That rules out data written before this
-        // process started, whose CRC must be checked first. It also rules out an empty first batch,
+        // Zero-copy needs bytes that can be sent unchanged. That rules out all but recently written
+        // data, since its CRC must be checked first. It also rules out an empty first batch,
         // which may have to be rewritten to start at the requested offset.
         let goes_unchanged = first.position >= self.trusted_from && first.view().record_count() > 0;
         if let Some(file) = sender.filter(|_| goes_unchanged && size >= MIN_RANGE_BYTES)
@@ -204,7 +210,7 @@ impl Extent {
             });
         }
         let mut bytes = log.read_up_to(size as usize, first.position)?;
-        let good = self.good_prefix(&bytes, first.position, wanted.until);
+        let good = good_prefix(&bytes, wanted.until.min(self.next));
         if good == 0 {
             return Err(SegmentError::Corrupt(first.view().base_offset()));
         }
@@ -212,9 +218,7 @@ impl Extent {
         if wanted.omits_empty {
             remove_empty_batches(&mut bytes);
         }
-        if first.position < self.trusted_from {
-            restore_epochs(&mut bytes, epochs);
-        }
+        restore_epochs(&mut bytes, epochs);
         let begins = BatchView::parse(&bytes).ok();
         if let Some(part) = begins.and_then(|first| part_of_filler(&first, wanted.from)) {
             bytes[..part.len()].copy_from_slice(&part);
@@ -225,8 +229,7 @@ impl Extent {
         })
     }
 
-    /// Returns whether a batch passes its CRC check. Batches written by this process are not
-    /// checked.
+    /// Returns whether a batch passes its CRC check. Recently written batches are not checked.
     fn is_sound<F: DirFile>(&self, log: &F, batch: &BatchHeader) -> Result<bool, SegmentError> {
         if batch.position >= self.trusted_from {
             return Ok(true);
@@ -235,23 +238,27 @@ impl Extent {
         let bytes = log.read_up_to(size, batch.position)?;
         Ok(BatchView::parse(&bytes).is_ok_and(|batch| batch.crc_is_valid()))
     }
+}
 
-    /// Returns the length of the prefix of `bytes`, read from `position`, that consists of whole
-    /// valid batches ending at or before `until`.
-    fn good_prefix(&self, bytes: &[u8], position: u64, until: Offset) -> usize {
-        let mut good = 0;
-        let mut reached = None;
-        while let Ok(batch) = BatchView::parse(&bytes[good..]) {
-            let follows = reached.is_none_or(|reached| batch.base_offset() == reached);
-            let known = position + good as u64 >= self.trusted_from || batch.crc_is_valid();
-            if batch.next_offset() > until || !follows || !known {
-                break;
-            }
-            reached = Some(batch.next_offset());
-            good += batch.size();
+/// Returns the length of the prefix of `bytes` that consists of whole valid batches ending at or
+/// before `until`.
+fn good_prefix(bytes: &[u8], until: Offset) -> usize {
+    let mut good = 0;
+    let mut reached = None;
+    while let Ok(batch) = BatchView::parse(&bytes[good..]) {
+        let follows = reached.is_none_or(|reached| batch.base_offset() == reached);
+        if batch.next_offset() > until || !follows || !may_be_served(&batch) {
+            break;
         }
-        good
+        reached = Some(batch.next_offset());
+        good += batch.size();
     }
+    good
+}
+
+#[cfg_attr(feature = "mutations", without(ReadsGoUnchecked => true))]
+fn may_be_served(batch: &BatchView<'_>) -> bool {
+    batch.crc_is_valid()
 }
 
 /// Returns whether compaction has removed all of a batch's records at or after `from`. The header

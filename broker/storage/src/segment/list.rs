@@ -93,14 +93,14 @@ impl<D: Dir> Segments<D> {
         are_here.then_some(at)
     }
 
-    /// Replaces `count` segments starting at index `at` with `segment`, and returns them.
+    /// Replaces `count` segments starting at index `at` with `segments`, and returns them.
     pub(crate) fn replace(
         &mut self,
         at: usize,
         count: usize,
-        segment: Segment<D>,
+        segments: impl IntoIterator<Item = Segment<D>>,
     ) -> Vec<Segment<D>> {
-        self.list.splice(at..at + count, [segment]).collect()
+        self.list.splice(at..at + count, segments).collect()
     }
 
     /// Puts `segment` into a list that `remove_from` has emptied.

@@ -39,9 +39,9 @@ impl BatchHeader {
 /// A cursor over the batches between two positions of a file.
 #[derive(Debug)]
 pub(crate) struct Scan<'a, F> {
-    file: &'a F,
+    pub(super) file: &'a F,
     position: u64,
-    end: u64,
+    pub(super) end: u64,
     buffer: Vec<u8>,
     buffer_at: u64,
     read_bytes: u64,

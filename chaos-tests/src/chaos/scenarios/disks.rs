@@ -213,8 +213,11 @@ async fn torn_tail_and_bit_flips(lab: &Lab) -> Result<()> {
     lab.faults.start(unmended[1])?;
     lab.whole().await?;
     lab.flow(&stream, RATE / 2).await?;
-    alone_at_first(lab, "damaged in the middle", |broker| {
-        flip_a_bit(&segment(lab, broker)?)
+    alone_at_first(lab, "without its segments", |broker| {
+        while let Ok(log) = segment(lab, broker) {
+            fs::remove_file(log)?;
+        }
+        Ok(())
     })
     .await?;
     stream.stop().await

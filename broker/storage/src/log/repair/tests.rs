@@ -1,0 +1,542 @@
+//! Three logs on simulated disks that repair each other.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use kuorum_protocol::record::{BatchBuilder, BatchView, Codec, TransactionEnd, for_each_record};
+use kuorum_protocol::{LeaderEpoch, Now, ProducerEpoch, ProducerId, Sequence, Timestamp};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::log::producers::remove_snapshots;
+use crate::testing::committed;
+use crate::{AppendError, CheckpointedState, LogConfig, SimDir};
+
+struct Node {
+    dir: SimDir,
+    log: RefCell<Log<SimDir>>,
+    is_down: Cell<bool>,
+    leads: bool,
+}
+
+impl Replica for Node {
+    type Dir = SimDir;
+
+    fn with<R>(&self, act: impl FnOnce(&mut Log<SimDir>, Progress) -> R) -> Option<R> {
+        let log = &mut *self.log.borrow_mut();
+        let progress = Progress {
+            high_watermark: log.end_offset(),
+            may_give_up_to: if self.leads {
+                log.end_offset()
+            } else {
+                Offset::ZERO
+            },
+        };
+        (!self.is_down.get()).then(|| act(log, progress))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum State {
+    Running,
+    Stopped,
+    /// Killed before any checkpoint.
+    Killed,
+}
+
+const STATES: [State; 3] = [State::Running, State::Stopped, State::Killed];
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    /// Flips a bit at this position, modulo the file's length.
+    Flip(u64),
+    Zeros(u64),
+    CutShort(u64),
+    Deleted,
+    DeletedWithIndexes,
+}
+
+fn open(dir: &SimDir, config: LogConfig, known: CheckpointedState) -> Log<SimDir> {
+    Log::open(dir.clone(), config, known, Now::default())
+        .unwrap()
+        .0
+}
+
+impl Node {
+    fn bases(&self) -> Vec<Offset> {
+        let segments = self.log.borrow().segments();
+        segments.iter().map(|it| it.base_offset).collect()
+    }
+
+    fn harm(&self, state: State, segment: usize, fault: Fault) {
+        let base = self.bases()[segment];
+        self.while_in(state, || {
+            let name = file_name(base, LOG);
+            let file = self.dir.open(&name).unwrap();
+            let size = file.len().unwrap();
+            match fault {
+                Fault::Flip(at) => {
+                    let byte = file.read_up_to(1, at % size).unwrap()[0];
+                    file.write_at(&[byte ^ 4], at % size).unwrap();
+                }
+                Fault::Zeros(at) => file.write_at(&[0; 150], at).unwrap(),
+                Fault::CutShort(at) => file.set_len(at % size).unwrap(),
+                Fault::Deleted => self.dir.remove(&name).unwrap(),
+                Fault::DeletedWithIndexes => {
+                    for entry in self.dir.list().unwrap() {
+                        if parse_name(&entry.name).is_some_and(|it| it.0 == base) {
+                            self.dir.remove(&entry.name).unwrap();
+                        }
+                    }
+                }
+            }
+            file.sync_data().unwrap();
+            self.dir.sync().unwrap();
+        });
+    }
+
+    fn while_in(&self, state: State, act: impl FnOnce()) {
+        if state == State::Running {
+            return act();
+        }
+        let config = self.log.borrow().config().clone();
+        let mut known = CheckpointedState {
+            same_boot: true,
+            ..CheckpointedState::default()
+        };
+        let log = self
+            .log
+            .replace(open(&SimDir::new(0), config.clone(), known));
+        if state == State::Stopped {
+            (known.clean, known.recovery_point) = (true, log.close().unwrap());
+        }
+        self.dir.kill();
+        act();
+        self.log.replace(open(&self.dir, config, known));
+    }
+
+    fn scrub(&self) {
+        let (log, mut at) = (self.log.borrow(), Offset::ZERO);
+        while let Some(plan) = log.plan_verify(at, 300) {
+            at = log.finish_verify(plan.run(|_| {})).unwrap();
+        }
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.log.borrow().damaged_at().is_some()
+    }
+
+    fn stored(&self) -> Vec<u8> {
+        let read = |base| self.dir.read_file(&file_name(base, LOG)).unwrap().unwrap();
+        self.bases().into_iter().flat_map(read).collect()
+    }
+
+    /// Returns what a `read_committed` consumer gets: offset, key and whether there is a value.
+    fn records(&self) -> Vec<(Offset, u8, bool)> {
+        let (log, mut records) = (self.log.borrow(), Vec::new());
+        for batch in committed(&log, log.end_offset(), 1 << 20) {
+            for_each_record(&BatchView::parse(&batch).unwrap(), |offset, record| {
+                records.push((offset, record.key.unwrap()[0], record.value.is_some()));
+            })
+            .unwrap();
+        }
+        records
+    }
+
+    fn table(&self) -> BTreeMap<u8, Offset> {
+        let mut table = BTreeMap::new();
+        for (offset, key, has_value) in self.records() {
+            match has_value {
+                true => table.insert(key, offset),
+                false => table.remove(&key),
+            };
+        }
+        table
+    }
+
+    fn compact(&self, until: Offset, now: i64) {
+        let mut log = self.log.borrow_mut();
+        let Some(round) = log.plan_compaction(until, Timestamp(now)) else {
+            return;
+        };
+        let mut rewriting = round.learn_keys(1 << 16, |_| Ok(())).unwrap();
+        while let Some(compacted) = rewriting.next(|_| Ok(())).unwrap() {
+            assert!(log.install_compacted(compacted).unwrap());
+        }
+        assert!(log.finish_compaction(&rewriting));
+    }
+}
+
+struct Others<'a>(&'a [Node], usize);
+
+impl Peers for Others<'_> {
+    fn ids(&self) -> Vec<BrokerId> {
+        let others = (0..self.0.len()).filter(|at| *at != self.1);
+        others.map(|at| BrokerId(at as i32)).collect()
+    }
+
+    async fn ask(&self, id: BrokerId, request: &Request) -> Option<Answer> {
+        let answer = answer(&self.0[id.0 as usize], request).ok()?;
+        Some(serde_json::from_slice(&serde_json::to_vec(&answer).unwrap()).unwrap())
+    }
+}
+
+/// Lets the nodes take turns until none makes progress. Returns what they copied or gave up.
+fn repair(nodes: &[Node]) -> Vec<Repaired> {
+    let (mut done, mut idle) = (Vec::new(), 0);
+    for me in (0..nodes.len()).cycle().take(1_000) {
+        let others = Others(nodes, me);
+        let step = pin!(step(&nodes[me], &others));
+        idle += 1;
+        match step.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Pending => unreachable!("every answer is ready"),
+            Poll::Ready(Ok(Repaired::Nothing) | Err(_)) if idle > 2 * nodes.len() => return done,
+            Poll::Ready(Ok(Repaired::Nothing) | Err(_)) => {}
+            Poll::Ready(Ok(Repaired::Surveyed | Repaired::Locally)) => idle = 0,
+            Poll::Ready(Ok(repaired)) => {
+                idle = 0;
+                done.push(repaired);
+            }
+        }
+    }
+    panic!("the repair does not end: {done:?}");
+}
+
+fn batch(log: &Log<SimDir>, random: &mut StdRng, producer: Option<ProducerId>) -> Vec<u8> {
+    let mut batch = BatchBuilder::new(Codec::None);
+    for _ in 0..2 {
+        let value = random.random_bool(0.6).then_some(&[7; 9][..]);
+        batch.append(
+            Timestamp(1),
+            Some(&[random.random_range(0..25)]),
+            value,
+            &[],
+        );
+    }
+    if let Some(id) = producer {
+        let last = log.producers().get(id).and_then(|it| it.last_sequence());
+        let sequence = last.map_or(Sequence(0), |last| last.plus(1));
+        batch = batch
+            .producer(id, ProducerEpoch(0), sequence)
+            .transactional();
+    }
+    batch.build().to_vec()
+}
+
+/// Returns replicas with the same values, tombstones and transactions, in several leader epochs.
+fn cluster<const N: usize>(seed: u64, compact: bool) -> [Node; N] {
+    std::array::from_fn(|at| {
+        let dir = SimDir::new(seed).subdirectory("t-0");
+        let config = LogConfig {
+            segment_bytes: 900 + 200 * at as u64,
+            index_interval_bytes: 200,
+            compact,
+            delete_retention_ms: 1,
+            preallocate: false,
+            ..LogConfig::default()
+        };
+        let mut log = open(&dir, config, CheckpointedState::default());
+        let random = &mut StdRng::seed_from_u64(seed);
+        for turn in 0..60 {
+            let (epoch, now) = (LeaderEpoch(turn / 13), Now::default());
+            let producer_id = ProducerId(i64::from(turn % 2));
+            if (50..52).contains(&turn) || (turn > 0 && random.random_bool(0.25)) {
+                let end = TransactionEnd {
+                    producer_id,
+                    producer_epoch: ProducerEpoch(0),
+                    committed: random.random(),
+                    coordinator_epoch: turn,
+                    transaction_version: 1,
+                };
+                log.end_transaction(&end, epoch, now).unwrap();
+            } else {
+                let producer = (turn < 50 && random.random()).then_some(producer_id);
+                let mut batch = batch(&log, random, producer);
+                log.append_as_leader(&mut batch, epoch, now).unwrap();
+            }
+            let job = log.begin_flush().unwrap();
+            let result = job.run();
+            let end = log.finish_flush(job, result).unwrap();
+            log.settle_transactions(end);
+        }
+        Node {
+            dir,
+            log: RefCell::new(log),
+            is_down: Cell::new(false),
+            leads: at == 0,
+        }
+    })
+}
+
+fn assert_same(node: &Node, sound: &Node, row: &str) {
+    for state in STATES {
+        node.while_in(state, || {});
+        node.scrub();
+        assert_eq!(node.log.borrow().damaged_ranges(), [], "{row}");
+        assert!(node.stored() == sound.stored(), "{row}: the bytes differ");
+        assert_eq!(node.records(), sound.records(), "{row}");
+        let (log, sound) = (node.log.borrow(), sound.log.borrow());
+        assert_eq!(log.producers(), sound.producers(), "{row}");
+        assert_eq!(log.leader_epochs(), sound.leader_epochs(), "{row}");
+    }
+}
+
+#[test]
+fn no_fault_in_a_segment_is_served_and_each_is_repaired() {
+    let last = cluster::<1>(1, false)[0].bases().len() - 1;
+    let losses = [
+        Fault::CutShort(0),
+        Fault::CutShort(130),
+        Fault::Deleted,
+        Fault::DeletedWithIndexes,
+    ];
+    let flips = (0..28)
+        .chain((28..130).step_by(7))
+        .map(Fault::Flip)
+        .chain([Fault::Zeros(70)]);
+    for (state, segment) in STATES
+        .into_iter()
+        .flat_map(|it| [0, 2, last].map(|at| (it, at)))
+    {
+        // After a kill nothing tells where the log ended, so the replica fetches its end anew.
+        let knows_end = (state, segment) != (State::Killed, last);
+        for fault in flips
+            .clone()
+            .chain(losses.into_iter().filter(|_| knows_end))
+        {
+            let row = format!("{state:?}, segment {segment}, {fault:?}");
+            let nodes = cluster::<2>(1, false);
+            nodes[0].harm(state, segment, fault);
+            {
+                let (log, sound) = (nodes[0].log.borrow(), nodes[1].log.borrow());
+                let end = sound.end_offset();
+                assert_eq!((log.start_offset().0, log.end_offset()), (0, end), "{row}");
+                for from in (0..end.0).map(Offset) {
+                    match log.read(from, end, 1, true) {
+                        Ok(read) => {
+                            assert_eq!(read, sound.read(from, end, 1, true).unwrap(), "{row}")
+                        }
+                        Err(_) => assert!(log.damaged_at().is_some(), "{row}"),
+                    }
+                }
+            }
+            nodes[0].scrub();
+            let most = if matches!(fault, Fault::Flip(_)) {
+                100
+            } else {
+                900
+            };
+            for done in repair(&nodes) {
+                assert!(
+                    matches!(done, Repaired::Copied { bytes, .. } if bytes <= most),
+                    "{row}"
+                );
+            }
+            assert_same(&nodes[0], &nodes[1], &row);
+        }
+    }
+}
+
+#[test]
+fn overlapping_damage_on_every_replica_loses_nothing() {
+    for (state, compact) in STATES.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let nodes = cluster::<3>(2, compact);
+        for segment in [2, 1, 0] {
+            nodes[0].harm(state, segment, Fault::Deleted);
+        }
+        nodes[1].harm(state, 0, Fault::CutShort(600));
+        nodes[2].harm(state, 0, Fault::Zeros(0));
+        nodes[2].harm(state, 1, Fault::Flip(400));
+        nodes.iter().for_each(Node::scrub);
+        repair(&nodes);
+        for node in &nodes {
+            assert_same(node, &cluster::<1>(2, compact)[0], &format!("{state:?}"));
+        }
+        assert!(
+            nodes[0]
+                .log
+                .borrow()
+                .segments()
+                .iter()
+                .all(|it| it.size_bytes <= 900)
+        );
+    }
+}
+
+#[test]
+fn a_range_is_given_up_only_when_every_replica_says_that_it_lacks_it() {
+    for fault in [Fault::Deleted, Fault::DeletedWithIndexes] {
+        let nodes = cluster::<3>(3, false);
+        let (mut rest, lost) = (nodes[0].records(), Offset::ZERO..nodes[0].bases()[1]);
+        rest.retain(|record| record.0 >= lost.end);
+        for node in &nodes {
+            node.harm(State::Stopped, 0, fault);
+        }
+        nodes[2].is_down.set(true);
+        repair(&nodes);
+        assert_eq!(nodes[0].log.borrow().missing(), std::slice::from_ref(&lost));
+        nodes[2].is_down.set(false);
+        assert!(repair(&nodes).contains(&Repaired::GaveUp(lost.clone())));
+        for node in &nodes {
+            node.while_in(State::Stopped, || {});
+            assert_eq!((node.is_damaged(), node.records()), (false, rest.clone()));
+        }
+        assert_eq!(check_files(&nodes[0]).unwrap()[0].lost, Some(lost));
+    }
+}
+
+#[test]
+fn a_single_replica_loses_nothing_that_it_can_still_prove() {
+    let header = (0..17).map(Fault::Flip);
+    for fault in header.chain([Fault::Deleted]) {
+        let nodes = cluster::<1>(4, false);
+        nodes[0].harm(State::Running, 1, fault);
+        match fault {
+            Fault::Deleted => assert_eq!(check_files(&nodes[0]).unwrap(), []),
+            _ => nodes[0].scrub(),
+        }
+        assert_eq!(repair(&nodes), [], "{fault:?}");
+        assert_same(&nodes[0], &cluster::<1>(4, false)[0], &format!("{fault:?}"));
+    }
+}
+
+#[test]
+fn independent_compactions_revive_nothing() {
+    for seed in 0..300 {
+        let nodes = cluster::<2>(seed, true);
+        let (table, records) = (nodes[0].table(), nodes[0].records());
+        let random = &mut StdRng::seed_from_u64(seed);
+        for node in &nodes {
+            for round in 1..random.random_range(1..7) {
+                node.compact(Offset(round * 22), round * 10);
+            }
+        }
+        let segment = random.random_range(0..nodes[0].bases().len() - 1);
+        let at = random.random_range(0..900);
+        let fault = [Fault::Flip(at), Fault::CutShort(at), Fault::Deleted][seed as usize % 3];
+        nodes[0].harm(STATES[random.random_range(0..2)], segment, fault);
+        nodes[0].scrub();
+        repair(&nodes);
+        for state in [State::Running, State::Killed] {
+            // A replay of the whole log shows a transaction that has lost its marker.
+            nodes[0].while_in(state, || _ = remove_snapshots(&nodes[0].dir, |_| true));
+            assert!(!nodes[0].is_damaged(), "seed {seed}");
+            assert_eq!(nodes[0].table(), table, "seed {seed}, {state:?}");
+            let is_known = nodes[0].records().iter().all(|it| records.contains(it));
+            assert!(is_known, "seed {seed}, {state:?}");
+        }
+    }
+}
+
+#[test]
+fn a_diverged_replica_is_no_source() {
+    let nodes = cluster::<2>(5, false);
+    {
+        let (mut log, random) = (nodes[1].log.borrow_mut(), &mut StdRng::seed_from_u64(0));
+        log.truncate_to(nodes[0].bases()[2]).unwrap();
+        for _ in 0..30 {
+            let mut batch = batch(&log, random, None);
+            log.append_as_leader(&mut batch, LeaderEpoch(9), Now::default())
+                .unwrap();
+        }
+    }
+    nodes[0].harm(State::Stopped, 2, Fault::Deleted);
+    assert_eq!((repair(&nodes), nodes[0].is_damaged()), (Vec::new(), true));
+}
+
+#[test]
+fn a_log_is_truncated_exactly_whatever_is_damaged() {
+    let stored = cluster::<1>(6, false)[0].stored();
+    for end in batches(&stored)
+        .flatten()
+        .map(|it| it.next_offset())
+        .take(25)
+    {
+        for fault in [Fault::Zeros(200), Fault::CutShort(300), Fault::Flip(26)] {
+            let nodes = cluster::<2>(6, false);
+            nodes[0].harm(State::Running, 1, fault);
+            for node in &nodes {
+                assert_eq!(node.log.borrow_mut().truncate_to(end).unwrap(), end);
+            }
+            nodes[0].scrub();
+            repair(&nodes);
+            assert_same(&nodes[0], &nodes[1], &format!("{fault:?}, cut at {end}"));
+        }
+    }
+}
+
+#[test]
+fn a_log_that_starts_inside_a_missing_batch_gets_all_of_it() {
+    let nodes = cluster::<2>(7, false);
+    for node in &nodes {
+        node.log.borrow_mut().advance_start(Offset(1)).unwrap();
+    }
+    nodes[0].harm(State::Stopped, 0, Fault::Deleted);
+    repair(&nodes);
+    assert_same(&nodes[0], &nodes[1], "the log starts at 1");
+}
+
+#[test]
+fn producers_wait_while_damage_hides_their_state() {
+    let [node] = cluster(1, false);
+    node.harm(State::Killed, 2, Fault::Flip(70));
+    node.while_in(State::Stopped, || {});
+    let mut log = node.log.borrow_mut();
+    let mut batch = batch(&log, &mut StdRng::seed_from_u64(0), Some(ProducerId(0)));
+    let appended = log.append_as_leader(&mut batch, LeaderEpoch(9), Now::default());
+    assert!(matches!(appended, Err(AppendError::AwaitsRepair)));
+    assert!(
+        log.plan_committed_read(Offset(0), Offset(2), 1, true)
+            .is_err()
+    );
+}
+
+#[test]
+fn damage_is_remembered_and_a_power_cut_during_its_repair_loses_nothing() {
+    for changes in 0..40 {
+        let nodes = cluster::<2>(8, false);
+        nodes[0].harm(State::Stopped, 1, Fault::Flip(70));
+        nodes[0].scrub();
+        nodes[1].is_down.set(true);
+        repair(&nodes);
+        remember(&nodes[0]).unwrap();
+        nodes[0].while_in(State::Stopped, || {});
+        assert!(nodes[0].is_damaged());
+        nodes[1].is_down.set(false);
+        nodes[0].dir.cut_power_after(changes);
+        repair(&nodes);
+        nodes[0].dir.crash();
+        nodes[0].dir.clear_faults();
+        nodes[0].while_in(State::Killed, || {});
+        repair(&nodes);
+        assert_same(&nodes[0], &nodes[1], &format!("after {changes} changes"));
+    }
+}
+
+#[test]
+fn a_value_that_looks_like_batches_is_not_taken_for_them() {
+    let [node] = cluster(9, false);
+    let (end, mut value) = (node.log.borrow().end_offset(), Vec::new());
+    for at in 1..4 {
+        value.extend(kuorum_protocol::record::filler(
+            end.plus(at),
+            end.plus(at + 1),
+            LeaderEpoch(9),
+        ));
+    }
+    let mut batch = BatchBuilder::new(Codec::None);
+    batch.append(Timestamp(1), None, Some(&value), &[]);
+    let mut log = node.log.borrow_mut();
+    log.append_as_leader(&mut batch.build().to_vec(), LeaderEpoch(9), Now::default())
+        .unwrap();
+    let torn = Fault::CutShort(log.segments.active().size - 1);
+    drop(log);
+    node.harm(State::Killed, node.bases().len() - 1, torn);
+    assert_eq!(
+        (node.log.borrow().end_offset(), node.is_damaged()),
+        (end, false)
+    );
+}
