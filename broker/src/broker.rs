@@ -42,6 +42,7 @@ use crate::coordinators::services::CoordinatorServices;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::replicas::ReplicaServices;
+use crate::replicas::repair::Repairer;
 use crate::tls::Certificates;
 use crate::{api, http};
 
@@ -210,7 +211,7 @@ impl Broker {
             &services,
             sockets.http,
             certificates.acceptor(&config.http.name),
-            broker_http,
+            broker_http.clone(),
             &supervisor,
             &close_listeners,
             &stop,
@@ -223,6 +224,13 @@ impl Broker {
                 what: "thread to open the logs",
                 cause: error.to_string(),
             })?;
+        let repairer = Repairer {
+            cluster_id: config.cluster_id.clone(),
+            metadata: Arc::clone(&services.metadata),
+            replicas: Arc::clone(&services.replicas),
+            http: broker_http,
+        };
+        repairer.start(&supervisor, &stop);
         let controllers = heartbeat_runtime.client(&services.controllers);
         let lifecycle = supervisor.spawn_on(
             "broker lifecycle",

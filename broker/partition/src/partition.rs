@@ -14,6 +14,7 @@ mod maintenance;
 mod mirror;
 mod produce;
 mod read;
+mod repair;
 mod salvager;
 mod space;
 mod status;

@@ -33,7 +33,7 @@ pub(super) async fn load<C: Coordinated>(
     epoch: LeaderEpoch,
     clock: &Clock,
 ) -> Option<C::Shard> {
-    let now = clock.now();
+    let mut now = clock.now();
     let mut shard = what.shard(now);
     let mut next = hosted.with(|partition, _| partition.log().start_offset());
     loop {
@@ -49,6 +49,17 @@ pub(super) async fn load<C: Coordinated>(
             // than the coordinator does.
             Ok(Read::NotCommitted) | Err(ReadError::UnknownLeaderEpoch) => {
                 tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            // Either another replica takes over, or this one is repaired. A repair may also remove
+            // records that were already replayed, so start again.
+            Err(ReadError::Corrupt { .. }) => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                while hosted.is_damaged() {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                now = clock.now();
+                shard = what.shard(now);
+                next = hosted.with(|partition, _| partition.log().start_offset());
             }
             Err(cause) => {
                 let (topic, partition) = (&hosted.topic, hosted.index);

@@ -12,6 +12,7 @@ mod inspection;
 mod inventory;
 pub(crate) mod metrics;
 mod mirrors;
+mod repair;
 mod salvage;
 mod transaction_watch;
 mod usage;
@@ -102,6 +103,7 @@ fn router(services: &Arc<HttpServices>, shutdown: CancellationToken) -> Router {
         .route(PATH_SECURITY, get(security))
         .merge(inventory::routes())
         .merge(mirrors::routes())
+        .merge(repair::routes())
         .merge(salvage::routes())
         .merge(usage::routes())
         .merge(inspection::routes(shutdown))

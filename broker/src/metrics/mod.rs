@@ -91,6 +91,9 @@ metric_table! {
         pub fetch_requests: Counter = "kafka_server_brokertopicmetrics_totalfetchrequests", "Fetch requests";
         pub failed_fetch_requests: Counter = "kafka_server_brokertopicmetrics_failedfetchrequests",
             "Partitions that failed in Fetch requests";
+        pub log_repairs: Counter = "kuorum_broker_log_repairs", "Repairs of damaged logs";
+        pub log_repair_bytes: Counter = "kuorum_broker_log_repair_bytes",
+            "Bytes copied from other replicas to repair logs";
         pub isr_shrinks: Counter = "kafka_server_replicamanager_isrshrinks", "ISR shrinks";
         pub isr_expands: Counter = "kafka_server_replicamanager_isrexpands", "ISR expansions";
         pub failed_isr_updates: Counter = "kafka_server_replicamanager_failedisrupdates",

@@ -31,6 +31,7 @@ use crate::cluster::event_reporter::EventReports;
 use crate::metrics::Metrics;
 use crate::metrics::traffic::Traffic;
 use crate::replicas::alter_partition::IsrProposals;
+use crate::replicas::damage::Damage;
 use crate::replicas::disk_threads::{DiskThreads, run_briefly_blocking};
 use crate::replicas::parked_fetch::{Interest, ParkedFetch, Registration};
 use crate::replicas::salvage::Salvage;
@@ -69,6 +70,9 @@ pub struct Hosted {
     pub(super) removed: AtomicBool,
     /// A copy of [`Partition::is_idle`] that can be read without the lock.
     pub(super) at_rest: AtomicBool,
+    /// A copy of [`Partition::is_damaged`] that can be read without the lock.
+    pub(super) damaged: AtomicBool,
+    pub(super) damage: Mutex<Damage>,
     /// Whether replication from this leader to its out-of-sync followers is throttled.
     pub(super) served_throttled: AtomicBool,
     /// Whether a replication throttle applies to this follower's fetches from its leader. That is
@@ -101,6 +105,8 @@ pub(super) struct EffectSinks {
     pub(super) throttle: Throttle,
     pub(super) reports: Arc<EventReports>,
     pub(super) salvage: Arc<Salvage>,
+    /// Notified when a replica is found damaged, or is repaired.
+    pub(super) damage_changed: Notify,
     pub(super) failures: mpsc::UnboundedSender<(DirectoryId, StorageFailure)>,
 }
 
@@ -293,6 +299,7 @@ impl Hosted {
     ) -> R {
         let result = act(partition, effects);
         self.at_rest.store(partition.is_idle(), Ordering::Relaxed);
+        self.note_damage(partition);
         if effects.appended || effects.role_changed {
             let (clock, leads_in) = (
                 &self.sinks.clock,
@@ -307,6 +314,22 @@ impl Hosted {
             }
         }
         result
+    }
+
+    pub(super) fn note_damage(&self, partition: &Partition<AnyDir>) {
+        let (was, is) = (self.is_damaged(), partition.is_damaged());
+        if was || is {
+            self.damage.lock().at = partition.log().damaged_at().filter(|_| is);
+        }
+        if was != is {
+            self.damaged.store(is, Ordering::Relaxed);
+            self.sinks.damage_changed.notify_one();
+        }
+    }
+
+    /// Whether the log needs a repair.
+    pub fn is_damaged(&self) -> bool {
+        self.damaged.load(Ordering::Relaxed)
     }
 
     /// Whether the partition currently needs no timer ticks.

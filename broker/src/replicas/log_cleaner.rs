@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::BrokerId;
-use kuorum_storage::{AnyDir, Compaction, CompactionError, Dir, Horizon};
+use kuorum_storage::{AnyDir, Compaction, CompactionError, Dir};
 use kuorum_transport::Clock;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -145,6 +145,7 @@ impl LogCleaner {
                 // `compact` returns `false` if the log was truncated during compaction. That needs
                 // no handling, because the cleaner's next pass tries again.
                 Ok(_) => {}
+                Err(CompactionError::Damaged(at)) => hosted.with(|it, _| it.log().suspect(at)),
                 Err(CompactionError::Io(error)) if error.kind() == io::ErrorKind::Interrupted => {
                     return;
                 }
@@ -166,24 +167,23 @@ impl LogCleaner {
                 && self.clock.now().monotonic < end
                 && let Some(Some(scan)) = hosted.try_with(|it, _| it.plan_horizon_scan())
             {
-                let (horizon, damage) = match scan.run(&mut *pacer) {
-                    Ok(horizon) => (horizon, None),
+                let horizon = match scan.run(&mut *pacer) {
+                    Ok(horizon) => horizon,
                     Err(CompactionError::Io(error))
                         if error.kind() == io::ErrorKind::Interrupted =>
                     {
                         return;
                     }
-                    // Scanning a damaged segment again would not help.
-                    Err(error @ CompactionError::Damaged(_)) => (Horizon::default(), Some(error)),
+                    Err(CompactionError::Damaged(at)) => {
+                        hosted.with(|it, _| it.log().suspect(at));
+                        break;
+                    }
                     Err(error) => {
                         warn_unscanned(&hosted, &error);
                         break;
                     }
                 };
-                let is_current = hosted.with(|it, _| it.finish_horizon_scan(&scan, horizon));
-                if let Some(error) = damage.filter(|_| is_current) {
-                    warn_unscanned(&hosted, &error);
-                }
+                hosted.with(|it, _| it.finish_horizon_scan(&scan, horizon));
             }
         }
     }
@@ -209,10 +209,10 @@ impl LogCleaner {
     }
 
     fn plan(&self, hosted: &Arc<Hosted>) -> Option<Compaction<AnyDir>> {
-        if hosted.hangs() {
+        let now = self.clock.now();
+        if hosted.hangs() || now.monotonic < hosted.damage.lock().is_source_until {
             return None;
         }
-        let now = self.clock.now();
         let round = hosted.try_with(|partition, _| partition.plan_compaction(now))??;
         let round = match self.all_are_in_sync(hosted) {
             true => round,

@@ -3,6 +3,7 @@
 
 pub mod alter_partition;
 pub mod assign_directories;
+mod damage;
 mod disk_condition;
 pub mod disk_threads;
 pub mod disk_watch;
@@ -13,6 +14,7 @@ pub mod log_maintenance;
 pub mod metadata_follower;
 mod mirrors;
 pub mod parked_fetch;
+pub(crate) mod repair;
 pub mod replica_fetcher;
 pub mod replica_manager;
 pub mod salvage;

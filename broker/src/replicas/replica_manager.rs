@@ -107,6 +107,7 @@ impl ReplicaManager {
             throttle: Throttle::default(),
             reports: Arc::clone(&dependencies.reports),
             salvage: Arc::clone(&dependencies.salvage),
+            damage_changed: Notify::new(),
             failures,
         });
         let hosts = Hosts {
@@ -161,6 +162,19 @@ impl ReplicaManager {
     /// follower.
     pub fn not_at_rest(&self) -> Vec<Arc<Hosted>> {
         self.set.all_that(|hosted| !hosted.is_idle())
+    }
+
+    /// Puts the damaged replicas into the heartbeats, so that others lead, and returns them.
+    pub(super) fn report_damaged(&self) -> Vec<Arc<Hosted>> {
+        let damaged = self.set.all_that(Hosted::is_damaged);
+        let keys = damaged.iter().map(|hosted| hosted.key());
+        self.hosts.sinks.membership.set_damaged(keys);
+        damaged
+    }
+
+    /// Waits until a replica is found damaged, or is repaired.
+    pub(super) async fn damage_changed(&self) {
+        self.hosts.sinks.damage_changed.notified().await;
     }
 
     /// Writes the offset checkpoint files of the log directories. Blocks. See

@@ -5,6 +5,7 @@
 
 pub mod activity;
 pub mod condition;
+pub mod damage;
 pub mod inspection;
 pub mod internal;
 pub mod inventory;

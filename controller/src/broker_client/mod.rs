@@ -5,6 +5,7 @@
 
 mod audit;
 mod coordinated;
+mod damage;
 mod groups;
 mod hanging;
 mod inspection;

@@ -147,8 +147,8 @@ impl From<&ReadError> for ErrorCode {
             ReadError::OffsetOutOfRange { .. } => Self::OffsetOutOfRange,
             ReadError::OffsetNotAvailable => Self::OffsetNotAvailable,
             ReadError::Mirrored => Self::PolicyViolation,
-            ReadError::Corrupt { .. } => Self::CorruptMessage,
-            ReadError::Storage(_) => Self::KafkaStorageError,
+            // Consumers stop at CORRUPT_MESSAGE. This makes them retry, and find the new leader.
+            ReadError::Corrupt { .. } | ReadError::Storage(_) => Self::KafkaStorageError,
         }
     }
 }

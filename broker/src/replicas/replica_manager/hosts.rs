@@ -79,6 +79,8 @@ impl Shell for Hosts {
             background_flush: OnceLock::new(),
             flushing: Mutex::new(()),
             at_rest: AtomicBool::new(false),
+            damaged: AtomicBool::new(false),
+            damage: Mutex::default(),
             removed: AtomicBool::new(false),
             served_throttled: AtomicBool::new(false),
             fetched_throttled: AtomicBool::new(false),
@@ -90,6 +92,7 @@ impl Shell for Hosts {
             pulse,
             sinks: Arc::clone(&self.sinks),
         });
+        hosted.note_damage(&hosted.state.lock());
         let target = Arc::new(FlushTarget(Arc::downgrade(&hosted)));
         let flusher = &self.dependencies.flusher;
         let background = flusher.register_background(target.clone(), number);

@@ -1,30 +1,62 @@
-//! Reports log damage that leaders have detected while reading.
+//! Reports replicas that await a repair, records that every replica lacked, and files that were set
+//! aside.
 
 use kuorum_metadata::MetadataImage;
-use kuorum_protocol::{PartitionIndex, TopicId};
+use kuorum_metadata::rpc::damage::{DamageReport, SetAsideFile};
+use kuorum_protocol::BrokerId;
 
 use super::Context;
 use super::finding::{Finding, Item};
 
 pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    vec![finding(cx.image, cx.admin.broker_client.damaged(cx.image))]
+    findings(cx.image, cx.admin.broker_client.damage(cx.image).await)
 }
 
-pub(super) fn finding(
+pub(super) fn findings(
     image: &MetadataImage,
-    damaged: Vec<(TopicId, PartitionIndex, i64)>,
-) -> Finding {
-    let locations = damaged.into_iter().filter_map(|(id, index, offset)| {
-        let topic = image.topic_by_id(id)?;
-        let leader = topic.partition(index)?.leader?;
-        let location = format!("at offset {offset} on broker {leader}");
-        Some(Item::partition(&topic.name, index).detail(location))
-    });
-    Finding::problem(
-        "DAMAGED_LOGS",
-        locations,
-        "the leader's log is corrupt: reads at that offset fail with CORRUPT_MESSAGE",
-        "if another replica is in sync, stop that broker, move the partition's directory away and \
-         start it again: it fetches the whole partition again",
-    )
+    reports: Vec<(BrokerId, DamageReport)>,
+) -> Vec<Finding> {
+    let (mut damaged, mut gaps, mut files) = (Vec::new(), Vec::new(), Vec::new());
+    for (broker, report) in reports {
+        let Some(topic) = image.topic_by_id(report.topic_id) else {
+            continue;
+        };
+        let item = |detail: String| Item::partition(&topic.name, report.partition).detail(detail);
+        if let Some(offset) = report.damaged_at {
+            let why = report
+                .obstacle
+                .map_or_else(String::new, |it| format!(" ({it})"));
+            damaged.push(item(format!("at offset {offset} on broker {broker}{why}")));
+        }
+        for SetAsideFile { path, lost } in report.set_aside {
+            let file = format!("on broker {broker}: {path}");
+            match lost.map(|it| (it.start, it.end.plus(-1))) {
+                Some((first, last)) => {
+                    gaps.push(item(format!("offsets {first} to {last}, {file}")))
+                }
+                None => files.push(item(file)),
+            }
+        }
+    }
+    vec![
+        Finding::problem(
+            "DAMAGED_LOGS",
+            damaged,
+            "part of a replica's log is damaged or missing, and is not served",
+            "the broker repairs it from the other replicas: make sure that they run, and check its \
+             disk",
+        ),
+        Finding::problem(
+            "LOST_RECORDS",
+            gaps,
+            "these offsets were damaged or missing on every replica, and consumers skip them",
+            "write the records again if you have them, then remove the file to clear this",
+        ),
+        Finding::note(
+            "FILES_SET_ASIDE",
+            files,
+            "a broker cut damaged bytes from a log when it started. Check its disk, and remove the \
+             file once the replica is in sync",
+        ),
+    ]
 }

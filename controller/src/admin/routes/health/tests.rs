@@ -242,17 +242,21 @@ fn a_hidden_topic_is_in_no_sample_cause_or_cure() {
 fn a_damaged_log_is_reported_with_its_location() {
     let image = image("alive=1,2,3 leader=2 isr=1,2,3");
     let id = image.topic("t").expect("it is there").id;
-    assert_eq!(
-        unfiltered([damaged_logs::finding(&image, Vec::new())])
-            .reasons
-            .pop(),
-        None
+    let report = serde_json::json!({
+        "topic_id": id, "partition": 0, "damaged_at": 77,
+        "set_aside": [{"path": "/a", "lost": {"start": 0, "end": 9}}, {"path": "/b"}],
+    });
+    let report = (
+        BrokerId(3),
+        serde_json::from_value(report).expect("a report"),
     );
-    let reason = unfiltered([damaged_logs::finding(&image, vec![(id, 0, 77)])])
-        .reasons
-        .pop()
-        .expect("a reason");
-    assert_eq!(reason.sample, ["t-0 at offset 77 on broker 2"]);
+    let health = unfiltered(damaged_logs::findings(&image, vec![report]));
+    assert_eq!(health.reasons[0].sample, ["t-0 at offset 77 on broker 3"]);
+    assert_eq!(
+        health.reasons[1].sample,
+        ["t-0 offsets 0 to 8, on broker 3: /a"]
+    );
+    assert_eq!(health.notes[0].sample, ["t-0 on broker 3: /b"]);
 }
 
 #[test]
