@@ -18,7 +18,14 @@ use kuorum_sim::{Options, Outcome, replication, transactions};
 const HANGS: Duration = Duration::from_secs(120);
 
 const GROUPS: &str = "groups";
-const WORLDS: [&str; 5] = ["replication", "balancer", "mirror", GROUPS, "transactions"];
+const WORLDS: [&str; 6] = [
+    "replication",
+    "balancer",
+    "damage",
+    "mirror",
+    GROUPS,
+    "transactions",
+];
 
 /// Seeded simulation of replication and elections, of mirrors, of consumer groups, and of
 /// transactions.
@@ -76,6 +83,7 @@ fn main() -> ExitCode {
     let passed = match arguments.seed {
         Some(seed) => {
             replay("replication", replication::run, seed, &arguments)
+                && replay("damage", replication::run_with_damage, seed, &arguments)
                 && replay("balancer", replication::run_with_balancer, seed, &arguments)
                 && replay("mirror", replication::run_with_mirror, seed, &arguments)
                 && replay(GROUPS, groups::run, seed, &arguments)
@@ -145,6 +153,7 @@ fn search(arguments: &Arguments) -> bool {
                 .then(|| orders::explore(arguments.mishaps))
         });
         let failed = search_world("replication", replication::run, arguments)
+            + search_world("damage", replication::run_with_damage, arguments)
             + search_world("balancer", replication::run_with_balancer, arguments)
             + search_world("mirror", replication::run_with_mirror, arguments)
             + search_world(GROUPS, groups::run, arguments)

@@ -7,6 +7,7 @@ mod balancer;
 mod broker;
 mod clients;
 mod controller;
+mod damage;
 mod faults;
 mod mirror;
 mod network;
@@ -68,6 +69,7 @@ kuorum_checks::tally! {
     moves: "reassignments completed",
     taken_back: "reassignments cancelled",
     balanced: "moves of the balancer",
+    repairs: "ranges repaired",
     set_aside: "truncations salvaged",
     mirrored: "batches mirrored",
     gaps: "gaps",
@@ -88,6 +90,12 @@ pub fn run(seed: u64, options: Options) -> Outcome<Tally> {
 #[must_use]
 pub fn run_with_balancer(seed: u64, options: Options) -> Outcome<Tally> {
     run_plan(&Plan::with_balancer(seed), options)
+}
+
+/// Like [`run`], with segment files that are damaged and repaired.
+#[must_use]
+pub fn run_with_damage(seed: u64, options: Options) -> Outcome<Tally> {
+    run_plan(&Plan::with_damage(seed), options)
 }
 
 /// Like [`run`], with a topic that mirrors another cluster until it is promoted or failed over.
@@ -373,6 +381,10 @@ impl World {
                 last = format!("a producer still waits: {waiting}");
                 return false;
             }
+            if let Some(broker) = world.damaged_broker() {
+                last = format!("broker {broker} has a damaged log");
+                return false;
+            }
             match converged(&world.state(false)) {
                 Ok(()) => true,
                 Err(what) => {
@@ -460,6 +472,7 @@ impl World {
                 for partition in self.nodes[&broker].hosted() {
                     self.with_partition(broker, partition, |it, now, fx| it.tick(now, fx));
                 }
+                self.repair(broker);
             }
             WorldEvent::Register { broker, run } => self.register(broker, run),
             WorldEvent::Heartbeat { broker, run } => self.heartbeat(broker, run),

@@ -26,7 +26,7 @@ impl World {
         self.plan_fault();
         let faults = self.plan.faults;
         type Fault = fn(&mut World, BrokerId);
-        let kinds: [(usize, Fault); 18] = [
+        let kinds: [(usize, Fault); 19] = [
             (faults.kill, World::kill),
             (faults.power_cut, World::cut_power),
             (faults.power_cut_everywhere, World::cut_power_everywhere),
@@ -45,6 +45,7 @@ impl World {
             (faults.unclean_election, World::elect_uncleanly),
             (faults.reassign, World::move_replicas),
             (faults.decommission, World::decommission),
+            (faults.damage, World::damage),
         ];
         let total: usize = kinds.iter().map(|(weight, _)| weight).sum();
         if total == 0 {

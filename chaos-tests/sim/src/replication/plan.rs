@@ -98,6 +98,8 @@ pub struct Faults {
     pub reassign: usize,
     /// A broker's decommission begins or is cancelled.
     pub decommission: usize,
+    /// A closed segment gets a flipped bit, is cut short or is deleted.
+    pub damage: usize,
 }
 
 /// How messages travel while the cluster is hurt.
@@ -177,6 +179,7 @@ impl Plan {
             unclean_election: if telemetry { maybe(2) } else { 0 },
             reassign: 0,
             decommission: 0,
+            damage: 0,
         };
         let faults = Faults {
             every: pick(
@@ -244,6 +247,33 @@ impl Plan {
             pick(random, &["heal", "balance"]),
             pick(random, &[300, 800]),
         ));
+        plan
+    }
+
+    /// The plan of a seed with damaged segments, and without the faults that may take away the last
+    /// sound copy of a record.
+    #[must_use]
+    pub fn with_damage(seed: u64) -> Self {
+        let mut plan = Self::from_seed(seed);
+        plan.topics = vec![Topic {
+            name: TRANSFERS,
+            partitions: 1,
+            min_isr: 2,
+            unclean: false,
+        }];
+        (plan.brokers, plan.replication_factor) = (3, 3);
+        plan.durability = Durability::Flushed;
+        plan.segment_bytes = 1 << 10;
+        plan.rough = Duration::from_secs(10);
+        plan.faults = Faults {
+            every: Duration::from_millis(200),
+            damage: 40,
+            wipe: 0,
+            reassign: 0,
+            policy: 0,
+            unclean_election: 0,
+            ..plan.faults
+        };
         plan
     }
 
@@ -329,6 +359,7 @@ impl Plan {
                 unclean_election: 0,
                 reassign: 0,
                 decommission: 0,
+                damage: 0,
             },
             network: Network {
                 lost: 0,

@@ -6,7 +6,7 @@ use kuorum_checks::MUTATIONS_OF_REAL_PROCESSES;
 use kuorum_replication::{Mutation, mutation};
 use kuorum_sim::checkers::{self, Checkers};
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::replication::{run, run_with_balancer, run_with_mirror};
+use kuorum_sim::replication::{run, run_with_balancer, run_with_damage, run_with_mirror};
 use kuorum_sim::{Options, transactions};
 
 /// A rule, how many seeds it may take, and the properties that may be the first to notice.
@@ -298,6 +298,9 @@ const TOLD: &[Mutation] = &[
     Mutation::UnfilledLeadsTheRest,
 ];
 
+/// Rules that the runs with damaged segments must notice.
+const OF_REPAIRS: [Mutation; 2] = [Mutation::DamageIsNotRepaired, Mutation::ReadsGoUnchecked];
+
 fn without(rule: Mutation) -> Options {
     Options {
         without: Some(rule),
@@ -322,6 +325,14 @@ fn every_rule_is_missed() {
         }
     }
     assert_eq!(unnoticed, vec![], "rules nobody missed");
+}
+
+#[test]
+fn every_rule_of_repairs_is_missed() {
+    for rule in OF_REPAIRS {
+        let is_noticed = |seed| run_with_damage(seed, without(rule)).violation.is_some();
+        assert!((1..=100).any(is_noticed), "{rule:?}");
+    }
 }
 
 #[test]
@@ -387,6 +398,7 @@ fn every_rule_has_a_row() {
         .chain(OF_GROUPS)
         .chain(OF_TRANSACTIONS)
         .map(|(rule, ..)| *rule)
+        .chain(OF_REPAIRS)
         .chain(SPARE.iter().copied())
         .chain(TOLD.iter().copied())
         .chain(MUTATIONS_OF_REAL_PROCESSES.iter().copied())

@@ -1,7 +1,7 @@
 //! A few seeds of each world pass and replay exactly. `make sim SEEDS=n` runs more.
 
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::replication::{Tally, run, run_with_balancer, run_with_mirror};
+use kuorum_sim::replication::{Tally, run, run_with_balancer, run_with_damage, run_with_mirror};
 use kuorum_sim::{Options, transactions};
 
 /// Seeds enough to meet every kind of fault, and few enough for every build.
@@ -48,6 +48,22 @@ fn nothing_is_found_with_the_balancer() {
         }
     }
     assert!(total.balanced > 10, "{total}");
+}
+
+#[test]
+fn nothing_is_found_with_damaged_segments() {
+    let mut total = Tally::default();
+    for seed in 1..=12 {
+        let outcome = run_with_damage(seed, Options::default());
+        total += outcome.tally;
+        if let Some(violation) = outcome.violation {
+            panic!(
+                "{violation}\n{}\nreplay with: make sim SEED={seed}",
+                outcome.plan
+            );
+        }
+    }
+    assert!(total.repairs > 20, "{total}");
 }
 
 #[test]
