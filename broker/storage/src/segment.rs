@@ -159,6 +159,9 @@ pub(crate) struct Segment<D: Dir> {
     pub(crate) holes: Vec<Hole>,
     /// Whether the segment's files must be written again, even if it has no holes.
     pub(crate) needs_rewrite: bool,
+    /// Whether the file may be a copy from before a compaction. Its batches are then valid, but may
+    /// hold keys whose tombstones are gone.
+    pub(crate) may_be_stale: bool,
     /// Zero-copy sends may still reference the file's pages before this byte position. A truncation
     /// below it must therefore switch to a copy of the file instead of changing it in place.
     pub(crate) protected: u64,
@@ -221,6 +224,7 @@ impl<D: Dir> Segment<D> {
             aged_size: 0,
             holes: Vec::new(),
             needs_rewrite: false,
+            may_be_stale: false,
             protected: 0,
             recent: RecentBatches::default(),
             bytes_since_entry: 0,
@@ -253,7 +257,7 @@ impl<D: Dir> Segment<D> {
     }
 
     pub(crate) fn is_damaged(&self) -> bool {
-        self.needs_rewrite || !self.holes.is_empty()
+        self.needs_rewrite || self.may_be_stale || !self.holes.is_empty()
     }
 
     pub(crate) fn hole_at(&self, offset: Offset) -> Option<Hole> {

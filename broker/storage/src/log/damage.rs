@@ -17,7 +17,7 @@ use super::producers::Producers;
 use super::read_plan::PlannedSegment;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::compaction::Source;
-use crate::disk::dir::Dir;
+use crate::disk::dir::{Dir, DirFile};
 use crate::error::{LogError, ReadError};
 use crate::recovery::{segment_of, write_epoch};
 use crate::segment::holes::{Hole, visit_all, visit_valid};
@@ -115,6 +115,7 @@ pub(super) struct Findings {
     /// several in a row do, the log's epochs may be what is wrong.
     wrong_epochs: Vec<Offset>,
     needs_rewrite: bool,
+    has_other_size: bool,
 }
 
 impl<D: Dir> Survey<D> {
@@ -146,6 +147,7 @@ impl<D: Dir> Survey<D> {
             holes,
             wrong_epochs,
             needs_rewrite: scan.position() != self.source.size,
+            has_other_size: file.len()? != self.source.size,
         })
     }
 }
@@ -161,7 +163,9 @@ impl<D: Dir> Log<D> {
     pub fn damaged_ranges(&self) -> Vec<Range<Offset>> {
         let mut ranges = self.missing();
         let suspects = self.suspects.lock();
-        let rewrites = self.damaged_segments().filter(|it| it.needs_rewrite);
+        let rewrites = self
+            .damaged_segments()
+            .filter(|it| it.needs_rewrite || it.may_be_stale);
         let state = self.producers.states.incomplete_from;
         let others = suspects.iter().copied().chain(rewrites.map(|it| it.base));
         for offset in others.chain(state).map(|it| it.max(self.start.at)) {
@@ -343,6 +347,7 @@ impl<D: Dir> Log<D> {
         let segment = self.segments.holding_mut(base);
         segment.holes = found.holes;
         segment.needs_rewrite |= found.needs_rewrite;
+        segment.may_be_stale |= found.has_other_size && base < self.cleaned;
         let file = Arc::clone(&segment.log);
         for offset in found.wrong_epochs {
             if let Ok(Some((_, batch))) = self.find(offset)

@@ -160,7 +160,21 @@ async fn repair_segment<R: Replica, P: Peers>(
     peers: &[Peer<'_, P>],
     all_answered: bool,
 ) -> Result<Repaired> {
-    let missing = plan.missing();
+    let mut missing = plan.missing();
+    if plan.may_be_stale {
+        let whole = plan.source.base.max(plan.log_start)..plan.source.next;
+        let has_all = |peer: &Peer<'_, P>| peer.holdings.parts_of(&whole).contains(&whole);
+        if !peers.iter().any(has_all) {
+            // No replica has anything better, so only the holes are repaired.
+            locked(replica, |log| {
+                log.segments.holding_mut(plan.source.base).may_be_stale &= !all_answered
+            })?;
+            return all_answered
+                .then_some(Repaired::Surveyed)
+                .ok_or(RepairError::NoSource);
+        }
+        missing = Vec::from([whole]);
+    }
     let is_held = |range: &Range<Offset>| peers.iter().any(|it| it.holdings.has_any(range));
     let lost = missing.iter().find(|range| all_answered && !is_held(range));
     if let Some(range) = lost
@@ -179,7 +193,11 @@ async fn repair_segment<R: Replica, P: Peers>(
     for is_last_resort in [false, true] {
         for peer in peers {
             let mut ranges = peer.holdings.supplies(&missing, &own);
-            let Some(first) = ranges.first().cloned() else {
+            let Some(first) = ranges
+                .first()
+                .filter(|_| !plan.may_be_stale || ranges == missing)
+                .cloned()
+            else {
                 continue;
             };
             let is_lowest = peers.iter().all(|it| it.holdings.is_whole_to(first.start));
@@ -226,7 +244,10 @@ async fn copy<R: Replica, P: Peers>(
     let (plan, own) = replica
         .with(|log, progress| (log.plan_rewrite(start), Holdings::of(log, progress)))
         .ok_or(RepairError::Offline)?;
-    let plan = plan?;
+    let mut plan = plan?;
+    if plan.may_be_stale && ranges[0] == (plan.source.base.max(plan.log_start)..plan.source.next) {
+        plan.distrust_batches();
+    }
     // The log may have been truncated since the ranges were chosen.
     if !peer
         .holdings

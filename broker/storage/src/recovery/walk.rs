@@ -6,13 +6,14 @@
 use std::io;
 use std::sync::Arc;
 
-use kuorum_protocol::{LeaderEpoch, Offset};
+use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
 
 use super::{Damage, Recoverer};
 use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::log::producers::remove_snapshots;
 use crate::segment::holes::{Boundary, next_valid};
 use crate::segment::list::remove_files;
+use crate::segment::offset_index::IndexEntry;
 use crate::segment::scan::{Remainder, Scan, Step, remainder};
 use crate::segment::{DAMAGED, LOG, SUSPECT, Segment, copy_bytes, file_name, parse_name};
 
@@ -25,6 +26,19 @@ enum Ending {
     Cut,
     /// A batch's epoch disagrees with the epoch file or the previous batch. Nothing was truncated.
     OtherEpochs,
+}
+
+/// Whether a segment ends at `top` and agrees with the last entries that its indexes had, as one
+/// that compaction wrote does.
+fn is_as_compacted<D: Dir>(
+    segment: &Segment<D>,
+    top: Offset,
+    (entry, time): (Option<IndexEntry>, Option<(Timestamp, Offset)>),
+) -> io::Result<bool> {
+    let header = entry.map(|it| segment.header_at(it.position)).transpose()?;
+    Ok(segment.next == top
+        && header.flatten().map(|it| it.view().last_offset()) == entry.map(|it| it.last)
+        && time.and_then(|it| it.0.known()) == segment.max_timestamp.map(|it| it.0))
 }
 
 impl<D: Dir> Recoverer<'_, D> {
@@ -47,7 +61,12 @@ impl<D: Dir> Recoverer<'_, D> {
             }
             let mut segment = Segment::open(self.dir, *base, self.now)?;
             let top = bases.get(at + 1).copied();
+            let indexed = (segment.offsets.last(), segment.times.last());
             let ending = self.walk(&mut segment, top, at == 0)?;
+            if let Some(top) = top.filter(|_| *base < self.known.cleaned) {
+                segment.may_be_stale =
+                    segment.size > 0 && !is_as_compacted(&segment, top, indexed)?;
+            }
             if matches!(ending, Ending::OtherEpochs) {
                 return Ok(None);
             }

@@ -103,11 +103,10 @@ pub(super) async fn reconcile<R: Replica, P: Peers>(
     range: Range<Offset>,
     is_last_resort: bool,
 ) -> Result<Deletions> {
-    let (end, ends_segment, indexed_to) = locked(replica, |log| {
-        let (end, segment) = (log.end_offset(), &log.segments.from(range.start)[0]);
-        let indexed_to = log.producers().incomplete_from.unwrap_or(end);
-        (end, segment.next == range.end, indexed_to)
+    let (end, incomplete_from) = locked(replica, |log| {
+        (log.end_offset(), log.producers().incomplete_from)
     })?;
+    let indexed_to = incomplete_from.unwrap_or(end);
     let mut deletions = Deletions::default();
     let mut last_markers: HashMap<ProducerId, Offset> = HashMap::new();
     let mut at = range.start;
@@ -148,11 +147,10 @@ pub(super) async fn reconcile<R: Replica, P: Peers>(
             }
         }
     }
-    if deletions.may_lack_markers && !peer.holdings.is_whole_to(range.start) {
-        return Err(RepairError::NoSource);
-    }
-    // A segment that ends early may be an older copy, from before a compaction.
-    if deletions.may_lack_markers || ends_segment {
+    if deletions.may_lack_markers {
+        if !peer.holdings.is_whole_to(range.start) {
+            return Err(RepairError::NoSource);
+        }
         catch_up(replica, peer, range.start).await?;
     }
     Ok(deletions)

@@ -35,12 +35,13 @@ pub(super) struct Plan<D: Dir> {
     pub(super) source: Source<D>,
     pub(super) is_first: bool,
     pub(super) is_compacted: bool,
+    pub(super) may_be_stale: bool,
     holes: Vec<Hole>,
     needs_rewrite: bool,
     dir: D,
     config: LogConfig,
     epochs: LeaderEpochs,
-    log_start: Offset,
+    pub(super) log_start: Offset,
     now: Timestamp,
     history: u64,
 }
@@ -51,6 +52,17 @@ impl<D: Dir> Plan<D> {
         let holes = self.holes.iter();
         let ranges = holes.map(|hole| hole.start.offset.max(self.log_start)..hole.end.offset);
         ranges.filter(|range| !range.is_empty()).collect()
+    }
+
+    /// Makes all of the segment a hole to fill. The log keeps its batches until that has succeeded.
+    pub(super) fn distrust_batches(&mut self) {
+        let Source {
+            base, next, size, ..
+        } = self.source;
+        let (start, end) = (Boundary::new(base, 0), Boundary::new(next, size));
+        (self.holes, self.may_be_stale) = (vec![Hole { start, end }], false);
+        // The copy must not end early.
+        self.config.segment_bytes = u64::MAX;
     }
 
     /// Whether a rewrite helps without another replica.
@@ -89,6 +101,7 @@ impl<D: Dir> Log<D> {
             source: Source::of(segment),
             is_first: segment.base == self.segments.first().base,
             is_compacted: self.config.compact || self.cleaned > self.start.at,
+            may_be_stale: segment.may_be_stale,
             holes: segment.holes.clone(),
             needs_rewrite: segment.needs_rewrite,
             dir: self.dir.clone(),
@@ -382,6 +395,7 @@ impl<'a, R: Replica> Rewrite<'a, R> {
         let Source { base, next, .. } = self.plan.source;
         self.keep_until(next)?;
         self.output.finish()?;
+        self.output.segment.may_be_stale = self.plan.may_be_stale;
         let (copy, stale_snapshots) = (self.output.segment, self.stale_snapshots);
         let unfinished = self.unfinished;
         run_jobs(self.replica)?;
@@ -400,7 +414,7 @@ impl<'a, R: Replica> Rewrite<'a, R> {
                 let replaced = (copy.base != base).then_some(base);
                 let copy = swap_files(dir, copy, UNFINISHED, replaced.as_slice())?;
                 drop(unfinished);
-                if copy.holes.is_empty() {
+                if !copy.is_damaged() {
                     // A mark that is left only causes another rewrite after a restart.
                     let _ = dir.remove(&file_name(base, SUSPECT));
                 }

@@ -105,6 +105,7 @@ impl Node {
         let config = self.log.borrow().config().clone();
         let mut known = CheckpointedState {
             same_boot: true,
+            cleaned: self.log.borrow().cleaned(),
             ..CheckpointedState::default()
         };
         let log = self
@@ -428,6 +429,32 @@ fn independent_compactions_revive_nothing() {
             let is_known = nodes[0].records().iter().all(|it| records.contains(it));
             assert!(is_known, "seed {seed}, {state:?}");
         }
+    }
+}
+
+#[test]
+fn an_older_copy_of_a_compacted_segment_revives_nothing() {
+    for seed in 0..40 {
+        let nodes = cluster::<2>(seed, true);
+        let (table, name) = (nodes[0].table(), file_name(Offset::ZERO, LOG));
+        let older = nodes[0].dir.read_file(&name).unwrap().unwrap();
+        for round in 1..6 {
+            nodes[0].compact(Offset(round * 22), round * 10);
+        }
+        nodes[0].while_in(State::Stopped, || {});
+        assert!(!nodes[0].is_damaged(), "seed {seed}");
+        nodes[0].while_in(STATES[seed as usize % 2], || {
+            let file = nodes[0].dir.open(&name).unwrap();
+            file.set_len(0).unwrap();
+            file.write_at(&older, 0).unwrap();
+        });
+        nodes[0].scrub();
+        repair(&nodes);
+        assert_eq!(
+            (nodes[0].is_damaged(), nodes[0].table()),
+            (false, table),
+            "seed {seed}"
+        );
     }
 }
 
