@@ -510,6 +510,7 @@ impl<D: Dir> Segment<D> {
         self.recent.clear();
         let cut = match self.hole_at(end) {
             Some(hole) => hole.start,
+            None if end >= self.next => return Ok(()),
             None => match self.find(end)? {
                 Some(first) => Boundary::new(first.view().base_offset(), first.position),
                 None => return Ok(()),

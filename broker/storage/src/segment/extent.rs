@@ -116,22 +116,23 @@ impl Extent {
         index: &F,
         offset: Offset,
     ) -> Result<Option<BatchHeader>, SegmentError> {
-        if offset.max(self.base) >= self.next {
-            return Ok(None);
-        }
+        let offset = offset.max(self.base);
         let from = self.walk_from(log, index, offset)?;
         let mut scan = Scan::new(log, from.position, self.size);
         let mut reached = from.offset;
-        // No checksum covers a base offset, so each must follow from the batch before.
-        while let Step::Batch(header) = scan.next_header()?
-            && header.view().base_offset() == reached
-        {
-            reached = header.view().next_offset();
-            if reached > offset {
-                return Ok(Some(header));
+        loop {
+            match scan.next_header()? {
+                Step::End if offset >= self.next => return Ok(None),
+                // No checksum covers a base offset, so each must follow from the batch before.
+                Step::Batch(header) if header.view().base_offset() == reached => {
+                    reached = header.view().next_offset();
+                    if reached > offset {
+                        return Ok(Some(header));
+                    }
+                }
+                _ => return Err(SegmentError::Corrupt(offset)),
             }
         }
-        Err(SegmentError::Corrupt(offset.max(self.base)))
     }
 
     /// Finds the batch that contains `offset`. This `Extent` must have been created for the same

@@ -17,6 +17,7 @@ use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::compaction::{Output, Source, discard_as};
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
+use crate::disk::space::SpaceLevel;
 use crate::log::Log;
 use crate::log::compaction::swap_files;
 use crate::log::producers::remove_snapshots;
@@ -27,6 +28,8 @@ use crate::segment::{DAMAGED, SUSPECT, Segment, copy_bytes, file_name};
 const REPAIR: &str = "repair a segment";
 /// The suffix of the copy's files. Recovery removes them like those of an unfinished compaction.
 const UNFINISHED: &str = ".repair.cleaned";
+/// The most that a copy may take of a full disk's reserve.
+const MAX_RESERVE_BYTES: u64 = 1024 * 1024;
 /// The most damaged segments that one step considers.
 const MAX_PLANS: usize = 1024;
 
@@ -335,6 +338,10 @@ impl<'a, R: Replica> Rewrite<'a, R> {
         kept: Retained,
         epoch: LeaderEpoch,
     ) -> io::Result<()> {
+        if self.output.size() > MAX_RESERVE_BYTES && self.plan.dir.space_level() >= SpaceLevel::Full
+        {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.next = batch.next_offset();
         match kept {
             Retained::Unchanged => self.output.push(batch.as_bytes(), epoch),
