@@ -69,7 +69,7 @@ impl Default for TlsOptions {
             trust_store: None,
             client_auth: ClientAuth::None,
             crl_file: None,
-            protocols: Vec::new(),
+            protocols: vec![TlsVersion::Tls12, TlsVersion::Tls13],
             cipher_suites: Vec::new(),
             verify_host_name: true,
             verify_certificate: true,

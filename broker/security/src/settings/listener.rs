@@ -5,10 +5,12 @@ use std::net::IpAddr;
 
 use percent_encoding::percent_decode_str;
 
+use super::defaults::{
+    CLIENT_AUTH, CLOCK_SKEW, JWKS_REFRESH, MAPPING_RULES, MAX_REAUTH, MECHANISMS, SUBJECT_CLAIM,
+};
 use super::keys::check_classes;
 use super::{Lookup, list, text, tls_options};
 use crate::jaas::{self, LoginModule};
-use crate::principal::RULES_KEY;
 use crate::{
     ClientAuth, ConfigError, JwksSource, ListenerSecurity, Mechanism, OAuthOptions,
     SaslServerOptions, Secret, SecurityProtocol,
@@ -45,7 +47,7 @@ fn read(
     check_classes(&get)?;
     if protocol.uses_tls() {
         let mut tls = tls_options(&get)?;
-        if protocol.uses_sasl() && prefixed("ssl.client.auth").is_none() {
+        if protocol.uses_sasl() && prefixed(CLIENT_AUTH.name).is_none() {
             tls.client_auth = ClientAuth::None;
         }
         if tls.key_store.is_none() {
@@ -59,25 +61,24 @@ fn read(
             return Err(ConfigError::new("ssl.truststore.location", reason));
         }
         security.tls = Some(tls);
-        security.mapping_rules = get(RULES_KEY).unwrap_or_default().parse()?;
+        security.mapping_rules = MAPPING_RULES.text(&get).parse()?;
     }
     if !protocol.uses_sasl() {
         return Ok(security);
     }
 
-    let mut sasl = SaslServerOptions::default();
-    let enabled = "sasl.enabled.mechanisms";
-    if text(&get, enabled).is_some() {
-        let mechanisms: Result<_, String> = list(&get, enabled).iter().map(|m| m.parse()).collect();
-        sasl.mechanisms = mechanisms.map_err(|reason| ConfigError::new(enabled, reason))?;
-    }
+    let mechanisms: Result<_, String> = MECHANISMS.list(&get).iter().map(|m| m.parse()).collect();
+    let mut sasl = SaslServerOptions {
+        mechanisms: mechanisms.map_err(|reason| ConfigError::new(MECHANISMS.name, reason))?,
+        ..SaslServerOptions::default()
+    };
     for mechanism in sasl.mechanisms.clone() {
         let mechanism_name = mechanism.name().to_lowercase();
         let get = |key: &str| prefixed(&format!("{mechanism_name}.{key}")).or_else(|| get(key));
         check_classes(&get)?;
         // `connections.max.reauth.ms` can be set per mechanism, but a listener has only one value.
         // Use the smallest non-zero value among its mechanisms.
-        let limit = number(&get, "connections.max.reauth.ms", 0)?;
+        let limit = MAX_REAUTH.number(&get)?;
         if limit > 0 && (sasl.max_reauth_ms == 0 || limit < sasl.max_reauth_ms) {
             sasl.max_reauth_ms = limit;
         }
@@ -172,9 +173,9 @@ pub fn oauth_options(get: Lookup<'_>) -> Result<OAuthOptions, ConfigError> {
         jwks,
         issuer: required("sasl.oauthbearer.expected.issuer")?,
         audiences: list(get, AUDIENCE),
-        subject_claim: text(get, "sasl.oauthbearer.sub.claim.name").unwrap_or_else(|| "sub".into()),
-        clock_skew_ms: number(get, "sasl.oauthbearer.clock.skew.seconds", 30)?.saturating_mul(1000),
-        refresh_ms: number(get, "sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?.max(1000),
+        subject_claim: SUBJECT_CLAIM.text(get),
+        clock_skew_ms: CLOCK_SKEW.number(get)?.saturating_mul(1000),
+        refresh_ms: JWKS_REFRESH.number(get)?.max(1000),
     })
 }
 
@@ -199,17 +200,4 @@ fn jwks_source(url: &str) -> Option<JwksSource> {
     let trusted =
         scheme.eq_ignore_ascii_case("https") || (scheme.eq_ignore_ascii_case("http") && loopback);
     trusted.then(|| JwksSource::Url(url.to_owned()))
-}
-
-fn number(get: Lookup<'_>, key: &str, default: i64) -> Result<i64, ConfigError> {
-    let Some(value) = text(get, key) else {
-        return Ok(default);
-    };
-    let number = value.parse().ok().filter(|number| *number >= 0);
-    number.ok_or_else(|| {
-        ConfigError::new(
-            key,
-            format!("expected a whole number from 0, not {value:?}"),
-        )
-    })
 }

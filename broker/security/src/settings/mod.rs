@@ -3,6 +3,7 @@
 
 mod add_scram;
 mod client;
+pub mod defaults;
 mod keys;
 mod listener;
 mod providers;
@@ -36,36 +37,14 @@ fn parsed<T: FromStr<Err = String>>(get: Lookup<'_>, key: &str) -> Result<Option
 }
 
 fn list(get: Lookup<'_>, key: &str) -> Vec<String> {
-    let value = get(key).unwrap_or_default();
+    items(&get(key).unwrap_or_default())
+}
+
+fn items(value: &str) -> Vec<String> {
     value
         .split(',')
         .map(str::trim)
         .filter(|item| !item.is_empty())
         .map(str::to_owned)
         .collect()
-}
-
-/// Reads the setting `key`, whose value must be one of `words`, ignoring case. Returns the value
-/// paired with that word.
-fn choice<T: Copy>(
-    get: Lookup<'_>,
-    key: &str,
-    words: &[(&str, T)],
-) -> Result<Option<T>, ConfigError> {
-    let Some(value) = text(get, key) else {
-        return Ok(None);
-    };
-    match words
-        .iter()
-        .find(|(word, _)| word.eq_ignore_ascii_case(&value))
-    {
-        Some((_, meaning)) => Ok(Some(*meaning)),
-        None => {
-            let words: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
-            Err(ConfigError::new(
-                key,
-                format!("expected one of {}, not {value:?}", words.join(", ")),
-            ))
-        }
-    }
 }

@@ -1,6 +1,9 @@
 //! The `ssl.*` settings.
 
-use super::{Lookup, check_key, choice, list, text};
+use super::defaults::{
+    CIPHER_SUITES, CLIENT_AUTH, HOST_NAME_CHECK, TLS_VERSIONS, VERIFY_CERTIFICATE,
+};
+use super::{Lookup, check_key, text};
 use crate::{ClientAuth, ConfigError, KeyStore, Secret, Source, Store, TlsOptions, TlsVersion};
 
 pub fn tls_options(get: Lookup<'_>) -> Result<TlsOptions, ConfigError> {
@@ -26,26 +29,25 @@ pub fn tls_options(get: Lookup<'_>) -> Result<TlsOptions, ConfigError> {
         ("requested", ClientAuth::Requested),
         ("required", ClientAuth::Required),
     ];
-    let name_check = "ssl.endpoint.identification.algorithm";
     let booleans = [("true", true), ("false", false), ("1", true), ("0", false)];
     Ok(TlsOptions {
         key_store: key_store(get)?,
         key_password: password(get, "ssl.key.password"),
         trust_store,
-        client_auth: choice(get, "ssl.client.auth", &client_auth)?.unwrap_or_default(),
+        client_auth: CLIENT_AUTH.choice(get, &client_auth)?,
         crl_file: text(get, "ssl.crl.location").map(Into::into),
         protocols: protocols(get)?,
-        cipher_suites: list(get, "ssl.cipher.suites")
+        cipher_suites: CIPHER_SUITES
+            .list(get)
             .iter()
             .flat_map(|suites| suites.split(':'))
             .map(str::to_owned)
             .collect(),
         // As in Kafka, setting the endpoint identification algorithm to an empty value turns the
         // host name check off, while omitting the setting leaves it on.
-        verify_host_name: choice(get, name_check, &[("https", true), ("none", false)])?
-            .unwrap_or_else(|| get(name_check).is_none()),
-        verify_certificate: choice(get, "enable.ssl.certificate.verification", &booleans)?
-            .unwrap_or(true),
+        verify_host_name: get(HOST_NAME_CHECK.name).is_none_or(|it| !it.trim().is_empty())
+            && HOST_NAME_CHECK.choice(get, &[("https", true), ("none", false)])?,
+        verify_certificate: VERIFY_CERTIFICATE.choice(get, &booleans)?,
     })
 }
 
@@ -120,8 +122,8 @@ fn password(get: Lookup<'_>, key: &str) -> Option<Secret> {
 }
 
 fn protocols(get: Lookup<'_>) -> Result<Vec<TlsVersion>, ConfigError> {
-    const KEY: &str = "ssl.enabled.protocols";
-    let names = list(get, KEY);
+    const KEY: &str = TLS_VERSIONS.name;
+    let names = TLS_VERSIONS.list(get);
     let mut versions = Vec::new();
     for name in &names {
         match name.to_ascii_uppercase().as_str() {

@@ -1,7 +1,11 @@
 //! The config keys for TLS and SASL. `kuorum_security::settings` interprets their values, per
-//! listener.
+//! listener, and declares every default that has an effect.
 
 use kuorum_security::settings;
+use kuorum_security::settings::defaults::{
+    CIPHER_SUITES, CLIENT_AUTH, CLOCK_SKEW, HOST_NAME_CHECK, JWKS_REFRESH, MAPPING_RULES,
+    MAX_REAUTH, MECHANISMS, SUBJECT_CLAIM, TLS_VERSIONS,
+};
 
 use super::error::ConfigError;
 use super::key::Kind::{Boolean, Double, List, Password, Short, Text};
@@ -31,15 +35,17 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "ssl.truststore.type", Text, "JKS", "`PEM`, `PKCS12` or `JKS`. The format is detected from the file's content.";
     "ssl.truststore.certificates", Password, Null, "The trusted certificates as PEM text, instead of a file.";
     "ssl.crl.location", Text, Null, "A file of certificate revocation lists for client certificates. Kuorum only.";
-    "ssl.client.auth", Text, "none",
+    CLIENT_AUTH.name, Text, (CLIENT_AUTH.default),
         "Whether a client certificate is `required`, `requested` or not used (`none`). A SASL_SSL listener only uses \
          the value with its own prefix. Listeners that nodes connect to always ask for a certificate.";
-    "ssl.principal.mapping.rules", Text, "DEFAULT",
+    MAPPING_RULES.name, Text, (MAPPING_RULES.default),
         "Rules that map a certificate's subject to a user name: `RULE:pattern/replacement/[LU]` or `DEFAULT`. The \
          first match applies.";
-    "ssl.enabled.protocols", List, "TLSv1.2,TLSv1.3", "The enabled TLS versions. Older ones are never used.";
-    "ssl.cipher.suites", List, "", "The enabled cipher suites. Empty enables all that are supported.";
-    "ssl.endpoint.identification.algorithm", Text, "https",
+    TLS_VERSIONS.name, List, (TLS_VERSIONS.default),
+        "The enabled TLS versions. Older ones are never used.";
+    CIPHER_SUITES.name, List, (CIPHER_SUITES.default),
+        "The enabled cipher suites. Empty enables all that are supported.";
+    HOST_NAME_CHECK.name, Text, (HOST_NAME_CHECK.default),
         "If empty, a node does not check the host name in the certificate of a node that it connects to.";
     "ssl.protocol", Text, "TLSv1.3", JAVA_ONLY;
     "ssl.provider", Text, Null, JAVA_ONLY;
@@ -53,7 +59,7 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "principal.builder.class", Text, Null,
         "Only Kafka's `DefaultKafkaPrincipalBuilder` is accepted. Use `ssl.principal.mapping.rules` to map names.";
 
-    "sasl.enabled.mechanisms", List, "SCRAM-SHA-256,SCRAM-SHA-512",
+    MECHANISMS.name, List, (MECHANISMS.default),
         "The enabled SASL mechanisms, out of `SCRAM-SHA-256`, `SCRAM-SHA-512`, `PLAIN` and `OAUTHBEARER`.";
     "sasl.jaas.config", Password, Null,
         "The JAAS login module of a mechanism. For PLAIN, its `user_NAME=\"password\"` options define users.";
@@ -61,16 +67,19 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
         "A JAAS file whose `KafkaServer` section is used if `sasl.jaas.config` is unset. Kuorum only.";
     "sasl.server.callback.handler.class", Text, Null, BUILT_IN_CLASS;
     "sasl.oauthbearer.jwt.validator.class", Text, Null, BUILT_IN_CLASS;
-    "connections.max.reauth.ms", long(0), "0",
+    MAX_REAUTH.name, long(0), (MAX_REAUTH.default),
         "How often a SASL client must re-authenticate; 0 for never. A token's expiry always applies.";
     "sasl.oauthbearer.jwks.endpoint.url", Text, Null,
         "The token issuer's public keys: an `https:` or `file:` URL, or `http:` on loopback. Required for OAUTHBEARER.";
-    "sasl.oauthbearer.jwks.endpoint.refresh.ms", long(1), "3600000", "How often the issuer's keys are reloaded.";
+    JWKS_REFRESH.name, long(1), (JWKS_REFRESH.default),
+        "How often the issuer's keys are reloaded.";
     "sasl.oauthbearer.expected.issuer", Text, Null, "The `iss` claim that tokens must have. Required for OAUTHBEARER.";
     "sasl.oauthbearer.expected.audience", List, Null,
         "A token's `aud` claim must contain one of these. Required for OAUTHBEARER.";
-    "sasl.oauthbearer.sub.claim.name", Text, "sub", "The claim that holds the user name.";
-    "sasl.oauthbearer.clock.skew.seconds", int(0), "30", "The tolerance when a token's validity period is checked.";
+    SUBJECT_CLAIM.name, Text, (SUBJECT_CLAIM.default),
+        "The claim that holds the user name.";
+    CLOCK_SKEW.name, int(0), (CLOCK_SKEW.default),
+        "The tolerance when a token's validity period is checked.";
     "sasl.oauthbearer.scope.claim.name", Text, "scope", "No effect: permissions come from ACLs, not from scopes.";
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", long(0), "100", JWKS_RETRY;
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", long(0), "10000", JWKS_RETRY;
@@ -104,4 +113,37 @@ pub(super) fn check_supported(name: &str, key: &ConfigKey, value: &str) -> Resul
     }
     settings::check_key(key.name, value)
         .map_err(|error| ConfigError::new(name, format!("{name}: {}", error.reason)))
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_security::SecurityProtocol::{SaslSsl, Ssl};
+
+    use super::super::key::KeyDefault;
+    use super::*;
+
+    #[test]
+    fn setting_a_key_to_its_documented_default_changes_nothing() {
+        let required = [
+            ("ssl.keystore.location", "node.pem"),
+            ("listener.name.oauth.sasl.enabled.mechanisms", "OAUTHBEARER"),
+            ("sasl.oauthbearer.jwks.endpoint.url", "file:keys.json"),
+            ("sasl.oauthbearer.expected.issuer", "issuer"),
+            ("sasl.oauthbearer.expected.audience", "audience"),
+        ];
+        for (listener, protocol) in [("tls", Ssl), ("scram", SaslSsl), ("oauth", SaslSsl)] {
+            let read = |extra: &[(&str, &str)]| {
+                let get = |name: &str| {
+                    let found = required.iter().chain(extra).find(|(key, _)| *key == name);
+                    found.map(|(_, value)| (*value).to_owned())
+                };
+                settings::listener_security(listener, protocol, &get, None).unwrap()
+            };
+            for key in KEYS {
+                if let KeyDefault::Is(default) = key.default {
+                    assert_eq!(read(&[(key.name, default)]), read(&[]), "{}", key.name);
+                }
+            }
+        }
+    }
 }

@@ -50,7 +50,7 @@ macro_rules! keys {
     (@default Null) => { $crate::config_def::key::KeyDefault::Null };
     (@default Required) => { $crate::config_def::key::KeyDefault::Required };
     (@default $value:expr) => { $crate::config_def::key::KeyDefault::Is($value) };
-    ($scope:ident; $($key:literal, $kind:expr, $default:tt, $doc:expr $(, $option:ident $arguments:tt)*;)*) => {
+    ($scope:ident; $($key:expr, $kind:expr, $default:tt, $doc:expr $(, $option:ident $arguments:tt)*;)*) => {
         &[$(
             $crate::config_def::key::ConfigKey::new(
                 $key,
