@@ -6,6 +6,7 @@
 pub mod audit;
 pub mod credential;
 mod error;
+mod host;
 mod jaas;
 pub mod jwt;
 pub mod oauth;
@@ -19,6 +20,7 @@ mod tls;
 
 pub use credential::{ScramCredential, ScramMechanism};
 pub use error::ConfigError;
+pub use host::is_loopback_host;
 pub use options::{
     ClientSasl, ClientSecurity, JwksSource, ListenerSecurity, Mechanism, OAuthOptions,
     SaslServerOptions, SecurityProtocol, TokenEndpoint,

@@ -1,7 +1,6 @@
 //! The security settings of one listener.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use percent_encoding::percent_decode_str;
 
@@ -13,7 +12,7 @@ use super::{Lookup, list, text, tls_options};
 use crate::jaas::{self, LoginModule};
 use crate::{
     ClientAuth, ConfigError, JwksSource, ListenerSecurity, Mechanism, OAuthOptions,
-    SaslServerOptions, Secret, SecurityProtocol,
+    SaslServerOptions, Secret, SecurityProtocol, is_loopback_host,
 };
 
 pub(super) const JAAS_KEY: &str = "sasl.jaas.config";
@@ -192,12 +191,7 @@ fn jwks_source(url: &str) -> Option<JwksSource> {
         Some((host, port)) if port.parse::<u16>().is_ok() => host,
         _ => authority,
     };
-    let loopback = host.eq_ignore_ascii_case("localhost")
-        || host
-            .trim_matches(['[', ']'])
-            .parse()
-            .is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let trusted =
-        scheme.eq_ignore_ascii_case("https") || (scheme.eq_ignore_ascii_case("http") && loopback);
+    let trusted = scheme.eq_ignore_ascii_case("https")
+        || (scheme.eq_ignore_ascii_case("http") && is_loopback_host(host));
     trusted.then(|| JwksSource::Url(url.to_owned()))
 }

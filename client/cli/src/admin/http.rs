@@ -3,7 +3,6 @@
 //! Invariant: a password or token is sent only over TLS or to a loopback address, and redirects are
 //! not followed.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -189,8 +188,7 @@ impl Http {
 pub(crate) fn is_confidential(url: &str) -> bool {
     Url::parse(url).is_ok_and(|url| {
         let host = url.host_str().unwrap_or_default();
-        let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
-        url.scheme() == "https" || host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
+        url.scheme() == "https" || kuorum_security::is_loopback_host(host)
     })
 }
 

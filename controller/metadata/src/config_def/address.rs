@@ -26,11 +26,7 @@ impl ListenAddress {
 
     /// Whether the address is reachable only from this machine.
     pub fn is_loopback(&self) -> bool {
-        self.host == "localhost"
-            || self
-                .host
-                .parse::<std::net::IpAddr>()
-                .is_ok_and(|address| address.is_loopback())
+        kuorum_security::is_loopback_host(&self.host)
     }
 
     /// Whether this is a wildcard address such as `0.0.0.0`, which cannot be advertised.

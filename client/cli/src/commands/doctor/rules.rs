@@ -73,10 +73,8 @@ impl Finding {
 /// Whether `host:port` is a loopback or unspecified address.
 fn is_local(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
-        Ok(ip) => ip.is_loopback() || ip.is_unspecified(),
-        Err(_) => host.eq_ignore_ascii_case("localhost"),
-    }
+    let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    kuorum_security::is_loopback_host(host) || ip.is_ok_and(|ip| ip.is_unspecified())
 }
 
 /// Returns the finding for a broker's `advertised` address. It is a failure if connecting gave an
