@@ -3,14 +3,14 @@
 //! It is read once, at startup. Topic configs are not here: their effective values come from the
 //! metadata image.
 
-use std::io;
 use std::ops::Deref;
 use std::path::Path;
 
 use anyhow::Context as _;
 use kuorum_coordinator::assignor::Assignor;
 use kuorum_coordinator::{ConsumerSettings, MigrationPolicy, Settings, transaction};
-use kuorum_metadata::config_def::{self, External};
+use kuorum_metadata::config_def;
+pub use kuorum_transport::read_external;
 
 pub use kuorum_metadata::config_def::{CLIENT, INTERNAL};
 
@@ -90,16 +90,6 @@ pub fn load(path: &Path) -> anyhow::Result<config_def::BrokerConfig> {
         .with_context(|| format!("cannot parse {}", path.display()))?;
     config_def::BrokerConfig::load_with(&raw, &read_external)
         .with_context(|| path.display().to_string())
-}
-
-/// Reads a file or an environment variable that the configuration refers to.
-pub fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
-    match external {
-        External::File(path) => std::fs::read(path),
-        External::Env(name) => std::env::var(name)
-            .map(String::into_bytes)
-            .map_err(io::Error::other),
-    }
 }
 
 #[cfg(test)]

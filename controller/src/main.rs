@@ -4,7 +4,6 @@
 //! Each error is reported in one line that says how to fix it. SIGTERM and SIGINT trigger a
 //! graceful shutdown.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -13,8 +12,9 @@ use clap::{Args, Parser, Subcommand};
 use kuorum_controller::controller::Controller;
 use kuorum_controller::format::FormatOptions;
 use kuorum_controller::recover;
-use kuorum_metadata::config_def::{ControllerConfig, External, LogFormat, read_properties};
+use kuorum_metadata::config_def::{ControllerConfig, LogFormat, read_properties};
 use kuorum_transport::program::{self, StopSignals};
+use kuorum_transport::read_external;
 use kuorum_transport::{Clock, descriptors, logging};
 
 #[global_allocator]
@@ -78,16 +78,6 @@ fn load(path: &Path) -> Result<ControllerConfig> {
         .with_context(|| format!("cannot read the configuration {}", path.display()))?;
     let raw = read_properties(&file).with_context(|| path.display().to_string())?;
     ControllerConfig::load_with(&raw, &read_external).with_context(|| path.display().to_string())
-}
-
-/// Reads a file or an environment variable that the configuration refers to.
-fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
-    match external {
-        External::File(path) => std::fs::read(path),
-        External::Env(name) => std::env::var(name)
-            .map(String::into_bytes)
-            .map_err(io::Error::other),
-    }
 }
 
 fn format_directory(format: &Format) -> Result<()> {

@@ -13,6 +13,7 @@ pub mod backoff;
 pub mod clock;
 pub mod connection;
 pub mod descriptors;
+mod external;
 pub mod framed;
 #[cfg(feature = "http")]
 pub mod http;
@@ -37,6 +38,7 @@ pub mod tls;
 pub use backoff::Backoff;
 pub use clock::Clock;
 pub use connection::{CallError, Connection, Watch};
+pub use external::read_external;
 pub use framed::{FrameError, FrameReader};
 pub use log_limiter::LogLimiter;
 pub use resolver::Resolver;

@@ -4,13 +4,13 @@
 //! `group.id` or `transactional.id` must not make a command join that application's group or fence
 //! its producer.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use kuorum_client::{ClientConfig, ConfigError, SecuritySettings};
-use kuorum_metadata::config_def::{External, RawConfig, ReadExternal, resolve_providers};
+use kuorum_metadata::config_def::{RawConfig, ReadExternal, resolve_providers};
 use kuorum_security::ClientSecurity;
 use kuorum_security::settings::client_security;
+use kuorum_transport::read_external;
 
 use crate::failure::Failure;
 
@@ -127,17 +127,11 @@ fn client_config(raw: &RawConfig) -> Result<ClientConfig, ConfigError> {
     Ok(client)
 }
 
-pub(crate) fn read_external(external: External<'_>) -> io::Result<Vec<u8>> {
-    match external {
-        External::File(path) => std::fs::read(path),
-        External::Env(name) => std::env::var(name)
-            .map(String::into_bytes)
-            .map_err(|_| io::Error::other("it is not set, or is not UTF-8")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io;
+
+    use kuorum_metadata::config_def::External;
     use kuorum_security::ClientSasl;
 
     use super::*;

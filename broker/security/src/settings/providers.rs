@@ -1,5 +1,15 @@
 //! Kafka's `${provider:[path:]key}` variables.
 
+use std::path::Path;
+
+/// A file or environment variable that the config file refers to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum External<'a> {
+    File(&'a Path),
+    /// An environment variable.
+    Env(&'a str),
+}
+
 /// Resolves a config provider variable, given the provider's name, the path and the key. Returns
 /// `None` if no such provider is configured.
 pub type Provider<'a> = &'a dyn Fn(&str, Option<&str>, &str) -> Result<Option<String>, String>;

@@ -8,18 +8,11 @@ use std::io;
 use std::path::Path;
 
 use kuorum_protocol::text;
+pub use kuorum_security::settings::External;
 use kuorum_security::{Secret, SecretBytes, settings};
 
 use super::error::{ConfigError, ConfigErrors};
 use super::properties::RawConfig;
-
-/// A file or environment variable that the config file refers to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum External<'a> {
-    File(&'a Path),
-    /// An environment variable.
-    Env(&'a str),
-}
 
 /// A callback that reads an [`External`]: a file or environment variable that the config file
 /// refers to. The caller supplies it, because this crate does no IO.

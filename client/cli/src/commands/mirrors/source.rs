@@ -12,7 +12,7 @@ use kuorum_client::inline_properties;
 use kuorum_security::settings::is_secret_key;
 
 use crate::admin::Admin;
-use crate::command_config::{bootstrap_servers, connection_settings, read_external};
+use crate::command_config::{bootstrap_servers, connection_settings};
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ impl Source {
 
 fn read(path: &Path) -> Result<MirrorSource, String> {
     let file = std::fs::read(path).map_err(|error| error.to_string())?;
-    let settings = connection_settings(&file, &read_external)?;
+    let settings = connection_settings(&file, &kuorum_transport::read_external)?;
     let inline = inline_properties(settings.iter()).map_err(|error| error.to_string())?;
     let properties: BTreeMap<_, _> = inline
         .into_iter()
