@@ -20,7 +20,7 @@ kuorum-partition: kuorum-protocol kuorum-metadata kuorum-replication kuorum-stor
 kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuorum-transport kuorum-metadata
 kuorum-controller: kuorum-client kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
-kuorum-broker: kuorum-client kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
+kuorum-broker: kuorum-admin-api kuorum-client kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
 kuorum-server: kuorum-broker kuorum-controller kuorum-metadata kuorum-security kuorum-storage kuorum-transport
 kuorum-checks: kuorum-protocol kuorum-metadata kuorum-coordinator kuorum-mutations
 kuorum-sim: kuorum-checks kuorum-partition kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator

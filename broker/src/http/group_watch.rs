@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_admin_api::GroupDetail;
 use kuorum_coordinator::{GroupDescription, Overview};
 use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::error_code::ErrorCode;
@@ -34,7 +35,7 @@ use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::replicas::replica_manager::ReplicaManager;
 use leaders::{Leaders, OffsetsQuery};
-use report::{Detail, Report};
+use report::Report;
 
 /// How long a snapshot of the groups ([`Survey`]) is reused for lists and metrics.
 const MAX_SURVEY_AGE: Duration = Duration::from_secs(5);
@@ -166,14 +167,14 @@ impl GroupWatch {
     /// # Errors
     /// GROUP_ID_NOT_FOUND, or a coordinator error such as NOT_COORDINATOR if the caller should
     /// retry elsewhere or later.
-    pub async fn describe(&self, group: &str) -> Result<Detail, RpcError> {
+    pub async fn describe(&self, group: &str) -> Result<GroupDetail, RpcError> {
         let (description, overview) = self.find(group)?;
         let queries = report::queries(&overview);
         let answers = self.leaders.ask(&queries).await;
         let now = self.clock.now().wall;
         let mut places = answers.places.into_iter();
         let report = Report::new(&overview, || places.next().flatten(), now);
-        Ok(Detail::new(report, description, &answers.silent))
+        Ok(report::detail(report, description, &answers.silent))
     }
 
     fn find(&self, group: &str) -> Result<(GroupDescription, Overview), RpcError> {

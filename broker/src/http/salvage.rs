@@ -14,6 +14,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use bytes::Bytes;
+use kuorum_admin_api::{SalvageEpoch, SalvageHeader, SalvageItem, SalvageRecord};
 use kuorum_metadata::rpc::internal::{
     BatchQuery, PATH_PRODUCER, PATH_SALVAGE, PATH_SALVAGE_BATCH, PATH_SALVAGE_ITEM,
     PATH_SALVAGE_RECORDS, PATH_SALVAGE_SEGMENT, ProducerQuery, ProducerReport, RecordPage,
@@ -21,7 +22,6 @@ use kuorum_metadata::rpc::internal::{
 };
 use kuorum_protocol::ProducerId;
 use kuorum_storage::salvage::{ItemId, Visit as Shown};
-use serde_json::{Value, json};
 
 use crate::api::services::BrokerServices;
 use crate::http::common::{
@@ -54,28 +54,35 @@ fn unknown() -> Response {
     (StatusCode::NOT_FOUND, "no such item\n").into_response()
 }
 
-/// Describes an item as JSON.
-fn report(entry: &Entry) -> Value {
+/// Describes an item. The controller fills in `cause`, `brokers` and `replays`.
+fn report(entry: &Entry) -> SalvageItem {
     let (item, summary) = (entry.item(), &entry.summary);
-    json!({
-        "id": item.id().to_string(),
-        "topic": item.topic,
-        "topic_id": item.topic_id,
-        "partition": item.partition,
-        "unclean_epoch": item.unclean_epoch,
-        "first_offset": item.first_offset,
-        "end_offset": item.end_offset,
-        "records": summary.records,
-        "bytes": item.bytes,
-        "first_timestamp": summary.first_timestamp,
-        "last_timestamp": summary.last_timestamp,
-        "epochs": item.epochs,
-        "skipped_transactions": summary.skipped.len(),
-        "complete": item.complete,
-        "damage": summary.damage,
-        "reason": item.cause,
-        "created_at": item.created_at,
-    })
+    let epochs = item.epochs.entries().iter().map(|entry| SalvageEpoch {
+        epoch: entry.epoch.0,
+        start_offset: entry.start.0,
+    });
+    SalvageItem {
+        id: item.id().to_string(),
+        topic: item.topic.clone(),
+        topic_id: item.topic_id.to_string(),
+        partition: item.partition,
+        unclean_epoch: item.unclean_epoch.0,
+        first_offset: item.first_offset.0,
+        end_offset: item.end_offset.0,
+        records: summary.records,
+        bytes: item.bytes,
+        first_timestamp: summary.first_timestamp.map(|time| time.0),
+        last_timestamp: summary.last_timestamp.map(|time| time.0),
+        epochs: epochs.collect(),
+        skipped_transactions: summary.skipped.len() as u64,
+        complete: item.complete,
+        damage: summary.damage.clone(),
+        reason: item.cause.clone(),
+        created_at: item.created_at.0,
+        cause: None,
+        brokers: Vec::new(),
+        replays: Vec::new(),
+    }
 }
 
 async fn list(State(services): WeakServices, Query(query): Query<SalvageQuery>) -> Response {
@@ -84,7 +91,7 @@ async fn list(State(services): WeakServices, Query(query): Query<SalvageQuery>) 
     };
     let limit = query.limit.unwrap_or(ITEMS).min(ITEMS);
     let entries = services.salvage.list(&query.after, limit);
-    let items: Vec<Value> = entries.iter().map(report).collect();
+    let items: Vec<SalvageItem> = entries.iter().map(report).collect();
     Json(SalvageList { items }).into_response()
 }
 
@@ -170,7 +177,7 @@ async fn records(
                 .flatten()
                 .map(Bytes::len)
                 .sum::<usize>();
-            items.push(record_json(&shown));
+            items.push(salvage_record(&shown));
             match items.len() < limit && bytes < RECORD_BYTES {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
@@ -183,34 +190,40 @@ async fn records(
     page.await
 }
 
-fn record_json(shown: &Shown) -> Value {
+fn salvage_record(shown: &Shown) -> SalvageRecord {
     let record = &shown.record;
     let headers = record.headers.iter().map(|(name, value)| {
-        let mut header = json!({ "name": name });
-        insert_bytes(&mut header, "value", value.as_deref());
-        header
+        let (value, value_hex) = text_or_hex(value.as_deref());
+        SalvageHeader {
+            name: name.clone(),
+            value,
+            value_hex,
+        }
     });
-    let mut json = json!({
-        "index": shown.index,
-        "offset": record.offset,
-        "leader_epoch": shown.leader_epoch,
-        "timestamp": record.timestamp,
-        "headers": headers.collect::<Vec<_>>(),
-    });
-    insert_bytes(&mut json, "key", record.key.as_deref());
-    insert_bytes(&mut json, "value", record.value.as_deref());
-    json
+    let (key, key_hex) = text_or_hex(record.key.as_deref());
+    let (value, value_hex) = text_or_hex(record.value.as_deref());
+    SalvageRecord {
+        index: shown.index,
+        offset: record.offset.0,
+        leader_epoch: shown.leader_epoch.0,
+        timestamp: record.timestamp.0,
+        key,
+        key_hex,
+        value,
+        value_hex,
+        headers: headers.collect(),
+    }
 }
 
-/// Adds bytes as text under `name`, or in hex under `name_hex`.
-fn insert_bytes(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
-    let text = bytes.map(std::str::from_utf8).transpose();
-    match (text, bytes) {
-        (Err(_), Some(bytes)) => {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            object[format!("{name}_hex")] = json!(hex);
-        }
-        (text, _) => object[name] = json!(text.unwrap_or_default()),
+/// Returns the bytes as text if they are UTF-8, and otherwise in hex.
+fn text_or_hex(bytes: Option<&[u8]>) -> (Option<String>, Option<String>) {
+    let Some(bytes) = bytes else {
+        return (None, None);
+    };
+    let hex = || bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text.to_owned()), None),
+        Err(_) => (None, Some(hex())),
     }
 }
 

@@ -16,6 +16,7 @@ use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
+use kuorum_admin_api as api;
 use kuorum_coordinator::transaction::{Request, Transaction};
 use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::rpc::internal::{
@@ -23,10 +24,8 @@ use kuorum_metadata::rpc::internal::{
     PATH_LOOKUP_PRODUCERS, PATH_TRANSACTIONS, ProducerLookup, ProducerTransaction,
     TransactionRequest,
 };
+use kuorum_protocol::Timestamp;
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{ProducerEpoch, ProducerId, Timestamp};
-use serde::Serialize;
-use serde_json::json;
 
 use crate::http::common::{
     HttpServices, WeakServices, has_cluster_id, reply, shutting_down, wrong_cluster,
@@ -49,34 +48,19 @@ pub fn routes() -> Router<Weak<HttpServices>> {
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
 }
 
-/// The state of a transactional id. The fields match the admin API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Listed {
-    id: String,
-    state: &'static str,
-    producer_id: ProducerId,
-    producer_epoch: ProducerEpoch,
-    timeout_ms: i32,
-    started_at_ms: Option<Timestamp>,
-    open_ms: Option<i64>,
-    partitions: usize,
-    updated_at_ms: Timestamp,
-}
-
-impl Listed {
-    fn new(id: &str, known: &Transaction, now: Timestamp) -> Self {
-        let started = Some(known.started_at).filter(|_| known.state.is_open());
-        Self {
-            id: id.to_owned(),
-            state: known.state.name(),
-            producer_id: known.producer.id,
-            producer_epoch: known.producer.epoch,
-            timeout_ms: known.timeout_ms,
-            started_at_ms: started,
-            open_ms: started.map(|started| now.millis_since(started).max(0)),
-            partitions: known.partitions.values().map(BTreeSet::len).sum(),
-            updated_at_ms: known.updated_at,
-        }
+fn summary(id: &str, known: &Transaction, now: Timestamp) -> api::Transaction {
+    let started = Some(known.started_at).filter(|_| known.state.is_open());
+    api::Transaction {
+        id: id.to_owned(),
+        state: known.state.name().to_owned(),
+        coordinator: None,
+        producer_id: known.producer.id.0,
+        producer_epoch: known.producer.epoch.0,
+        timeout_ms: known.timeout_ms.into(),
+        started_at_ms: started.map(|started| started.0),
+        open_ms: started.map(|started| now.millis_since(started).max(0)),
+        partitions: known.partitions.values().map(BTreeSet::len).sum(),
+        updated_at_ms: known.updated_at.0,
     }
 }
 
@@ -89,7 +73,7 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
     let mut items = Vec::new();
     let partitions = services.transactions.for_each_loaded(|shard| {
         let later = shard.iter().filter(|(id, _)| **id > *query.after);
-        let listed = later.map(|(id, known)| Listed::new(id, known, now));
+        let listed = later.map(|(id, known)| summary(id, known, now));
         let wanted = listed.filter(|it| it.open_ms >= query.open_for_ms);
         items.extend(wanted.take(MAX_ITEMS));
     });
@@ -114,11 +98,18 @@ async fn describe(
         .transactions
         .act(&id, |shard, now, _| {
             let known = shard.get(&id).ok_or(ErrorCode::TransactionalIdNotFound)?;
-            let mut detail = json!(Listed::new(&id, known, now.wall));
-            let topics = known.partitions.iter();
-            let topics = topics.map(|(topic, at)| json!({ "topic": topic, "partitions": at }));
-            detail["topics"] = topics.collect();
-            Ok(detail)
+            let topics = known
+                .partitions
+                .iter()
+                .map(|(topic, partitions)| api::TransactionTopic {
+                    topic: topic.clone(),
+                    partitions: partitions.iter().copied().collect(),
+                });
+            Ok(api::TransactionDetail {
+                transaction: summary(&id, known, now.wall),
+                topics: topics.collect(),
+                filtered: false,
+            })
         })
         .flatten();
     reply(found.map_err(|error| refused(&id, error)))
@@ -182,13 +173,13 @@ async fn lookup_producers(
         for (id, known) in shard.iter() {
             for (lookup, item) in lookups.iter().zip(&mut items) {
                 if lookup.producer_id == known.producer.id {
-                    let listed = Listed::new(id, known, now);
+                    let listed = summary(id, known, now);
                     let is_part = known.has(&lookup.topic, lookup.partition);
                     *item = Some(ProducerTransaction {
                         includes_partition: known.state.is_open() && is_part,
                         id: listed.id,
-                        state: listed.state.to_owned(),
-                        timeout_ms: listed.timeout_ms.into(),
+                        state: listed.state,
+                        timeout_ms: listed.timeout_ms,
                         open_ms: listed.open_ms,
                     });
                 }

@@ -204,6 +204,46 @@ pub enum ResetTo {
     Shift,
 }
 
+/// The offsets of one partition from which its reset is planned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResetPartition {
+    pub start: i64,
+    pub end: i64,
+    pub committed: Option<i64>,
+    /// For [`ResetTo::Timestamp`], the first offset at or after that time.
+    pub at_time: Option<i64>,
+}
+
+impl ResetTo {
+    /// Returns the offset to commit, or `None` to leave it unchanged, and a remark for the
+    /// operator. `value` is the offset or the shift. The result is clamped to the log.
+    #[must_use]
+    pub fn plan(self, value: i64, partition: ResetPartition) -> (Option<i64>, Option<String>) {
+        let ResetPartition { start, end, .. } = partition;
+        let wanted = match (self, partition.at_time, partition.committed) {
+            (Self::Earliest, ..) => start,
+            (Self::Latest, ..) => end,
+            (Self::Offset, ..) => value,
+            (Self::Timestamp, Some(offset), _) => offset,
+            (Self::Timestamp, None, _) => {
+                let remark = "no record at or after that time: the end";
+                return (Some(end), Some(remark.to_owned()));
+            }
+            (Self::Shift, _, Some(committed)) => committed.saturating_add(value),
+            (Self::Shift, _, None) => {
+                let remark = "unchanged: no committed offset to shift";
+                return (None, Some(remark.to_owned()));
+            }
+        };
+        let remark = match wanted {
+            _ if wanted < start => Some(format!("{wanted} is before the first record: {start}")),
+            _ if wanted > end => Some(format!("{wanted} is past the end: {end}")),
+            _ => None,
+        };
+        (Some(wanted.max(start).min(end)), remark)
+    }
+}
+
 /// A topic to reset, optionally limited to some partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -267,5 +307,60 @@ impl GroupQuery {
             page_size: self.page_size,
             page_token: self.page_token.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ResetPartition, ResetTo as To};
+
+    #[test]
+    fn a_reset_stays_within_the_log() {
+        let rows = [
+            // Each row is the reset's target, the committed offset, the expected new offset, and a
+            // word of the expected remark. The log holds offsets 10 to 99.
+            ((To::Earliest, 0), Some(50), Some(10), None),
+            ((To::Latest, 0), None, Some(100), None),
+            ((To::Offset, 70), Some(50), Some(70), None),
+            ((To::Offset, 100), None, Some(100), None),
+            ((To::Offset, 3), None, Some(10), Some("before")),
+            ((To::Offset, 101), None, Some(100), Some("past")),
+            ((To::Shift, 5), Some(50), Some(55), None),
+            ((To::Shift, -5), Some(50), Some(45), None),
+            ((To::Shift, -45), Some(50), Some(10), Some("before")),
+            ((To::Shift, i64::MAX), Some(50), Some(100), Some("past")),
+            ((To::Shift, -5), None, None, Some("no committed offset")),
+            // The committed offset is outside the log, as after retention or an unclean election.
+            // Even a shift by 0 must move it to the nearest valid offset.
+            ((To::Shift, 0), Some(4), Some(10), Some("before")),
+            ((To::Shift, 0), Some(200), Some(100), Some("past")),
+        ];
+        let check = |(to, value): (To, i64), committed, at_time, new, said: Option<&str>| {
+            let partition = ResetPartition {
+                start: 10,
+                end: 100,
+                committed,
+                at_time,
+            };
+            let (offset, remark) = to.plan(value, partition);
+            assert_eq!(offset, new, "{to:?} from {committed:?}");
+            let is_said = match (&remark, said) {
+                (None, None) => true,
+                (Some(remark), Some(said)) => remark.contains(said),
+                _ => false,
+            };
+            assert!(is_said, "{to:?} from {committed:?}: {remark:?}");
+        };
+        for (to, committed, new, said) in rows {
+            check(to, committed, None, new, said);
+        }
+        check((To::Timestamp, 7), None, Some(42), Some(42), None);
+        check(
+            (To::Timestamp, 7),
+            Some(50),
+            None,
+            Some(100),
+            Some("at or after"),
+        );
     }
 }

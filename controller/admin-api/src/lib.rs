@@ -61,7 +61,8 @@ pub use event::{Actor, Epoch, EpochPage, Event, EventOrder, EventPage, EventQuer
 pub use feature::{Feature, FeatureUpgrade, Features};
 pub use group::{
     AssignedTopic, Group, GroupDetail, GroupLags, GroupMember, GroupPage, GroupPartition,
-    GroupQuery, LagQuery, OffsetReset, OffsetsReset, ResetOffsets, ResetTo, ResetTopic,
+    GroupQuery, LagQuery, OffsetReset, OffsetsReset, ResetOffsets, ResetPartition, ResetTo,
+    ResetTopic,
 };
 pub use incident::{
     Failover, FailoverPartition, IncidentQuery, ReplicaTruncation, UncleanElection,

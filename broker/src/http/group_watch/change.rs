@@ -7,30 +7,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kuorum_admin_api::{OffsetReset, ResetPartition, ResetTo};
 use kuorum_coordinator::{Commit, Committer, GroupDescription, State};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::rpc::RpcError;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{LeaderEpoch, Offset, PartitionIndex, Timestamp};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::leaders::{OffsetsQuery, PartitionOffsets};
+use super::leaders::OffsetsQuery;
 use super::{GroupWatch, elsewhere, no_group, report};
 use crate::coordinators::groups::COMMIT_TIMEOUT;
 
 /// Maximum number of members listed in an error.
 const NAMED: usize = 10;
-
-/// The target of an offset reset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum To {
-    Earliest,
-    Latest,
-    Offset,
-    Timestamp,
-    Shift,
-}
 
 /// A topic and a selection of its partitions. All partitions if the selection is omitted.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -40,11 +30,12 @@ pub(super) struct Chosen {
     pub partitions: Option<Vec<PartitionIndex>>,
 }
 
-/// An offset reset request. The fields match the admin API.
+/// An offset reset request. Unlike the admin API's `ResetOffsets`, it accepts unknown fields,
+/// which a newer controller may send.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Reset {
     pub group: String,
-    pub to: To,
+    pub to: ResetTo,
     /// The argument of the reset: an offset, a timestamp or the number of offsets to shift by,
     /// depending on the kind of reset in `to`.
     #[serde(default)]
@@ -54,51 +45,6 @@ pub(super) struct Reset {
     pub topics: Option<Vec<Chosen>>,
     #[serde(default)]
     pub dry_run: bool,
-}
-
-/// The planned reset of one partition. The fields match the admin API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Step {
-    pub topic: String,
-    pub partition: PartitionIndex,
-    pub committed_offset: Option<i64>,
-    /// The offset to commit, or `None` to leave it unchanged.
-    pub new_offset: Option<i64>,
-    /// The lag from the new offset.
-    pub lag: Option<i64>,
-    pub remark: Option<String>,
-}
-
-/// Plans an offset reset for one partition. Returns the offset to commit, or `None` to leave it
-/// unchanged, and an optional remark for the operator.
-fn planned(
-    (to, value): (To, i64),
-    committed: Option<i64>,
-    place: PartitionOffsets,
-) -> (Option<i64>, Option<String>) {
-    let (start, end) = (place.start.0, place.end.0);
-    let wanted = match to {
-        To::Earliest => start,
-        To::Latest => end,
-        To::Offset => value,
-        To::Timestamp => match place.at_time {
-            Some(offset) => offset.0,
-            None => return (Some(end), Some("no record is so late: the end".to_owned())),
-        },
-        To::Shift => match committed {
-            Some(committed) => committed.saturating_add(value),
-            None => {
-                let remark = "left as it is: nothing is committed that could be shifted";
-                return (None, Some(remark.to_owned()));
-            }
-        },
-    };
-    let remark = match wanted {
-        _ if wanted < start => Some(format!("{wanted} is before the first record: {start}")),
-        _ if wanted > end => Some(format!("{wanted} is past the end: {end}")),
-        _ => None,
-    };
-    (Some(wanted.max(start).min(end)), remark)
 }
 
 /// Returns the partitions that a reset applies to.
@@ -165,7 +111,7 @@ impl GroupWatch {
     /// NON_EMPTY_GROUP with the members; UNKNOWN_TOPIC_OR_PARTITION; LEADER_NOT_AVAILABLE if a
     /// partition's start and end offsets are unknown; REQUEST_TIMED_OUT if the outcome is unknown;
     /// otherwise as [`Self::describe`].
-    pub(super) async fn reset(&self, reset: &Reset) -> Result<Vec<Step>, RpcError> {
+    pub(super) async fn reset(&self, reset: &Reset) -> Result<Vec<OffsetReset>, RpcError> {
         let group = reset.group.as_str();
         let found = self.coordinators.act(group, |shard, _, _| {
             shard.describe(group).zip(shard.overview_of(group))
@@ -191,7 +137,7 @@ impl GroupWatch {
         let queries: Vec<OffsetsQuery> = selected_partitions
             .into_iter()
             .map(|(topic, partition)| OffsetsQuery {
-                time: (reset.to == To::Timestamp).then_some(Timestamp(reset.value)),
+                time: (reset.to == ResetTo::Timestamp).then_some(Timestamp(reset.value)),
                 ..OffsetsQuery::new(&topic, partition)
             })
             .collect();
@@ -211,8 +157,14 @@ impl GroupWatch {
                 return Err(RpcError::new(ErrorCode::LeaderNotAvailable, sentence));
             };
             let committed_offset = committed.get(&(topic.clone(), partition)).copied();
-            let (new_offset, remark) = planned((reset.to, reset.value), committed_offset, place);
-            steps.push(Step {
+            let offsets = ResetPartition {
+                start: place.start.0,
+                end: place.end.0,
+                committed: committed_offset,
+                at_time: place.at_time.map(|offset| offset.0),
+            };
+            let (new_offset, remark) = reset.to.plan(reset.value, offsets);
+            steps.push(OffsetReset {
                 topic,
                 partition,
                 committed_offset,
@@ -230,8 +182,8 @@ impl GroupWatch {
 
     /// Replaces each partition's lag, so far estimated as a difference of offsets, with the actual
     /// number of unread records if the partition's leader can count them.
-    async fn count_unread(&self, steps: &mut [Step]) {
-        let offsets_query = |step: &Step| OffsetsQuery {
+    async fn count_unread(&self, steps: &mut [OffsetReset]) {
+        let offsets_query = |step: &OffsetReset| OffsetsQuery {
             next: step.new_offset.map(Offset),
             ..OffsetsQuery::new(&step.topic, step.partition)
         };
@@ -244,7 +196,7 @@ impl GroupWatch {
         }
     }
 
-    async fn commit_reset(&self, group: &str, steps: &[Step]) -> Result<(), RpcError> {
+    async fn commit_reset(&self, group: &str, steps: &[OffsetReset]) -> Result<(), RpcError> {
         let commits: Vec<Commit> = steps
             .iter()
             .filter_map(|step| {
@@ -330,61 +282,5 @@ impl GroupWatch {
                 ),
             ),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_reset_stays_within_the_log() {
-        let rows = [
-            // Each row is the reset's target, the committed offset, the expected new offset, and a
-            // word of the expected remark. The log holds offsets 10 to 99.
-            ((To::Earliest, 0), Some(50), Some(10), None),
-            ((To::Latest, 0), None, Some(100), None),
-            ((To::Offset, 70), Some(50), Some(70), None),
-            ((To::Offset, 100), None, Some(100), None),
-            ((To::Offset, 3), None, Some(10), Some("before")),
-            ((To::Offset, 101), None, Some(100), Some("past")),
-            ((To::Shift, 5), Some(50), Some(55), None),
-            ((To::Shift, -5), Some(50), Some(45), None),
-            ((To::Shift, -45), Some(50), Some(10), Some("before")),
-            ((To::Shift, i64::MAX), Some(50), Some(100), Some("past")),
-            ((To::Shift, -5), None, None, Some("nothing is committed")),
-            // The committed offset is outside the log, as after retention or an unclean election.
-            // Even a shift by 0 must move it to the nearest valid offset.
-            ((To::Shift, 0), Some(4), Some(10), Some("before")),
-            ((To::Shift, 0), Some(200), Some(100), Some("past")),
-        ];
-        let place = |at_time: Option<i64>| PartitionOffsets {
-            start: Offset(10),
-            end: Offset(100),
-            unread: None,
-            unread_since: None,
-            at_time: at_time.map(Offset),
-        };
-        let check = |to, committed, at_time, new, said: Option<&str>| {
-            let (offset, remark) = planned(to, committed, place(at_time));
-            assert_eq!(offset, new, "{to:?} from {committed:?}");
-            let is_said = match (&remark, said) {
-                (None, None) => true,
-                (Some(remark), Some(said)) => remark.contains(said),
-                _ => false,
-            };
-            assert!(is_said, "{to:?} from {committed:?}: {remark:?}");
-        };
-        for (to, committed, new, said) in rows {
-            check(to, committed, None, new, said);
-        }
-        check((To::Timestamp, 7), None, Some(42), Some(42), None);
-        check(
-            (To::Timestamp, 7),
-            Some(50),
-            None,
-            Some(100),
-            Some("so late"),
-        );
     }
 }

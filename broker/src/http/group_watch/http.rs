@@ -19,7 +19,6 @@ use kuorum_metadata::rpc::mirror_sync::{CopyOffsets, PATH_COPY_OFFSETS};
 
 use super::change::Reset;
 use super::leaders::OffsetsQuery;
-use super::report::Report;
 use crate::http::common::{
     HttpServices, WeakServices, has_cluster_id, reply, shutting_down, wrong_cluster,
 };
@@ -65,9 +64,10 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
     let limit = query.limit.unwrap_or(GROUPS).min(GROUPS);
     let wanted = survey
         .groups
-        .iter()
-        .filter(|(name, group)| **name > query.after && (!query.stuck || group.stuck.is_some()));
-    let groups: Vec<&Report> = wanted.map(|(_, group)| group).take(limit).collect();
+        .values()
+        .map(|report| &report.summary)
+        .filter(|group| group.name > query.after && (!query.stuck || group.stuck.is_some()));
+    let groups: Vec<_> = wanted.take(limit).collect();
     Json(CoordinatorPage {
         items: groups,
         partitions: survey.partitions.clone(),

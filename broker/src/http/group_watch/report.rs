@@ -6,62 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use kuorum_admin_api::{AssignedTopic, Group, GroupDetail, GroupMember, GroupPartition};
 use kuorum_coordinator::{CommittedOffset, GroupDescription, MemberDescription, Overview, Stuck};
 use kuorum_protocol::{BrokerId, PartitionIndex, Timestamp};
-use serde::Serialize;
 
 use super::leaders::{OffsetsQuery, PartitionOffsets, Unread};
 
 /// Maximum number of partitions listed in a group's description. Its totals cover all partitions.
 const MAX_LISTED: usize = 20_000;
 
-/// A group's summary in a list. The fields match the admin API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+/// A group's summary and its progress in each partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
-    pub name: String,
-    pub state: &'static str,
-    #[serde(rename = "type")]
-    pub kind: &'static str,
-    pub protocol_type: String,
-    pub members: usize,
-    pub generation: i32,
-    pub rebalances: u64,
-    /// The total of unread records, over the partitions where it is known.
-    pub lag: Option<i64>,
-    /// Whether `lag` is an upper bound.
-    pub lag_estimated: bool,
-    /// The age of the oldest unread record.
-    pub lag_ms: Option<i64>,
-    pub unknown_partitions: usize,
-    pub last_commit_ms: Option<i64>,
-    pub stuck: Option<String>,
-    /// All partitions that have a committed offset or are assigned to a member. Omitted from lists.
-    #[serde(skip)]
-    pub readings: Vec<Reading>,
-}
-
-/// A group's progress in one partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Reading {
-    pub topic: String,
-    pub partition: PartitionIndex,
-    /// The offset that the group reads next, if it has committed one.
-    pub committed_offset: Option<i64>,
-    pub metadata: Option<String>,
-    pub committed_at_ms: Option<i64>,
-    pub log_start_offset: Option<i64>,
-    pub end_offset: Option<i64>,
-    pub lag: Option<i64>,
-    pub lag_estimated: bool,
-    pub lag_ms: Option<i64>,
-    /// Kafka's lag: the end offset minus the committed one.
-    pub offset_lag: Option<i64>,
-    /// The group no longer subscribes to the topic, so its `lag` is 0.
-    pub unsubscribed: bool,
-    /// The committed offset is beyond the end offset.
-    pub past_end: bool,
-    /// The member that the partition is assigned to.
-    pub member_id: Option<String>,
+    pub summary: Group,
+    /// All partitions that have a committed offset or are assigned to a member.
+    pub partitions: Vec<GroupPartition>,
 }
 
 /// Returns the partitions that have a committed offset or are assigned to a member.
@@ -98,47 +57,45 @@ fn offset_lag(committed: Option<&CommittedOffset>, place: PartitionOffsets) -> O
     }
 }
 
-impl Reading {
-    fn new(
-        group: &Overview,
-        topic: &str,
-        partition: PartitionIndex,
-        committed: Option<&CommittedOffset>,
-        place: Option<PartitionOffsets>,
-        now: Timestamp,
-    ) -> Self {
-        let offset_lag = place.and_then(|place| offset_lag(committed, place));
-        let unsubscribed = group.has_left(topic);
-        let unread = match (offset_lag, committed.zip(place)) {
-            _ if unsubscribed => Some(Unread::default()),
-            (None, _) => None,
-            (Some(_), None) => Some(Unread::default()),
-            (Some(_), Some((committed, place))) => Some(place.unread_from(committed.offset)),
-        };
-        let lag = unread.map(|unread| unread.records);
-        let waits = |since: Timestamp| now.millis_since(since).max(0);
-        Self {
-            topic: topic.to_owned(),
-            partition,
-            committed_offset: committed.map(|committed| committed.offset.0),
-            metadata: committed.map(|committed| committed.metadata.clone()),
-            committed_at_ms: committed.map(|committed| committed.committed_at.0),
-            log_start_offset: place.map(|place| place.start.0),
-            end_offset: place.map(|place| place.end.0),
-            lag,
-            lag_estimated: unread.is_some_and(|unread| unread.estimated),
-            offset_lag,
-            unsubscribed,
-            lag_ms: match lag {
-                Some(0) => Some(0),
-                Some(_) => place.and_then(|place| place.unread_since).map(waits),
-                None => None,
-            },
-            past_end: committed
-                .zip(place)
-                .is_some_and(|(committed, place)| committed.offset > place.end),
-            member_id: group.readers.get(&(topic.to_owned(), partition)).cloned(),
-        }
+fn progress(
+    group: &Overview,
+    topic: &str,
+    partition: PartitionIndex,
+    committed: Option<&CommittedOffset>,
+    place: Option<PartitionOffsets>,
+    now: Timestamp,
+) -> GroupPartition {
+    let offset_lag = place.and_then(|place| offset_lag(committed, place));
+    let unsubscribed = group.has_left(topic);
+    let unread = match (offset_lag, committed.zip(place)) {
+        _ if unsubscribed => Some(Unread::default()),
+        (None, _) => None,
+        (Some(_), None) => Some(Unread::default()),
+        (Some(_), Some((committed, place))) => Some(place.unread_from(committed.offset)),
+    };
+    let lag = unread.map(|unread| unread.records);
+    let waits = |since: Timestamp| now.millis_since(since).max(0);
+    GroupPartition {
+        topic: topic.to_owned(),
+        partition,
+        committed_offset: committed.map(|committed| committed.offset.0),
+        metadata: committed.map(|committed| committed.metadata.clone()),
+        committed_at_ms: committed.map(|committed| committed.committed_at.0),
+        log_start_offset: place.map(|place| place.start.0),
+        end_offset: place.map(|place| place.end.0),
+        lag,
+        lag_estimated: unread.is_some_and(|unread| unread.estimated),
+        offset_lag,
+        unsubscribed,
+        lag_ms: match lag {
+            Some(0) => Some(0),
+            Some(_) => place.and_then(|place| place.unread_since).map(waits),
+            None => None,
+        },
+        past_end: committed
+            .zip(place)
+            .is_some_and(|(committed, place)| committed.offset > place.end),
+        member_id: group.readers.get(&(topic.to_owned(), partition)).cloned(),
     }
 }
 
@@ -149,10 +106,10 @@ impl Report {
         mut next: impl FnMut() -> Option<PartitionOffsets>,
         now: Timestamp,
     ) -> Self {
-        let readings: Vec<Reading> = partitions(group)
+        let readings: Vec<GroupPartition> = partitions(group)
             .into_iter()
             .map(|((topic, partition), committed)| {
-                Reading::new(group, topic, partition, committed, next(), now)
+                progress(group, topic, partition, committed, next(), now)
             })
             .collect();
         let lag_ms = readings.iter().filter_map(|reading| reading.lag_ms).max();
@@ -160,10 +117,11 @@ impl Report {
         let known = || readings.iter().filter_map(|reading| reading.lag);
         let committed = group.offsets.iter().map(|(_, _, committed)| committed);
         let last_commit = committed.map(|committed| committed.committed_at.0).max();
-        Self {
+        let summary = Group {
             name: group.group.clone(),
-            state: group.state.name(),
-            kind: group.kind.name(),
+            state: group.state.name().to_owned(),
+            coordinator: None,
+            kind: Some(group.kind.name().to_owned()),
             protocol_type: group.protocol_type.clone(),
             members: group.members,
             generation: group.generation,
@@ -174,7 +132,10 @@ impl Report {
             unknown_partitions: readings.len() - known().count(),
             last_commit_ms: last_commit,
             stuck: group.stuck(unread, now).map(words),
-            readings,
+        };
+        Self {
+            summary,
+            partitions: readings,
         }
     }
 }
@@ -197,68 +158,35 @@ fn words(stuck: Stuck) -> String {
     }
 }
 
-/// A member of a group.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Member {
-    pub member_id: String,
-    pub instance_id: Option<String>,
-    pub client_id: String,
-    pub client_host: String,
-    #[serde(rename = "type")]
-    pub kind: &'static str,
-    /// The member's assigned partitions, by topic. `None` if the group is not made of ordinary
-    /// consumers, and its assignments are in a custom format that does not list partitions.
-    pub assignment: Option<Vec<Assigned>>,
-}
-
-/// A member's assigned partitions in one topic.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Assigned {
-    pub topic: String,
-    pub partitions: Vec<PartitionIndex>,
-}
-
-/// A group with its members and partitions. The fields match the admin API.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Detail {
-    #[serde(flatten)]
-    pub report: Report,
-    /// The group's assignment protocol, such as `range`.
-    pub protocol: String,
-    pub member_details: Vec<Member>,
-    pub partitions: Vec<Reading>,
-    pub unreachable_brokers: Vec<i32>,
-}
-
-impl Detail {
-    pub(super) fn new(
-        mut report: Report,
-        group: GroupDescription,
-        silent: &BTreeSet<BrokerId>,
-    ) -> Self {
-        let assignment = |member: &MemberDescription| {
-            let topics = group.assigned(member)?.into_iter();
-            let assigned = topics.map(|(topic, partitions)| Assigned { topic, partitions });
-            Some(assigned.collect())
-        };
-        let member_details = group.members.iter().map(|member| Member {
-            member_id: member.member_id.clone(),
-            instance_id: member.instance_id.clone(),
-            client_id: member.client_id.clone(),
-            client_host: host(member).to_owned(),
-            kind: member.kind.name(),
-            assignment: assignment(member),
-        });
-        let member_details = member_details.collect();
-        let mut partitions = std::mem::take(&mut report.readings);
-        partitions.truncate(MAX_LISTED);
-        Self {
-            report,
-            member_details,
-            partitions,
-            unreachable_brokers: silent.iter().map(|broker| broker.0).collect(),
-            protocol: group.protocol,
-        }
+/// Adds a group's members to its report.
+pub(super) fn detail(
+    report: Report,
+    group: GroupDescription,
+    silent: &BTreeSet<BrokerId>,
+) -> GroupDetail {
+    let assignment = |member: &MemberDescription| {
+        let topics = group.assigned(member)?.into_iter();
+        let assigned = topics.map(|(topic, partitions)| AssignedTopic { topic, partitions });
+        Some(assigned.collect())
+    };
+    let member_details = group.members.iter().map(|member| GroupMember {
+        member_id: member.member_id.clone(),
+        instance_id: member.instance_id.clone(),
+        client_id: member.client_id.clone(),
+        client_host: host(member).to_owned(),
+        kind: Some(member.kind.name().to_owned()),
+        assignment: assignment(member),
+    });
+    let member_details = member_details.collect();
+    let mut partitions = report.partitions;
+    partitions.truncate(MAX_LISTED);
+    GroupDetail {
+        group: report.summary,
+        filtered: false,
+        member_details,
+        partitions,
+        unreachable_brokers: silent.iter().map(|broker| broker.0).collect(),
+        protocol: group.protocol,
     }
 }
 
@@ -403,10 +331,10 @@ mod tests {
             let mut places_left = places.iter().copied();
             let report = Report::new(&overview, || places_left.next().flatten(), NOW);
             let found = (
-                report.lag,
-                report.lag_ms,
-                report.unknown_partitions,
-                report.stuck.is_some(),
+                report.summary.lag,
+                report.summary.lag_ms,
+                report.summary.unknown_partitions,
+                report.summary.stuck.is_some(),
             );
             assert_eq!(found, expected, "{committed:?} {read:?} {places:?}");
         }
@@ -442,10 +370,15 @@ mod tests {
                 ..overview(&[5], &[])
             };
             let report = Report::new(&overview, || Some(place), NOW);
-            let (lag, stuck) = (report.lag.unwrap(), report.stuck.is_some());
-            let found = (lag, report.lag_estimated, report.lag_ms, stuck);
+            let (lag, stuck) = (report.summary.lag.unwrap(), report.summary.stuck.is_some());
+            let found = (
+                lag,
+                report.summary.lag_estimated,
+                report.summary.lag_ms,
+                stuck,
+            );
             assert_eq!(found, expected, "{topic} {place:?}");
-            assert_eq!(report.readings[0].offset_lag, Some(4));
+            assert_eq!(report.partitions[0].offset_lag, Some(4));
         }
     }
 
@@ -483,9 +416,9 @@ mod tests {
         );
         let mut places = [place(9, Some(1)), place(7, None), place(7, None)].into_iter();
         let report = Report::new(&overview, || places.next(), NOW);
-        let detail = Detail::new(report, group, &BTreeSet::from([BrokerId(3)]));
-        assert_eq!((detail.report.lag, detail.report.members), (Some(4), 1));
-        let shown = |at: &Reading| {
+        let detail = detail(report, group, &BTreeSet::from([BrokerId(3)]));
+        assert_eq!((detail.group.lag, detail.group.members), (Some(4), 1));
+        let shown = |at: &GroupPartition| {
             let member = at.member_id.clone();
             (at.committed_offset, at.lag, at.past_end, member)
         };

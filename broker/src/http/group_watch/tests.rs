@@ -7,11 +7,12 @@ use axum::http::Response;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use kuorum_admin_api::ResetTo;
 use kuorum_coordinator::{Commit, Committer, Join, Protocol};
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_transport::http::client::{self, Body, Transport};
 
-use super::change::{Chosen, Reset, To};
+use super::change::{Chosen, Reset};
 use super::*;
 use crate::coordinators::groups::COMMIT_TIMEOUT;
 use crate::testing::{ME, TestBroker, Topic, batch_at, topic_id};
@@ -140,7 +141,7 @@ impl Fixture {
         assert!(committed.expect("loaded in time").is_ok());
     }
 
-    fn reset(&self, to: To, value: i64, dry_run: bool) -> Reset {
+    fn reset(&self, to: ResetTo, value: i64, dry_run: bool) -> Reset {
         let orders = Chosen {
             topic: "orders".to_owned(),
             partitions: None,
@@ -169,7 +170,7 @@ async fn a_silent_leader_is_named_and_its_partition_is_unknown() {
     let survey = fixture.watch.survey().await.expect("in time");
     assert_eq!(survey.partitions, [0]);
     assert_eq!(survey.silent, BTreeSet::from([BrokerId(2)]));
-    let group = &survey.groups[GROUP];
+    let group = &survey.groups[GROUP].summary;
     assert_eq!((group.lag, group.unknown_partitions), (Some(1), 1));
     assert!(group.lag_ms.is_some_and(|age| age >= 59_000), "{group:?}");
     // A second survey soon after sends no requests.
@@ -192,24 +193,26 @@ async fn a_group_is_reset_only_if_it_has_no_members() {
     let fixture = Fixture::open().await;
     fixture.commit("orders", 1).await;
     let watch = &fixture.watch;
-    let planned = watch.reset(&fixture.reset(To::Earliest, 0, true)).await;
+    let planned = watch
+        .reset(&fixture.reset(ResetTo::Earliest, 0, true))
+        .await;
     let planned = planned.expect("it can be done");
     assert_eq!((planned[0].new_offset, planned[0].lag), (Some(0), Some(2)));
     assert_eq!(fixture.committed().await, Some(1), "it was only shown");
     let now = fixture.broker.services.clock.now().wall;
     for (to, value, expected) in [
-        (To::Earliest, 0, 0),
-        (To::Shift, 1, 1),
-        (To::Latest, 0, 2),
-        (To::Timestamp, now.0 - 3_600_000, 0),
-        (To::Timestamp, now.0, 2),
-        (To::Offset, 1, 1),
+        (ResetTo::Earliest, 0, 0),
+        (ResetTo::Shift, 1, 1),
+        (ResetTo::Latest, 0, 2),
+        (ResetTo::Timestamp, now.0 - 3_600_000, 0),
+        (ResetTo::Timestamp, now.0, 2),
+        (ResetTo::Offset, 1, 1),
     ] {
         let done = watch.reset(&fixture.reset(to, value, false)).await;
         assert!(done.is_ok(), "{to:?}: {done:?}");
         assert_eq!(fixture.committed().await, Some(expected), "{to:?} {value}");
     }
-    let mut unknown = fixture.reset(To::Latest, 0, false);
+    let mut unknown = fixture.reset(ResetTo::Latest, 0, false);
     unknown.topics.as_mut().expect("some")[0].partitions = Some(vec![7]);
     let refusal = watch.reset(&unknown).await.expect_err("there is none");
     assert_eq!(refusal.code, ErrorCode::UnknownTopicOrPartition.code());
@@ -234,7 +237,9 @@ async fn a_group_is_reset_only_if_it_has_no_members() {
             shard.join(GROUP, join, token, now, fx);
         });
     assert!(joined.await.is_ok());
-    let reset = watch.reset(&fixture.reset(To::Earliest, 0, false)).await;
+    let reset = watch
+        .reset(&fixture.reset(ResetTo::Earliest, 0, false))
+        .await;
     let deleted = watch.delete(GROUP).await;
     for refusal in [reset.map(drop), deleted] {
         let refusal = refusal.expect_err("somebody is in it");
@@ -257,8 +262,8 @@ async fn every_group_gets_a_lag_however_many_partitions_come_before_it() {
     }
     fixture.commit("orders", 1).await;
     let survey = fixture.watch.take_survey().await;
-    assert_eq!(survey.groups["a20"].readings.len(), 1_000);
-    assert_eq!(survey.groups[GROUP].lag, Some(1));
+    assert_eq!(survey.groups["a20"].partitions.len(), 1_000);
+    assert_eq!(survey.groups[GROUP].summary.lag, Some(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

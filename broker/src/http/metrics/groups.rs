@@ -101,15 +101,15 @@ pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: O
             series
                 .members
                 .get_or_create(&labels)
-                .set(group.members as i64);
+                .set(group.summary.members as i64);
             series
                 .rebalances
                 .get_or_create(&labels)
-                .inc_by(group.rebalances);
+                .inc_by(group.summary.rebalances);
         }
         let wanted = |of: &str| topic.is_none_or(|topic| topic == of);
         for reading in group
-            .readings
+            .partitions
             .iter()
             .filter(|reading| wanted(&reading.topic))
         {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{ArgGroup, Args};
+use kuorum_admin_api::{ResetPartition, ResetTo};
 use kuorum_client::{StartAt, TopicPartition};
 use serde::Serialize;
 
@@ -98,59 +99,6 @@ fn offset(text: &str) -> Result<i64, String> {
     })
 }
 
-/// The target of a reset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ResetTarget {
-    Earliest,
-    Latest,
-    Offset(i64),
-    /// The offset found for a timestamp, if any.
-    Time(Option<i64>),
-    Shift(i64),
-}
-
-/// A partition's log range and committed offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct PartitionState {
-    start: i64,
-    end: i64,
-    committed: Option<i64>,
-}
-
-/// Computes the offset to which a partition is reset, or `None` if it stays unchanged. May also
-/// return a remark for the user, for example that the offset was clamped to the log.
-fn planned(to: ResetTarget, known: PartitionState) -> (Option<i64>, Option<String>) {
-    let PartitionState {
-        start,
-        end,
-        committed,
-    } = known;
-    let wanted = match (to, committed) {
-        (ResetTarget::Earliest, _) => start,
-        (ResetTarget::Latest, _) => end,
-        (ResetTarget::Offset(offset), _) | (ResetTarget::Time(Some(offset)), _) => offset,
-        (ResetTarget::Time(None), _) => {
-            return (
-                Some(end),
-                Some("no record at or after that time: the end".to_owned()),
-            );
-        }
-        (ResetTarget::Shift(records), Some(committed)) => committed.saturating_add(records),
-        (ResetTarget::Shift(_), None) => {
-            return (
-                None,
-                Some("unchanged: no committed offset to shift".to_owned()),
-            );
-        }
-    };
-    let remark = match wanted {
-        _ if wanted < start => Some(format!("{wanted} is before the first record: {start}")),
-        _ if wanted > end => Some(format!("{wanted} is past the end: {end}")),
-        _ => None,
-    };
-    (Some(wanted.max(start).min(end)), remark)
-}
-
 /// The planned reset of one partition.
 #[derive(Debug, Serialize)]
 struct Step {
@@ -204,15 +152,17 @@ impl Reset {
             }
             None => BTreeMap::new(),
         };
+        let (to, value) = self.to();
         let mut steps = Vec::with_capacity(partitions.len());
         let mut new = BTreeMap::new();
         for at in &partitions {
-            let known = PartitionState {
+            let known = ResetPartition {
                 start: starts[at],
                 end: ends[at],
                 committed: committed.get(at).copied(),
+                at_time: at_time.get(at).copied().filter(|offset| *offset >= 0),
             };
-            let (offset, remark) = planned(self.to(at_time.get(at).copied()), known);
+            let (offset, remark) = to.plan(value, known);
             if let Some(offset) = offset {
                 new.insert(at.clone(), offset);
             }
@@ -256,14 +206,14 @@ impl Reset {
         Ok(())
     }
 
-    /// Returns the reset target for a partition. `at_time` is the result of its timestamp lookup.
-    fn to(&self, at_time: Option<i64>) -> ResetTarget {
+    /// Returns the kind of reset, with its offset or shift if it has one.
+    fn to(&self) -> (ResetTo, i64) {
         match (self.to_offset, self.shift_by) {
-            (Some(offset), _) => ResetTarget::Offset(offset),
-            (None, Some(records)) => ResetTarget::Shift(records),
-            (None, None) if self.to_earliest => ResetTarget::Earliest,
-            (None, None) if self.to_latest => ResetTarget::Latest,
-            (None, None) => ResetTarget::Time(at_time.filter(|offset| *offset >= 0)),
+            (Some(offset), _) => (ResetTo::Offset, offset),
+            (None, Some(records)) => (ResetTo::Shift, records),
+            (None, None) if self.to_earliest => (ResetTo::Earliest, 0),
+            (None, None) if self.to_latest => (ResetTo::Latest, 0),
+            (None, None) => (ResetTo::Timestamp, 0),
         }
     }
 
@@ -331,60 +281,6 @@ fn show(report: &Report, output: Output) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn offsets_are_clamped_to_the_log() {
-        let rows = [
-            // (target, committed offset, new offset, expected remark). The log has offsets 10 to
-            // 99.
-            (ResetTarget::Earliest, Some(50), Some(10), None),
-            (ResetTarget::Latest, None, Some(100), None),
-            (ResetTarget::Offset(70), Some(50), Some(70), None),
-            (ResetTarget::Offset(100), None, Some(100), None),
-            (ResetTarget::Offset(3), None, Some(10), Some("before")),
-            (ResetTarget::Offset(101), None, Some(100), Some("past")),
-            (ResetTarget::Time(Some(42)), None, Some(42), None),
-            (
-                ResetTarget::Time(None),
-                Some(50),
-                Some(100),
-                Some("at or after that time"),
-            ),
-            (ResetTarget::Shift(5), Some(50), Some(55), None),
-            (ResetTarget::Shift(-5), Some(50), Some(45), None),
-            (ResetTarget::Shift(-45), Some(50), Some(10), Some("before")),
-            (
-                ResetTarget::Shift(i64::MAX),
-                Some(50),
-                Some(100),
-                Some("past"),
-            ),
-            (
-                ResetTarget::Shift(-5),
-                None,
-                None,
-                Some("no committed offset"),
-            ),
-            // In these cases the committed offset is outside the log, as it can be after retention
-            // or an unclean election.
-            (ResetTarget::Shift(0), Some(4), Some(10), Some("before")),
-            (ResetTarget::Shift(0), Some(200), Some(100), Some("past")),
-        ];
-        for (to, committed, new, shown) in rows {
-            let known = PartitionState {
-                start: 10,
-                end: 100,
-                committed,
-            };
-            let (offset, remark) = planned(to, known);
-            assert_eq!(offset, new, "{to:?} from {committed:?}");
-            match (remark, shown) {
-                (None, None) => {}
-                (Some(remark), Some(shown)) if remark.contains(shown) => {}
-                (remark, _) => panic!("{to:?} from {committed:?}: {remark:?}"),
-            }
-        }
-    }
 
     #[test]
     fn partitions_follow_the_topic_name() {
