@@ -14,7 +14,7 @@ kuorum-transport: kuorum-protocol kuorum-security kuorum-mutations
 kuorum-storage: kuorum-protocol kuorum-mutations
 kuorum-coordinator: kuorum-protocol kuorum-mutations
 kuorum-metadata: kuorum-protocol kuorum-mutations kuorum-security
-kuorum-admin-api:
+kuorum-admin-api: kuorum-protocol
 kuorum-replication: kuorum-protocol kuorum-metadata kuorum-mutations
 kuorum-partition: kuorum-protocol kuorum-metadata kuorum-replication kuorum-storage kuorum-mutations
 kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security

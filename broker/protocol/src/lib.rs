@@ -7,6 +7,7 @@ pub mod api_key;
 pub mod crc;
 pub mod error_code;
 pub mod frame;
+pub mod glob;
 pub mod group_partition;
 pub mod ids;
 pub mod message;

@@ -3,6 +3,7 @@
 //! Invariant: a list has a stable order (by name or id), and a page token resumes right after the
 //! last item returned. Filters stay unchanged from page to page.
 
+use kuorum_protocol::glob::matches_with;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -117,23 +118,8 @@ impl NameQuery {
     /// Whether `name` matches the filter.
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
-        let Some(pattern) = &self.name else {
-            return true;
-        };
-        let Some((first, others)) = pattern.split_once('*') else {
-            return pattern == name;
-        };
-        let Some(mut rest) = name.strip_prefix(first) else {
-            return false;
-        };
-        let (middle, last) = others.rsplit_once('*').unwrap_or(("", others));
-        for part in middle.split('*') {
-            let Some((_, behind)) = rest.split_once(part) else {
-                return false;
-            };
-            rest = behind;
-        }
-        rest.ends_with(last)
+        let pattern = self.name.as_deref();
+        pattern.is_none_or(|glob| matches_with(glob, name, |wanted, found| wanted == found))
     }
 }
 
@@ -188,6 +174,8 @@ mod tests {
             // The text before `*` and the text after it must match different characters of the
             // name, so `aba` is too short to match.
             ("aba*ba", "aba", false),
+            ("pay?", "pays", false),
+            ("pay?", "pay?", true),
             ("", "payments", false),
         ] {
             let query = NameQuery {

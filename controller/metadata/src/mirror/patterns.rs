@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use kuorum_protocol::glob::matches_with;
 use serde::{Deserialize, Serialize};
 
 /// Globs in which `*` stands for any text and `?` for one character. A glob that starts with `!`
@@ -45,41 +46,14 @@ impl fmt::Display for Patterns {
 }
 
 fn matches(glob: &str, name: &str) -> bool {
-    walk(glob, name, |wanted, found| wanted == '?' || wanted == found)
+    matches_with(glob, name, |wanted, found| wanted == '?' || wanted == found)
 }
 
 /// Whether every name that matches `inner` also matches `outer`.
 fn covers(outer: &str, inner: &str) -> bool {
-    walk(outer, inner, |wanted, found| {
+    matches_with(outer, inner, |wanted, found| {
         wanted == found || (wanted == '?' && found != '*')
     })
-}
-
-/// Matches `text` against the stars of `glob`, and compares other characters with `accepts`. Only
-/// the latest star is ever retried, so the time is at most the product of the two lengths.
-fn walk(glob: &str, text: &str, accepts: impl Fn(char, char) -> bool) -> bool {
-    let (mut glob, mut text) = (glob.chars(), text.chars());
-    let mut retry = None;
-    loop {
-        let wanted = glob.next();
-        if wanted == Some('*') {
-            retry = Some((glob.clone(), text.clone()));
-            continue;
-        }
-        match (wanted, text.next()) {
-            (None, None) => return true,
-            (Some(wanted), Some(found)) if accepts(wanted, found) => {}
-            _ => {
-                let Some((after_star, rest)) = &mut retry else {
-                    return false;
-                };
-                if rest.next().is_none() {
-                    return false;
-                }
-                (glob, text) = (after_star.clone(), rest.clone());
-            }
-        }
-    }
 }
 
 /// Whether some name matches both globs.
@@ -89,7 +63,7 @@ fn intersect(left: &str, right: &str) -> bool {
             true => (left, right),
             false => (right, left),
         };
-        return walk(glob, fixed, can_be_equal);
+        return matches_with(glob, fixed, can_be_equal);
     }
     // Each glob's star can absorb the middle of the other glob, so only their ends can conflict.
     let is_fixed = |(left, right): &(char, char)| *left != '*' && *right != '*';
