@@ -21,9 +21,7 @@ use kuorum_admin_api::{BASE_PATH, Problem};
 use kuorum_metadata::acl::Operation::{
     Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
 };
-use kuorum_metadata::command::QuotaClient;
 use kuorum_metadata::config_def::ControllerConfig;
-use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::Client;
@@ -39,7 +37,6 @@ use crate::quorum::Quorum;
 use crate::tasks::salvage_replay::Replays;
 use crate::tls::Certificates;
 
-use auth::access::Access;
 use auth::permission::Permission::{
     Authenticated, Cluster, ClusterOrTopic, Filtered, Group, InBody, Public, Salvage, Topic,
     TransactionalId,
@@ -313,30 +310,4 @@ async fn unknown_path() -> ApiError {
 async fn wrong_method(method: Method) -> ApiError {
     let detail = format!("{method} is not allowed on this path");
     ApiError::new(ProblemCode::MethodNotAllowed, detail)
-}
-
-impl Admin {
-    /// Executes a command on this controller, which must be the active one.
-    async fn decide(&self, command: Command) -> Result<CommandReply, ApiError> {
-        let access = Access::current();
-        let actor = access.as_ref().map(Access::actor);
-        let client = access.map(|access| QuotaClient {
-            user: access.caller.identity.principal.name().to_owned(),
-            client_id: String::new(),
-            strict: true,
-        });
-        let decided = self
-            .active
-            .metered_command(command, None, actor, client.as_ref());
-        Ok(decided.await?.0.reply)
-    }
-}
-
-/// Returns the internal error for when the controller's decision logic (`control`) answers a
-/// command with the wrong kind of reply. That can only be a bug.
-fn mismatched() -> ApiError {
-    ApiError::kafka(
-        ErrorCode::UnknownServerError,
-        "internal error: the reply does not match the command",
-    )
 }

@@ -12,17 +12,17 @@ use kuorum_metadata::Refusal;
 use kuorum_metadata::acl::{
     AclBinding, AclFilter, CLUSTER_NAME, Operation, PatternFilter, Resource, ResourceType,
 };
-use kuorum_metadata::control::{Command, CommandReply, security};
+use kuorum_metadata::control::security;
 use kuorum_metadata::image::acls::Authorizer;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_security::Principal;
 
+use crate::admin::Admin;
 use crate::admin::auth::access::Access;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, Query};
 use crate::admin::http::pagination::page;
 use crate::admin::http::problem::{ApiError, ProblemCode};
-use crate::admin::{Admin, mismatched};
 
 /// Lists ACLs, sorted by principal. ACLs can be listed and changed even while the authorizer is
 /// disabled.
@@ -64,10 +64,7 @@ pub(crate) async fn create(
         request.dry_run,
     );
     if !request.dry_run {
-        let CommandReply::CreateAcls(outcomes) = admin.decide(Command::CreateAcls(acls)).await?
-        else {
-            return Err(mismatched());
-        };
+        let outcomes = admin.decide(acls).await?;
         outcomes.iter().try_for_each(ApiError::check)?;
     }
     Ok(changes)
@@ -91,11 +88,7 @@ pub(crate) async fn delete(
     // that matches more ACLs than the limit allows deletes nothing.
     let mut results = security::delete_acls(&admin.quorum.image(), &filters).response;
     if !request.dry_run && results.iter().all(|result| result.outcome.is_ok()) {
-        let CommandReply::DeleteAcls(decided) = admin.decide(Command::DeleteAcls(filters)).await?
-        else {
-            return Err(mismatched());
-        };
-        results = decided;
+        results = admin.decide(filters).await?;
     }
     for (index, result) in results.iter().enumerate() {
         ApiError::check(&result.outcome)

@@ -5,16 +5,15 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use kuorum_admin_api::{Annotation, moment};
 use kuorum_metadata::acl::{Operation, Resource};
-use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_metadata::{Refusal, record};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, Timestamp};
 
+use crate::admin::Admin;
 use crate::admin::auth::access::Access;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::Body;
 use crate::admin::http::problem::ApiError;
-use crate::admin::{Admin, mismatched};
 
 /// Adds a note to the event history, such as the start of a deployment. If `topic` is given, the
 /// caller also needs DESCRIBE on that topic.
@@ -38,16 +37,14 @@ pub(crate) async fn create(
         .at_ms
         .map_or(admin.clock.wall().0, moment::milliseconds);
     annotation.at_ms = Some(at);
-    let command = Command::Annotate(record::Annotation {
+    let command = record::Annotation {
         text: annotation.text.clone(),
         at: Timestamp(at),
         broker: annotation.broker.map(BrokerId),
         controller: annotation.controller,
         topic: annotation.topic.clone(),
-    });
-    let CommandReply::Annotate(outcome) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
+    let outcome = admin.decide(command).await?;
     ApiError::check(&outcome)?;
     Ok((StatusCode::CREATED, Json(annotation)))
 }

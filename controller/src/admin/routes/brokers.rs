@@ -7,16 +7,16 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::StatusCode;
 use kuorum_admin_api::{Broker, BrokerQuery, BrokerState, ListenerAddress, Page};
-use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
+use super::decide::{DrainBroker, UnregisterBroker};
+use crate::admin::Admin;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{NoParameters, Path, Query};
 use crate::admin::http::pagination::{filtered, number_key, page};
 use crate::admin::http::problem::ApiError;
-use crate::admin::{Admin, mismatched};
 
 /// A broker's leader, replica and in-sync replica counts.
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,12 +92,10 @@ pub(crate) async fn unregister(
     State(admin): State<Admin>,
     Path(id): Path<i32>,
 ) -> Result<StatusCode, ApiError> {
-    let command = Command::UnregisterBroker {
+    let command = UnregisterBroker {
         broker_id: BrokerId(id),
     };
-    let CommandReply::UnregisterBroker(outcome) = admin.decide(command).await? else {
-        return Err(mismatched());
-    };
+    let outcome = admin.decide(command).await?;
     match outcome.is_ok() {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::outcome(&outcome)),
@@ -105,13 +103,11 @@ pub(crate) async fn unregister(
 }
 
 async fn set_draining(admin: &Admin, id: i32, draining: bool) -> Result<Json<Broker>, ApiError> {
-    let command = Command::DrainBroker {
+    let command = DrainBroker {
         broker_id: BrokerId(id),
         draining,
     };
-    let CommandReply::DrainBroker(outcome) = admin.decide(command).await? else {
-        return Err(mismatched());
-    };
+    let outcome = admin.decide(command).await?;
     if !outcome.is_ok() {
         return Err(ApiError::outcome(&outcome));
     }

@@ -9,7 +9,6 @@ use kuorum_metadata::config_def;
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource, ConfigOp, ConfigOpKind,
 };
-use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_metadata::image::{ConfigSource as Origin, EffectiveValue};
 use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::BrokerId;
@@ -17,11 +16,11 @@ use kuorum_protocol::error_code::ErrorCode;
 
 use super::retention_preview;
 use super::topics::{config_pointer, unknown};
+use crate::admin::Admin;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, Path, Query};
 use crate::admin::http::pagination::{filtered, page};
 use crate::admin::http::problem::ApiError;
-use crate::admin::{Admin, mismatched};
 
 /// Lists a topic's effective configs.
 #[utoipa::path(get, operation_id = "getTopicConfigs", tag = "configs", path = "/api/v1/topics/{topic}/configs", params(("topic" = String, Path), NameQuery), responses(
@@ -164,14 +163,11 @@ async fn alter(
         resource,
         ops: set.chain(unset).collect(),
     };
-    let command = Command::AlterConfigs(AlterConfigs {
+    let command = AlterConfigs {
         resources: vec![change.clone()],
         validate_only: patch.dry_run,
-    });
-    let CommandReply::AlterConfigs(mut results) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
-    let result = results.pop().ok_or_else(mismatched)?;
+    let result = admin.decide_one(command).await?;
     if result.outcome.is_ok() {
         return Ok(match patch.dry_run {
             true => Some(retention_preview::of(admin, change).await),

@@ -7,15 +7,14 @@ use axum::extract::State;
 use kuorum_admin_api::{ElectionOutcome, ElectionReport, ElectionRequest, ElectionType, Loss};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::control::command::{ElectLeaders, ElectionType as Kind};
-use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_metadata::rpc::internal::PartitionReport;
 use kuorum_protocol::PartitionIndex;
 use kuorum_protocol::error_code::ErrorCode;
 
+use crate::admin::Admin;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::Body;
 use crate::admin::http::problem::{ApiError, ProblemCode};
-use crate::admin::{Admin, mismatched};
 use crate::broker_client::CachedReport;
 
 /// How long to wait for uncleanly elected leaders to report their epoch start offsets.
@@ -75,16 +74,14 @@ pub(crate) async fn elect(
             .map(|named| (named.topic, named.partition))
             .collect()
     });
-    let command = Command::ElectLeaders(ElectLeaders {
+    let command = ElectLeaders {
         election: match request.kind {
             ElectionType::Preferred => Kind::Preferred,
             ElectionType::Unclean => Kind::Unclean,
         },
         partitions,
-    });
-    let CommandReply::ElectLeaders(results) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
+    let results = admin.decide(command).await?;
     let fine = |code: ErrorCode| matches!(code, ErrorCode::None | ErrorCode::ElectionNotNeeded);
     if let Some(first) = results.first()
         && !results.iter().any(|result| fine(result.outcome.code()))

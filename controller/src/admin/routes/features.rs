@@ -5,12 +5,11 @@ use kuorum_admin_api::{Feature, FeatureUpgrade, Features};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::control::command::{FeatureUpdate, UpdateFeatures};
 use kuorum_metadata::control::features::FEATURES;
-use kuorum_metadata::control::{Command, CommandReply};
 
+use crate::admin::Admin;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, NoParameters, Query};
 use crate::admin::http::problem::ApiError;
-use crate::admin::{Admin, mismatched};
 
 /// Returns the cluster's feature levels, and the highest levels that the active controller
 /// supports.
@@ -34,13 +33,11 @@ pub(crate) async fn upgrade(
         level,
         downgrade: false,
     });
-    let command = Command::UpdateFeatures(UpdateFeatures {
+    let command = UpdateFeatures {
         updates: updates.collect(),
         validate_only: request.dry_run,
-    });
-    let CommandReply::UpdateFeatures(outcome) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
+    let outcome = admin.decide(command).await?;
     match outcome.is_ok() {
         true => Ok(Json(view(&admin.quorum.image()))),
         false => Err(ApiError::outcome(&outcome)),

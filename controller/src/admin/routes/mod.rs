@@ -8,6 +8,7 @@ pub(super) mod brokers;
 pub(super) mod clients;
 pub(super) mod configs;
 mod coordinated;
+mod decide;
 pub(super) mod elections;
 pub(super) mod epochs;
 pub(super) mod events;

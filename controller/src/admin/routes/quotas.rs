@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use kuorum_admin_api::{Page, PageQuery, Quota, QuotaPatch};
 use kuorum_metadata::command::AlterQuotas;
-use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_metadata::quota::{QuotaAlteration, QuotaEntity, QuotaFilter, QuotaKey, QuotaValue};
 
+use crate::admin::Admin;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, Query, pointer_part};
 use crate::admin::http::pagination::page;
 use crate::admin::http::problem::ApiError;
-use crate::admin::{Admin, mismatched};
 
 /// Lists the client quotas by entity.
 #[utoipa::path(get, operation_id = "listQuotas", tag = "quotas", path = "/api/v1/quotas", params(PageQuery),
@@ -59,16 +58,14 @@ pub(crate) async fn patch(
     for (index, name) in request.unset.iter().enumerate() {
         changes.push((parse_key(name, format!("/unset/{index}"))?, None));
     }
-    let command = Command::AlterQuotas(AlterQuotas {
+    let command = AlterQuotas {
         alterations: vec![QuotaAlteration {
             entity: entity.clone(),
             changes: changes.clone(),
         }],
         validate_only: request.dry_run,
-    });
-    let CommandReply::AlterQuotas(outcomes) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
+    let outcomes = admin.decide(command).await?;
     outcomes.iter().try_for_each(ApiError::check)?;
     let (image, all) = (admin.quorum.image(), QuotaFilter::default());
     let stored = image

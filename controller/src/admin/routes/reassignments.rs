@@ -12,18 +12,18 @@ use kuorum_admin_api::{
 };
 use kuorum_metadata::acl::{Operation, Resource, ResourceType};
 use kuorum_metadata::control::command::{Reassign, ReassignPartition};
-use kuorum_metadata::control::{Command, CommandReply, reassignment};
+use kuorum_metadata::control::reassignment;
 use kuorum_metadata::record::ConfigResource;
 use kuorum_metadata::{MetadataImage, PartitionImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 
+use crate::admin::Admin;
 use crate::admin::auth::access::Access;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, Path, Query};
 use crate::admin::http::pagination::{filtered, number_key, page, partition_filter};
 use crate::admin::http::problem::ApiError;
-use crate::admin::{Admin, mismatched};
 use crate::broker_client::Survey;
 
 /// Lists ongoing reassignments by topic and partition, one page at a time, with progress reported
@@ -105,17 +105,15 @@ pub(crate) async fn run(
 ) -> Result<Response, ApiError> {
     let image = admin.quorum.image();
     let (wanted, named) = wanted(&image, &request)?;
-    let command = Command::Reassign(Reassign {
+    let command = Reassign {
         partitions: wanted.iter().map(to_command).collect(),
         allow_replication_factor_change: request.allow_replication_factor_change
             || request.replication_factor.is_some(),
         all_or_nothing: true,
         throttle: request.throttle,
         validate_only: request.dry_run,
-    });
-    let CommandReply::Reassign(results) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
+    let results = admin.decide(command).await?;
     let mut failed = results
         .iter()
         .enumerate()
@@ -164,18 +162,15 @@ pub(crate) async fn cancel(
     State(admin): State<Admin>,
     Path((topic, partition)): Path<(String, PartitionIndex)>,
 ) -> Result<StatusCode, ApiError> {
-    let command = Command::Reassign(Reassign {
+    let command = Reassign {
         partitions: vec![ReassignPartition {
             topic,
             partition,
             replicas: None,
         }],
         ..Reassign::default()
-    });
-    let CommandReply::Reassign(mut results) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
-    let result = results.pop().ok_or_else(mismatched)?;
+    let result = admin.decide_one(command).await?;
     match result.outcome.is_ok() {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::outcome(&result.outcome)),

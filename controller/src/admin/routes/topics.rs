@@ -11,17 +11,16 @@ use kuorum_metadata::config_def::{Durability, nearest};
 use kuorum_metadata::control::command::{
     CreatePartitions, CreateTopics, DeleteTopics, NewPartitions, NewTopic, TopicSelector,
 };
-use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_metadata::image::is_internal_topic;
 use kuorum_metadata::{MetadataImage, TopicImage};
 use kuorum_protocol::error_code::ErrorCode;
 
+use crate::admin::Admin;
 use crate::admin::auth::access::Access;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, NoParameters, Path, Query, pointer_part};
 use crate::admin::http::pagination::{filtered, page};
 use crate::admin::http::problem::{ApiError, ProblemCode};
-use crate::admin::{Admin, mismatched};
 
 /// Lists topics by name, without contacting brokers.
 #[utoipa::path(get, operation_id = "listTopics", tag = "topics", path = "/api/v1/topics", params(NameQuery), responses(
@@ -94,7 +93,7 @@ pub(crate) async fn create(
         .in_field("/replication_factor"));
     }
     let keys: Vec<String> = request.configs.keys().cloned().collect();
-    let command = Command::CreateTopics(CreateTopics {
+    let command = CreateTopics {
         topics: vec![NewTopic {
             name: request.name.clone(),
             num_partitions: request.partitions.unwrap_or(-1),
@@ -107,11 +106,8 @@ pub(crate) async fn create(
                 .collect(),
         }],
         validate_only: request.dry_run,
-    });
-    let CommandReply::CreateTopics(mut results) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
-    let result = results.pop().ok_or_else(mismatched)?;
+    let result = admin.decide_one(command).await?;
     if !result.outcome.is_ok() {
         let refused = ApiError::outcome(&result.outcome);
         let detail = result.outcome.message.unwrap_or_default();
@@ -170,13 +166,10 @@ pub(crate) async fn delete(
     State(admin): State<Admin>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
-    let command = Command::DeleteTopics(DeleteTopics {
+    let command = DeleteTopics {
         topics: vec![TopicSelector::Name(name.clone())],
-    });
-    let CommandReply::DeleteTopics(mut results) = admin.decide(command).await? else {
-        return Err(mismatched());
     };
-    let result = results.pop().ok_or_else(mismatched)?;
+    let result = admin.decide_one(command).await?;
     if result.outcome.is_ok() {
         Ok(StatusCode::NO_CONTENT)
     } else {
@@ -196,23 +189,16 @@ pub(crate) async fn add_partitions(
     let image = admin.quorum.image();
     let topic = image.topic(&name).ok_or_else(|| unknown(&image, &name))?;
     let before = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    let command = |validate_only| {
-        Command::CreatePartitions(CreatePartitions {
-            topics: vec![NewPartitions {
-                name: name.clone(),
-                count: request.count,
-                assignments: None,
-            }],
-            validate_only,
-        })
+    let command = |validate_only| CreatePartitions {
+        topics: vec![NewPartitions {
+            name: name.clone(),
+            count: request.count,
+            assignments: None,
+        }],
+        validate_only,
     };
     let run = async |validate_only| -> Result<(), ApiError> {
-        let CommandReply::CreatePartitions(mut results) =
-            admin.decide(command(validate_only)).await?
-        else {
-            return Err(mismatched());
-        };
-        let result = results.pop().ok_or_else(mismatched)?;
+        let result = admin.decide_one(command(validate_only)).await?;
         if result.outcome.is_ok() {
             return Ok(());
         }

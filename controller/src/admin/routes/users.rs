@@ -5,16 +5,15 @@ use axum::http::StatusCode;
 use kuorum_admin_api::{NameQuery, Page, SetPassword, User, UserCredential};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::command::{ScramAction, ScramChange};
-use kuorum_metadata::control::{Command, CommandReply};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_security::credential::{DEFAULT_ITERATIONS, random_salt};
 use kuorum_security::{ScramCredential, ScramMechanism, Secret};
 
+use crate::admin::Admin;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{Body, NoParameters, Path, Query};
 use crate::admin::http::pagination::{filtered, page};
 use crate::admin::http::problem::ApiError;
-use crate::admin::{Admin, mismatched};
 
 /// Lists the users that have SCRAM credentials, by name.
 #[utoipa::path(get, operation_id = "listUsers", tag = "users", path = "/api/v1/users", params(NameQuery),
@@ -119,11 +118,8 @@ pub(crate) async fn delete_credential(
 
 async fn alter(admin: &Admin, user: &str, action: ScramAction) -> Result<(), ApiError> {
     let user = user.to_owned();
-    let command = Command::AlterScramCredentials(vec![ScramChange { user, action }]);
-    let CommandReply::AlterScramCredentials(mut results) = admin.decide(command).await? else {
-        return Err(mismatched());
-    };
-    ApiError::check(&results.pop().ok_or_else(mismatched)?.outcome)
+    let command = vec![ScramChange { user, action }];
+    ApiError::check(&admin.decide_one(command).await?.outcome)
 }
 
 fn parse_mechanism(text: &str) -> Result<ScramMechanism, ApiError> {
