@@ -4,6 +4,8 @@
 pub(super) mod context;
 pub(super) mod extract;
 pub(super) mod openapi;
+#[cfg(test)]
+mod page_types;
 pub(super) mod pagination;
 pub(super) mod problem;
 pub(super) mod relay;
