@@ -301,6 +301,26 @@ async fn a_read_only_api_refuses_every_change() {
 }
 
 #[tokio::test]
+async fn health_and_stop_checks_name_only_topics_that_the_caller_may_describe() {
+    let api = Api::start(1, "enforce").await;
+    api.allow_alice("describe", "topic", "orders").await;
+    api.allow_alice("describe", "cluster", "kafka-cluster")
+        .await;
+    for topic in ["orders", "payroll"] {
+        let route = format!("PATCH /topics/{topic}/configs");
+        let relaxed = json!({ "set": { "acks.durability": "page.cache" } });
+        api.ok("admin", &route, relaxed).await;
+    }
+    for route in ["GET /cluster/health", "GET /stop-checks"] {
+        for user in ["admin", "alice"] {
+            let body = api.ok(user, route, Value::Null).await.to_string();
+            assert!(body.contains("orders"), "{user}: {body}");
+            assert_eq!(body.contains("payroll"), user == "admin", "{user}: {body}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn acls_hide_topics_and_changes_name_their_actor() {
     let api = Api::start(3, "enforce").await;
     api.allow_alice("all", "topic", "orders").await;
