@@ -34,6 +34,7 @@ use crate::setup::identity::{self, IdentityError, MetadataDir};
 use crate::setup::initial_users;
 use crate::tasks::balancer;
 use crate::tasks::config_files;
+use crate::tasks::disk_space;
 use crate::tasks::probe;
 use crate::tasks::salvage_replay::Replays;
 use crate::tasks::ticker;
@@ -299,6 +300,10 @@ impl Controller {
         supervisor.spawn_until_shutdown(
             "config files",
             config_files::run(active.clone(), broker_client.clone(), clock.clone()),
+        );
+        supervisor.spawn_until_shutdown(
+            "disk space monitor",
+            disk_space::run(directory.dir.clone(), quorum.clone(), clock.clone()),
         );
         supervisor.spawn_until_shutdown(
             "balancer",

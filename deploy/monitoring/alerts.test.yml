@@ -186,6 +186,68 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: kuorum_disk_available_bytes{job="kuorum",instance="a"}
+        values: 30x9 15x20
+      - series: kuorum_disk_size_bytes{job="kuorum",instance="a"}
+        values: 100x30
+    alert_rule_test:
+      - {alertname: KuorumDiskSpaceLow, eval_time: 10m}
+      - alertname: KuorumDiskSpaceLow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, instance: a}
+            exp_annotations:
+              summary: A disk of a is over 80% full.
+              description: Lower retention, move replicas or enlarge the disk.
+              runbook: docs/operations.md#a-disk-is-full
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_disk_full{job="kuorum",instance="a"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumDiskFull, eval_time: 10m}
+      - alertname: KuorumDiskFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum, instance: a}
+            exp_annotations:
+              summary: A disk of a is full.
+              description: Its replicas take no records. Delete data or enlarge the disk.
+              runbook: docs/operations.md#a-disk-is-full
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_controller_slow_disks{job="kuorum",instance="a"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumSlowDisk, eval_time: 11m}
+      - alertname: KuorumSlowDisk
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum}
+            exp_annotations:
+              summary: A slow disk delays writes.
+              description: Check the disk that `kuorum status` names.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_controller_broker_links_down{job="kuorum",instance="a"}
+        values: 0x9 2x20
+    alert_rule_test:
+      - {alertname: KuorumBrokerLinksDown, eval_time: 10m}
+      - alertname: KuorumBrokerLinksDown
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum}
+            exp_annotations:
+              summary: Running brokers cannot reach each other.
+              description: Check the network of the broker that `kuorum status` names.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
       - series: kafka_log_logmanager_offlinelogdirectorycount{job="kuorum",instance="a"}
         values: 0x9 1x20
     alert_rule_test:

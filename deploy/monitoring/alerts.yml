@@ -82,6 +82,42 @@ groups:
           description: Start them, or remove those that are gone for good.
           runbook: docs/operations.md#adding-and-removing-brokers
 
+      - alert: KuorumDiskSpaceLow
+        expr: kuorum_disk_available_bytes / kuorum_disk_size_bytes < 0.2
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: A disk of {{ $labels.instance }} is over 80% full.
+          description: Lower retention, move replicas or enlarge the disk.
+          runbook: docs/operations.md#a-disk-is-full
+
+      - alert: KuorumDiskFull
+        expr: kuorum_disk_full > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A disk of {{ $labels.instance }} is full.
+          description: Its replicas take no records. Delete data or enlarge the disk.
+          runbook: docs/operations.md#a-disk-is-full
+
+      - alert: KuorumSlowDisk
+        expr: max by (job) (kuorum_controller_slow_disks) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A slow disk delays writes.
+          description: Check the disk that `kuorum status` names.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumBrokerLinksDown
+        expr: max by (job) (kuorum_controller_broker_links_down) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Running brokers cannot reach each other.
+          description: Check the network of the broker that `kuorum status` names.
+          runbook: docs/operations.md#when-something-breaks
+
       - alert: KuorumOfflineLogDirectory
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         for: 1m

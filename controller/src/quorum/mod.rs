@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kuorum_metadata::control::features;
+use kuorum_metadata::rpc::condition::DiskCondition;
 use kuorum_metadata::{MetadataImage, RecordBatch};
 use kuorum_protocol::Monotonic;
 use kuorum_storage::Dir;
@@ -255,6 +256,7 @@ struct Inner {
     published: Arc<Published>,
     /// When this member started, in Unix milliseconds.
     started_at_ms: i64,
+    disk: Mutex<Option<Box<DiskCondition>>>,
     log: Arc<dyn LogInfo>,
     campaign: Campaign,
     clock: Clock,
@@ -393,6 +395,7 @@ impl Quorum {
                 config,
                 published,
                 started_at_ms: clock.now().wall.0,
+                disk: Mutex::new(None),
                 log,
                 campaign,
                 clock,
@@ -454,10 +457,16 @@ impl Quorum {
             started_at_ms: Some(self.inner.started_at_ms),
             features: features::supported(),
             file: None,
+            disk: self.inner.disk.lock().clone(),
             applied_end: Some(self.inner.published.applied_end()),
             quorum_id: self.image().quorum_id(),
             members: members.map(|member| member.directory_id).collect(),
         }
+    }
+
+    /// Sets what this controller reports about its disk.
+    pub(crate) fn set_disk(&self, disk: DiskCondition) {
+        *self.inner.disk.lock() = Some(Box::new(disk));
     }
 
     /// Proposes a batch; proposals are written in the order of these calls.

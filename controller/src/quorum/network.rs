@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
+use kuorum_metadata::rpc::condition::DiskCondition;
 use kuorum_metadata::rpc::{
     HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, PATH_IDENTITY, VERSION,
 };
@@ -70,6 +71,9 @@ pub struct ControllerInfo {
     /// The cluster-wide settings in the controller's config file. Older releases do not report them.
     #[serde(default)]
     pub file: Option<BTreeMap<String, String>>,
+    /// The disk of the metadata directory. Older releases do not report this.
+    #[serde(default)]
+    pub disk: Option<Box<DiskCondition>>,
     /// The offset after the last metadata log entry that the controller has applied. Older releases
     /// do not report this.
     #[serde(default)]

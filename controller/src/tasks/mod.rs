@@ -2,6 +2,7 @@
 
 pub mod balancer;
 pub(crate) mod config_files;
+pub(crate) mod disk_space;
 pub(crate) mod probe;
 pub mod salvage_replay;
 pub mod ticker;

@@ -374,7 +374,7 @@ async fn wiped_follower(lab: &Lab) -> Result<()> {
 
 pub(super) const FAILING_DISKS: Scenario = Scenario {
     name: "failing-disks",
-    story: "The leader's disk becomes slow; a follower's says that it is full; the leader's refuses to sync; the leader's, a small one, is filled to the last byte. Each is mended by a restart.",
+    story: "The leader's disk becomes slow; a follower's says that it is full; the leader's refuses to sync; the leader's, a small one, is filled to the last byte. The errors are mended by a restart, and the filled disk resumes without one.",
     guards: "an IO error takes the directory out of service, leadership moves, nothing that was acknowledged is lost; a slow disk loses nothing",
     without: "a broker that tries a failed sync again acknowledges what the kernel has dropped; one that stays leader stops all writes",
     fails_without: &[
@@ -458,18 +458,25 @@ async fn full_for_real(lab: &Lab, stream: &Writing) -> Result<()> {
     lab.flow(stream, RATE).await?;
     let said = complaints(lab, preferred, filled)?;
     ensure!(
-        said.contains("is offline"),
-        "broker {preferred} did not say that its directory is offline: {said}"
+        said.contains("is full") && !said.contains("is offline"),
+        "broker {preferred} did not say that its directory is full but online: {said}"
     );
+    lab.until("health names the full disk", async || {
+        let reasons = lab.admin.health().await?.reasons;
+        let full = reasons.iter().filter(|it| it.code == "DISK_FULL");
+        let name = format!("broker-{preferred} ");
+        Ok(full
+            .flat_map(|it| &it.sample)
+            .any(|it| it.starts_with(&name)))
+    })
+    .await?;
     lab.step(format!(
         "the disk of the leader, broker {preferred}, is full to the last byte; broker {next} leads and writes went on; {said}"
     ));
 
     lab.faults.make_room(preferred)?;
-    lab.faults.kill(process)?;
-    lab.faults.start(process)?;
     lab.whole().await?;
-    lab.step("the disk has room again, and the broker was started again");
+    lab.step("the disk has room again, and the broker is in sync without a restart");
     lab.flow(stream, RATE).await?;
     lab.faults.stop(process)?;
     lab.faults.usual_disk(preferred)?;

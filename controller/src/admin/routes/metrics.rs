@@ -146,11 +146,30 @@ pub(crate) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
     );
     admin.active.metrics().register(&mut registry);
     register_durability(&mut registry, &image);
+    register_conditions(&mut registry, &admin);
     mirrors::metrics::register(&mut registry, &mirrors);
     register_security(&mut registry, &admin.certificates.report(&admin.config));
     register_process(&mut registry);
     let format = MetricsFormat::accepted(&headers);
     format.response(format.encode(&registry))
+}
+
+/// Registers this controller's disk space, and what it knows of the brokers' disks and links.
+fn register_conditions(registry: &mut Registry, admin: &Admin) {
+    let (disk, impairments) = (admin.quorum.info().disk, admin.active.impairments());
+    let disk = disk.as_deref();
+    gauges! { *registry;
+        "kuorum_disk_size_bytes" = disk.and_then(|it| i64::try_from(it.total_bytes).ok()),
+            "Size of a directory's disk";
+        "kuorum_disk_available_bytes" = disk.and_then(|it| i64::try_from(it.available_bytes).ok()),
+            "Free space on a directory's disk";
+        "kuorum_disk_full" = disk.map(|it| i64::from(it.is_full)),
+            "1 while no more than the reserve is free on a directory's disk";
+        "kuorum_controller_slow_disks" = impairments.slow_disks().count() as i64,
+            "Log directories whose syncs are much slower than those of the other brokers";
+        "kuorum_controller_broker_links_down" = impairments.links().down().len() as i64,
+            "Links between running brokers that are down, counting each direction";
+    }
 }
 
 /// Registers topic and partition counts per `acks.durability` value.

@@ -8,9 +8,11 @@
 //! To add a check, write a module that returns [`Finding`]s and list it in [`CHECKS`].
 
 mod balancer;
+mod broker_links;
 mod config_files;
 mod coordinator_topics;
 mod damaged_logs;
+mod disks;
 pub(super) mod finding;
 mod hanging_transactions;
 mod listeners;
@@ -52,6 +54,7 @@ type Check = for<'a> fn(&'a Context<'a>) -> BoxFuture<'a, Vec<Finding>>;
 /// The checks run concurrently, and are reported in this order, after the quorum's findings.
 const CHECKS: &[Check] = &[
     |cx| Box::pin(orphans::check(cx)),
+    |cx| Box::pin(broker_links::check(cx)),
     |cx| Box::pin(metadata::check(cx)),
     |cx| Box::pin(damaged_logs::check(cx)),
     |cx| Box::pin(hanging_transactions::check(cx)),
@@ -96,6 +99,7 @@ pub(crate) async fn get(
     if findings.iter().any(is_excluded) {
         findings.retain(is_excluded);
     } else if !voters.is_empty() {
+        findings.extend(disks::findings(&admin.active.impairments(), &voters));
         findings.extend(checked.into_iter().flatten());
         findings.extend(voters::note(&admin.quorum.status()));
     }

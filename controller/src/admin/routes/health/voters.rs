@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kuorum_metadata::control::features;
 use kuorum_metadata::image::KUORUM_VERSION;
+use kuorum_metadata::rpc::condition::DiskCondition;
 
 use super::finding::{Finding, Item};
 use crate::admin::Admin;
@@ -44,6 +45,13 @@ impl Checked {
     pub(crate) fn started_at_ms(&self) -> Option<i64> {
         match &self.probe {
             Probe::Voter(found) => found.started_at_ms,
+            _ => None,
+        }
+    }
+
+    pub(super) fn disk(&self) -> Option<&DiskCondition> {
+        match &self.probe {
+            Probe::Voter(found) => found.disk.as_deref(),
             _ => None,
         }
     }

@@ -1,0 +1,42 @@
+//! Health checks for the links between running brokers.
+
+use kuorum_metadata::control::links::Links;
+use kuorum_protocol::BrokerId;
+
+use super::Context;
+use super::finding::{Finding, Item};
+
+pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+    let impairments = cx.admin.active.impairments();
+    let links = impairments.links();
+    let unexplained = links.unexplained();
+    vec![
+        Finding::problem(
+            "BROKER_UNREACHABLE",
+            links.cut_off().iter().map(|id| describe(links, *id)),
+            "a running broker is cut off from other brokers, so it leads only as a last resort",
+            "check that broker's firewall and network, and the advertised address and certificate \
+             of its INTERNAL listener; it leads again by itself",
+        ),
+        Finding::problem(
+            "BROKER_LINK_DOWN",
+            unexplained
+                .map(|(from, to)| Item::broker(from).detail(format!("cannot reach broker-{to}"))),
+            "a link between two running brokers is down, so replicas that need it fall out of sync",
+            "check the network from the first broker to the INTERNAL listener of the second; the \
+             log of the first has the error",
+        ),
+    ]
+}
+
+fn describe(links: &Links, broker: BrokerId) -> Item {
+    let inbound = links.down().iter().filter(|(_, to)| *to == broker).count();
+    let outbound = links
+        .down()
+        .iter()
+        .filter(|(from, _)| *from == broker)
+        .count();
+    Item::broker(broker).detail(format!(
+        "(links down: {inbound} inbound, {outbound} outbound)"
+    ))
+}
