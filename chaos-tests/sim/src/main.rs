@@ -14,7 +14,7 @@ use kuorum_sim::checkers::Violation;
 use kuorum_sim::groups::{self, orders};
 use kuorum_sim::{Options, Outcome, replication, transactions};
 
-/// A seed takes a fraction of a second. One that does not end by then never will.
+/// A seed normally takes under a second, so one that runs this long has hung.
 const HANGS: Duration = Duration::from_secs(120);
 
 const GROUPS: &str = "groups";
@@ -34,22 +34,22 @@ struct Arguments {
     /// How many seeds to run.
     #[arg(long, env = "SEEDS", default_value_t = 200)]
     seeds: u64,
-    /// The first of them.
+    /// The first seed.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// One seed to replay, with the last events before its end.
+    /// Replay one seed and print its last events.
     #[arg(long)]
     seed: Option<u64>,
     /// The only world to run.
     #[arg(long, value_parser = WORLDS)]
     world: Option<String>,
-    /// Seeds at once; as many as there are processors if left out.
+    /// How many seeds to run in parallel. Defaults to the number of processors.
     #[arg(long)]
     threads: Option<usize>,
-    /// How many mishaps go into each order of events of a small group: with one it takes very long.
+    /// Faults per run in the exhaustive exploration of a small group. Even one takes very long.
     #[arg(long, default_value_t = 0)]
     mishaps: usize,
-    /// Switch one rule off, to see which property notices.
+    /// Disable one rule, to see which checker detects it.
     #[cfg(feature = "mutations")]
     #[arg(long)]
     without: Option<String>,
@@ -129,7 +129,7 @@ fn report(seed: u64, violation: &Violation) {
     println!("replay with: make sim SEED={seed}");
 }
 
-/// Ends the process if a seed does not end, and says which.
+/// Runs `work`. If it hangs, prints the seed and exits the process.
 fn watched<R>(seed: u64, work: impl FnOnce() -> R) -> R {
     let (done, ended) = mpsc::channel::<()>();
     thread::spawn(move || {

@@ -46,7 +46,7 @@ use crate::checkers::{
 };
 use kuorum_checks::seeds::Digest;
 
-/// How long the cluster may take to come up, or to come together after everything is mended.
+/// How long the cluster may take to start, or to converge after healing.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(40);
 /// How many of the last events a trace keeps.
 const TRACE_LENGTH: usize = 400;
@@ -115,11 +115,11 @@ fn run_plan(plan: &Plan, options: Options) -> Outcome<Tally> {
     }
 }
 
-/// What may happen.
+/// A scheduled event.
 #[derive(Debug)]
 enum WorldEvent {
     Deliver(Envelope),
-    /// A process looks for something to fetch.
+    /// A broker checks whether its followers need to fetch.
     FetchPoll {
         broker: BrokerId,
         run: u64,
@@ -176,7 +176,7 @@ enum WorldEvent {
     },
     ControllerTick,
     ControllerBack,
-    /// A deposed controller learns that it is one.
+    /// A deposed controller learns that it is no longer active.
     FormerLearns,
     Produce {
         client: usize,
@@ -193,14 +193,14 @@ enum WorldEvent {
         from: Peer,
         to: Peer,
     },
-    /// A move of replicas is in its middle.
+    /// A fault hits a reassignment in progress.
     HurtMove {
         partition: PartitionNumber,
     },
     Mirror(Box<MirrorEvent>),
 }
 
-/// One run.
+/// The state of one run.
 #[derive(Debug)]
 struct World {
     plan: Plan,
@@ -214,15 +214,15 @@ struct World {
     /// The partitions of all topics, by number; empty until they are created.
     partitions: Vec<(TopicId, PartitionIndex)>,
     ledgers: Vec<Ledger>,
-    /// Where each partition has been cut off at its beginning, on request.
+    /// The offset below which DeleteRecords removed each partition's records.
     deleted: Vec<Offset>,
     checkers: Checkers,
     tally: Tally,
     /// Whether faults still happen.
     rough: bool,
-    /// What is decided now, somebody has asked for by hand.
+    /// Whether an operator requested the current decision.
     by_hand: bool,
-    /// Every end of a log that was cut off.
+    /// Every truncation so far.
     cut_off: Vec<(PartitionNumber, BrokerId, Truncation)>,
     digest: Digest,
     options: Options,
@@ -264,7 +264,7 @@ impl World {
         }
     }
 
-    /// Plays all four acts, or up to the first violation.
+    /// Runs all phases, and stops at the first violation.
     fn play(mut self) -> Outcome<Tally> {
         let acts: &[fn(&mut Self)] = match self.plan.mirror {
             None => &[Self::come_up, Self::be_hurt, Self::heal, Self::be_probed],
@@ -291,7 +291,7 @@ impl World {
         }
     }
 
-    /// Act one: brokers register, the topic is created, replication begins.
+    /// Phase one: brokers register, topics are created and replication begins.
     fn come_up(&mut self) {
         let brokers: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for broker in brokers {
@@ -329,7 +329,7 @@ impl World {
         self.await_convergence("the topic did not come up");
     }
 
-    /// Act two: load and faults.
+    /// Phase two: load and faults.
     fn be_hurt(&mut self) {
         self.rough = true;
         match self.mirror {
@@ -341,7 +341,7 @@ impl World {
         self.run_for(self.plan.rough);
     }
 
-    /// Act three: everything is mended, and must come together.
+    /// Phase three: all faults are healed, and the cluster must converge.
     fn heal(&mut self) {
         self.rough = false;
         self.network.set_rough(false);
@@ -355,7 +355,7 @@ impl World {
         let forgets = self.plan.faults.wipe > 0
             || self.plan.durability == Durability::PageCache && self.plan.faults.power_cut > 0;
         if forgets || self.random.below(2) == 0 {
-            // What lost its last replica can be led again only at a loss.
+            // A partition that lost its last in-sync replica needs an unclean election.
             self.set_policy(TELEMETRY, true);
         }
         let brokers: Vec<BrokerId> = self.nodes.keys().copied().collect();
@@ -367,7 +367,7 @@ impl World {
         self.await_convergence("the cluster did not heal");
     }
 
-    /// Stops the producers and waits until all of them are answered and all replicas are alike.
+    /// Stops the producers, and waits until their requests complete and the replicas converge.
     fn await_convergence(&mut self, otherwise: &str) {
         self.clients.stop_producing();
         let mut last = String::new();
@@ -402,13 +402,13 @@ impl World {
         self.checkers.event(&Event::NotHealed { what });
     }
 
-    /// Lets things happen for `span`.
+    /// Processes events for `span`.
     fn run_for(&mut self, span: Duration) {
         self.run_until(span, |_| false);
     }
 
-    /// Lets things happen until `done`, for `span` at most, or until a violation. Whether `done`
-    /// was reached.
+    /// Processes events until `done`, a violation or the end of `span`. Returns whether `done`
+    /// held.
     fn run_until(&mut self, span: Duration, mut done: impl FnMut(&mut Self) -> bool) -> bool {
         let until = self.queue.elapsed() + span;
         loop {
@@ -523,7 +523,7 @@ impl World {
         }
     }
 
-    /// Lets the controllers decide something, and looks at what they decided.
+    /// Runs `decide` on the controller, and reports the resulting changes to the checkers.
     fn decided<R>(&mut self, decide: impl FnOnce(&mut Controller, &mut Random) -> R) -> R {
         let before = self.controller.image().clone();
         let end = self.controller.end();
@@ -564,9 +564,9 @@ impl World {
                         old.isr, new.isr
                     )
                 });
-                // Whoever was in the ELR is elected from there, and needs nobody's leave. Two whose
-                // sessions end in one tick are fenced one after the other, and the second may have
-                // been elected in between.
+                // A replica elected from the ELR joins the ISR without AlterPartition. If two
+                // sessions expire in one tick, the second broker may be elected just before it is
+                // fenced.
                 let image = self.controller.image();
                 let not_admissible = new
                     .isr
@@ -652,7 +652,7 @@ impl World {
         }
     }
 
-    /// The controllers have elected a leader that may lack records.
+    /// Reports an unclean election to the checkers.
     fn elected_uncleanly(
         &mut self,
         number: PartitionNumber,
@@ -668,7 +668,7 @@ impl World {
             || self.controller.image().unclean_election_allowed(name);
         let keeps = self.held_by(number, leader);
         let end = self.ledgers[number].end();
-        // Where no record was visible yet, an empty log gives up none.
+        // If nothing was committed yet, electing an empty replica loses nothing.
         let passed_over = match self.by_hand || end == Offset(0) {
             true => Vec::new(),
             false => self.passed_over(number, leader, before),
@@ -696,8 +696,7 @@ impl World {
         });
     }
 
-    /// Who has records, and might have led instead of one whose log began with nothing and still is
-    /// empty.
+    /// If `leader` restarted empty and still is, returns the candidates that have records.
     fn passed_over(
         &mut self,
         number: PartitionNumber,
@@ -725,7 +724,7 @@ impl World {
         with_records.into_iter().filter(was_in_sync).collect()
     }
 
-    /// Shows the checkers how things stand.
+    /// Passes a snapshot to the checkers.
     fn look(&mut self) {
         if self.partitions.is_empty() {
             return;
@@ -776,8 +775,8 @@ impl World {
         }
     }
 
-    /// A host that can be reached and whose process is gone refuses connections; a paused process
-    /// does not.
+    /// Probes the missing brokers. A reachable host refuses the connection if the process is dead,
+    /// but not if it is paused.
     fn look_for_missing(&mut self, now: Now) {
         for (broker, epoch) in self.controller.missing() {
             let (here, there) = (Peer::Controller, Peer::Broker(broker));
@@ -872,7 +871,7 @@ impl World {
         }
     }
 
-    /// The controllers have let a broker go.
+    /// Reports an approved controlled shutdown to the checkers.
     fn leave_given(&mut self, broker: BrokerId) {
         let image = self.controller.image();
         let numbered: Vec<(PartitionNumber, PartitionImage)> = self
@@ -915,12 +914,12 @@ impl World {
             .expect("every broker that is named is one of the plan's")
     }
 
-    /// A random span between two, in microseconds.
+    /// Returns a random duration between `from` and `to` microseconds.
     fn between(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_micros(from + self.random.below((to - from) as usize) as u64)
     }
 
-    /// Notes what happens, for the trace and for the digest of the run.
+    /// Adds a line to the trace, if tracing is on.
     fn note(&mut self, what: impl FnOnce() -> String) {
         if !self.options.trace {
             return;
@@ -933,15 +932,14 @@ impl World {
         trace.push_back(format!("{:>10.6} {}", at.as_secs_f64(), what()));
     }
 
-    /// Mixes something that happened into the digest of the run.
+    /// Mixes values into the run's digest.
     fn digest(&mut self, parts: &[u64]) {
         for part in parts {
             self.digest.mix(*part);
         }
     }
 
-    /// Mixes an event into the digest: when it happens, to whom, and how much chance has been used
-    /// so far.
+    /// Mixes an event's time and target, and the random generator's state, into the digest.
     fn digest_event(&mut self, happening: &WorldEvent) {
         let whom = match (happening, process_of(happening)) {
             (WorldEvent::Deliver(envelope), _) => {
@@ -954,7 +952,7 @@ impl World {
         self.digest(&[at, whom, self.random.state()]);
     }
 
-    /// The epoch and end of everything visible, for probes.
+    /// Returns the leader epochs and the end offset of the committed records.
     fn visible(&self, partition: PartitionNumber) -> (Vec<(LeaderEpoch, Offset)>, Offset) {
         let ledger = &self.ledgers[partition];
         (ledger.epochs().to_vec(), ledger.end())
@@ -972,7 +970,7 @@ impl World {
         )
     }
 
-    /// The last look, at every record.
+    /// Passes the final snapshot, with all records, to the checkers.
     fn look_at_rest(&mut self) {
         let state = state_of(
             &self.plan,
@@ -996,7 +994,7 @@ fn peer_number(peer: Peer) -> u64 {
     }
 }
 
-/// The process something happens to, if it happens to one.
+/// Returns the broker process that an event belongs to, if any.
 fn process_of(happening: &WorldEvent) -> Option<(BrokerId, u64)> {
     match happening {
         WorldEvent::FetchPoll { broker, run }

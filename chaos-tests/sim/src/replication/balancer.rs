@@ -1,5 +1,5 @@
-//! The balancer's part in a run: it plans on every tick of the controller while faults happen, and
-//! an operator decommissions brokers and thinks better of it.
+//! Runs the balancer on every controller tick during the faults, while an operator starts and
+//! cancels decommissions.
 
 use std::sync::Arc;
 

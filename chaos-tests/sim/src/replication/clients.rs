@@ -23,25 +23,25 @@ pub(super) struct Clients {
 #[derive(Debug)]
 enum Client {
     Producer(Producer),
-    /// Reads a partition from the beginning to its end, from whoever metadata says leads.
+    /// Reads a partition sequentially from its start, finding the leader through metadata.
     Consumer {
         partition: PartitionNumber,
         position: Offset,
         known: LeaderEpoch,
         attempt: u64,
-        /// What the last request named.
+        /// The offset and leader epoch of its last request.
         asked: (Offset, LeaderEpoch),
         /// The leader epochs of what it has read, and where each began.
         epochs: Vec<(LeaderEpoch, Offset)>,
     },
-    /// Reads anywhere from anyone, under the epoch that one believes in: what a zombie may show
-    /// must be true too.
+    /// Reads random offsets from any broker, using that broker's leader epoch. This checks what
+    /// zombie leaders return.
     Wanderer {
         partition: PartitionNumber,
         attempt: u64,
         asked: (Offset, LeaderEpoch),
     },
-    /// Asks where the partition ends.
+    /// Polls the partition's latest offset.
     Poller {
         partition: PartitionNumber,
         known: LeaderEpoch,
@@ -59,12 +59,12 @@ struct Producer {
     serial: u64,
     attempt: u64,
     outstanding: Option<Vec<u64>>,
-    /// When what is outstanding was sent first.
+    /// When the outstanding batch was first sent.
     since: Duration,
-    /// What metadata told last of who leads; `None` when it is to be asked again.
+    /// The cached leader, or `None` if the metadata must be refreshed.
     leader: Option<BrokerId>,
     known: LeaderEpoch,
-    /// What the last answered produce was answered.
+    /// The result of its last produce request.
     last_answer: Option<Result<Offset, ErrorCode>>,
 }
 
@@ -117,12 +117,12 @@ impl Clients {
         }
     }
 
-    /// No new records from now on; what is outstanding is still tried.
+    /// Stops producing new batches. Outstanding ones are still retried.
     pub(super) fn stop_producing(&mut self) {
         self.producing = false;
     }
 
-    /// A producer that has not been answered yet.
+    /// Describes a producer that has an outstanding batch, if there is one.
     pub(super) fn waiting(&self) -> Option<String> {
         self.all.iter().find_map(|client| match client {
             Client::Producer(producer) if producer.outstanding.is_some() => {
@@ -150,7 +150,7 @@ impl Clients {
 }
 
 impl Producer {
-    /// Goes on as another producer, whose sequence begins at 0.
+    /// Switches to a new producer id, starting at sequence 0.
     fn begin_anew(&mut self, producer_id: i64) {
         self.idempotence = Some(Idempotence {
             producer_id: ProducerId(producer_id),
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Who leads, as some broker's metadata has it.
+    /// Returns the leader according to a random live broker's metadata.
     fn ask_metadata(&mut self, partition: PartitionNumber) -> Option<(BrokerId, LeaderEpoch)> {
         let (topic, index) = self.partitions[partition];
         let up: Vec<BrokerId> = self
@@ -199,13 +199,13 @@ impl World {
         image.leader.map(|leader| (leader, image.leader_epoch))
     }
 
-    /// A producer sends what is outstanding, or something new.
+    /// Retries the producer's outstanding batch, or sends a new one.
     pub(super) fn produce(&mut self, client: usize) {
         let count = 1 + self.random.below(3) as u64;
         self.produce_records(client, count);
     }
 
-    /// The same; if it is something new, so many records.
+    /// Like [`Self::produce`], with `count` records in a new batch.
     pub(super) fn produce_records(&mut self, client: usize, count: u64) {
         let now = self.now();
         let elapsed = self.queue.elapsed();
@@ -217,8 +217,7 @@ impl World {
         };
         let late = elapsed >= producer.since + delivery_timeout;
         if producer.outstanding.is_some() && late {
-            // Nobody will ever know what became of it; an idempotent producer must not go on from
-            // there.
+            // The batch's outcome is unknown, so an idempotent producer needs a new producer id.
             producer.outstanding = None;
             producer.last_answer = Some(Err(ErrorCode::RequestTimedOut));
             if producer.idempotence.is_some() {
@@ -261,7 +260,7 @@ impl World {
                 .idempotence
                 .map(|idempotence| idempotence.producer_id.0 as u64),
         };
-        // Where no process is, the connection is refused at once.
+        // A dead broker's host refuses the connection at once.
         let patience = match self.nodes[&leader].is_up() {
             true => self.between(500_000, 900_000),
             false => self.between(1_000, 20_000),
@@ -280,8 +279,8 @@ impl World {
         }
     }
 
-    /// The outcome is unknown or bad: an idempotent producer sends the same again, another gives up
-    /// what it sent. Both ask again who leads.
+    /// Handles an error or timeout. The producer refreshes its metadata, and retries the batch only
+    /// if it is idempotent.
     fn produce_unknown(&mut self, client: usize, error: ErrorCode, pause: Duration) {
         let Some(producer) = self.clients.producer(client) else {
             return;
@@ -317,8 +316,8 @@ impl World {
                 self.plan_in(pause, WorldEvent::Produce { client });
             }
             Err(code @ (ErrorCode::OutOfOrderSequenceNumber | ErrorCode::InvalidProducerEpoch)) => {
-                // Records acknowledged by the leader alone, or given up by an unclean election, are
-                // gone: begin anew, as another producer.
+                // The leader lacks earlier batches, because of acks=1 or an unclean election.
+                // Continue with a new producer id.
                 let (partition, acks) = (producer.partition, producer.acks);
                 producer.outstanding = None;
                 producer.begin_anew(fresh_id);
@@ -335,7 +334,7 @@ impl World {
         }
     }
 
-    /// A consumer, wanderer or poller asks for more.
+    /// Sends the next request of a client that is not a producer.
     pub(super) fn consume(&mut self, client: usize) {
         let pause = self.between(10_000, 80_000);
         self.plan_in(pause, WorldEvent::Consume { client });
@@ -361,7 +360,7 @@ impl World {
                 let Some((leader, epoch)) = metadata else {
                     return;
                 };
-                // Metadata from a broker that lags must not lead a client back.
+                // Ignore an older leader epoch from stale metadata.
                 *known = (*known).max(epoch);
                 *attempt += 1;
                 *asked = (*position, *known);
@@ -420,7 +419,7 @@ impl World {
         self.send(Peer::Client(client), Peer::Broker(to), None, message);
     }
 
-    /// Some broker, and the leader epoch it believes in.
+    /// Returns a random broker that hosts the partition, with its view of the leader epoch.
     fn anyone_with_an_opinion(
         &mut self,
         partition: PartitionNumber,
@@ -452,7 +451,7 @@ impl World {
                 result,
             } => self.consumed(client, attempt, broker, answered_under, result),
             Message::MetadataAnswer { leader } => {
-                // Metadata from a broker that lags must not lead a client back.
+                // Ignore an older leader epoch from stale metadata.
                 if let Some(producer) = self.clients.producer(client)
                     && let Some((leader, epoch)) = leader
                     && epoch >= producer.known
@@ -525,7 +524,7 @@ impl World {
                 else {
                     return;
                 };
-                // What it starts from now, it is told together with the epoch.
+                // The consumer resets to the log start offset, in the responding leader's epoch.
                 let goes_on = start > from;
                 *position = start;
                 *epochs = vec![(answered_under, start)];
@@ -549,8 +548,7 @@ impl World {
             else {
                 return;
             };
-            // As a follower does: back to where its own history and the leader's part, perhaps in
-            // several steps.
+            // Rewind to where the logs diverge, as a follower does. This may take several fetches.
             let newer = epochs.iter().find(|(known, _)| *known > epoch);
             let own_end = newer.map_or(*position, |(_, start)| *start);
             let to = own_end.min(end).min(*position);
@@ -604,28 +602,28 @@ impl World {
         });
     }
 
-    /// Sends one batch with acks=all, for a probe; returns who sends it.
+    /// Sends one batch with acks=all, and returns the producer's index.
     pub(super) fn produce_once(&mut self, partition: PartitionNumber) -> Option<usize> {
         let client = self.producer_of(partition)?;
         self.send_at_once(client, 1);
         Some(client)
     }
 
-    /// The first producer of a partition that waits for all replicas.
+    /// Returns the partition's first producer with acks=all.
     pub(super) fn producer_of(&self, partition: PartitionNumber) -> Option<usize> {
         self.clients.all.iter().position(
             |client| matches!(client, Client::Producer(producer) if producer.partition == partition && producer.acks == Acks::All),
         )
     }
 
-    /// A producer takes that broker for the leader.
+    /// Overrides a producer's cached leader.
     pub(super) fn mislead(&mut self, client: usize, leader: BrokerId) {
         if let Some(producer) = self.clients.producer(client) {
             producer.leader = Some(leader);
         }
     }
 
-    /// Sends one batch of so many records.
+    /// Sends one batch of `count` records.
     pub(super) fn send_at_once(&mut self, client: usize, count: u64) {
         if let Some(producer) = self.clients.producer(client) {
             producer.last_answer = None;
@@ -635,14 +633,14 @@ impl World {
         self.clients.producing = false;
     }
 
-    /// Whether that producer has been answered.
+    /// Whether the producer has no outstanding batch.
     pub(super) fn is_answered(&mut self, client: usize) -> bool {
         self.clients
             .producer(client)
             .is_some_and(|producer| producer.outstanding.is_none())
     }
 
-    /// What the last produce of that producer came to.
+    /// Returns the result of the producer's last request.
     pub(super) fn last_answer(&mut self, client: usize) -> Option<Result<Offset, ErrorCode>> {
         self.clients.producer(client)?.last_answer
     }

@@ -1,5 +1,5 @@
-//! Chooses and injects faults. None may excuse a loss: a disk or page cache is destroyed only if
-//! another replica can take that member's place in the ISR.
+//! Chooses and injects faults. No fault may make data loss unavoidable, so a disk or page cache is
+//! destroyed only while another ISR member is alive.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ impl World {
         self.plan_in(delay, WorldEvent::Fault);
     }
 
-    /// Something goes wrong.
+    /// Injects a random fault, and schedules the next.
     pub(super) fn fault(&mut self) {
         if !self.rough {
             return;
@@ -63,7 +63,7 @@ impl World {
         }
     }
 
-    /// Leaders are hit more often than others.
+    /// Picks a random broker, with a bias towards leaders.
     fn victim(&mut self) -> BrokerId {
         let leaders: Vec<BrokerId> = self
             .partitions
@@ -76,7 +76,7 @@ impl World {
         BrokerId(1 + self.random.below(self.plan.brokers) as i32)
     }
 
-    /// Sometimes faster than anybody notices, sometimes not.
+    /// Picks a downtime, which may be too short for the cluster to detect.
     fn restart_delay(&mut self) -> Duration {
         match self.random.below(3) {
             0 => self.between(2_000, 100_000),
@@ -90,7 +90,7 @@ impl World {
         self.end_process(victim, false, restart);
     }
 
-    /// What was acknowledged from the page cache outlasts the power of all machines but one.
+    /// Cuts a broker's power, unless its page cache may hold the only copy of acknowledged records.
     fn cut_power(&mut self, victim: BrokerId) {
         if self.plan.durability == Durability::PageCache && !self.can_lose(victim) {
             return;
@@ -124,13 +124,13 @@ impl World {
             .map(|id| Peer::Broker(*id))
             .collect();
         let whom = match self.random.below(4) {
-            // From one other broker.
+            // Cut the link to one other broker.
             0 => vec![others[self.random.below(others.len())]],
-            // From the brokers, not from the controllers.
+            // Cut the links to all other brokers.
             1 => others,
-            // From the controllers only.
+            // Cut the link to the controllers.
             2 => vec![Peer::Controller],
-            // From all.
+            // Cut the links to all brokers and controllers.
             _ => {
                 others.push(Peer::Controller);
                 others
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// Whether nothing is lost for good if this broker loses what it has.
+    /// Whether every committed record would survive the loss of this broker's data.
     fn can_lose(&self, victim: BrokerId) -> bool {
         let nothing_lost = self.nodes.values().all(|node| node.lost.is_empty());
         let replaceable = self.partitions.iter().all(|(topic, index)| {
@@ -195,7 +195,7 @@ impl World {
         nothing_lost && replaceable && self.nodes[&victim].is_up()
     }
 
-    /// For a while nothing new from this broker reaches another; what is under way does.
+    /// Temporarily drops this broker's messages to other brokers, except those already in flight.
     fn silence(&mut self, victim: BrokerId) {
         let span = self.between(500_000, 2_500_000);
         self.note(|| format!("broker {victim} reaches no other broker for {span:?}"));
@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    /// DeleteRecords at one broker: where its log begins then, if it leads.
+    /// Runs DeleteRecords on a broker. Returns the new log start offset if it is the leader.
     pub(super) fn delete_records_at(
         &mut self,
         broker: BrokerId,
@@ -252,8 +252,8 @@ impl World {
                 .map(|entry| (entry.epoch, entry.start))
                 .collect(),
         });
-        // What a leader deletes whom an unclean election has replaced counts as far as that
-        // election has kept it.
+        // If an unclean election deposed this leader, count only the records that the election
+        // kept.
         let firm = self.ledgers[number].cuts().firm_below(epoch);
         self.deleted[number] = self.deleted[number].max(start.min(firm));
         Some(start)
@@ -282,7 +282,7 @@ impl World {
         self.set_draining(victim, draining);
     }
 
-    /// Takes leadership from a broker, or lets it lead again.
+    /// Drains or undrains a broker.
     pub(super) fn set_draining(&mut self, broker: BrokerId, draining: bool) {
         self.note(|| format!("broker {broker} is drained: {draining}"));
         self.decided(|controller, _| controller.drain(broker, draining));
@@ -297,7 +297,7 @@ impl World {
         self.elect_uncleanly_by_hand(TELEMETRY);
     }
 
-    /// Moves the replicas of a partition; of one that is moving already, elsewhere or back.
+    /// Reassigns a random partition. A reassignment in progress is replaced or cancelled.
     fn move_replicas(&mut self, _: BrokerId) {
         let number = self.random.below(self.partitions.len());
         let (topic, index) = self.partitions[number];
@@ -319,8 +319,7 @@ impl World {
         self.plan_in(delay, WorldEvent::HurtMove { partition: number });
     }
 
-    /// The worst moment of a move: who is being added dies, the controllers change, somebody thinks
-    /// better of it.
+    /// May disturb a reassignment: kills an adding replica, deposes the controller or cancels it.
     pub(super) fn hurt_move(&mut self, number: PartitionNumber) {
         let (topic, index) = self.partitions[number];
         let adding = match self.controller.image().partition(topic, index) {
@@ -342,8 +341,8 @@ impl World {
         }
     }
 
-    /// Asks for other replicas, the preferred leader first, or to take a move back; whether that
-    /// was granted.
+    /// Starts a reassignment, or cancels it if `replicas` is `None`. Returns whether it was
+    /// accepted.
     pub(super) fn reassign(
         &mut self,
         number: PartitionNumber,
@@ -363,7 +362,7 @@ impl World {
         self.decided(|controller, random| controller.set_unclean(topic, allowed, random, now));
     }
 
-    /// Elects leaders that may lack records, where there are none.
+    /// Requests an unclean election for each leaderless partition of `topic`.
     pub(super) fn elect_uncleanly_by_hand(&mut self, topic: &str) {
         let now = self.now();
         self.by_hand = true;

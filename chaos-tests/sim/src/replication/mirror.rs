@@ -26,8 +26,8 @@ use super::plan::{MirrorPlan, pick};
 use super::{CONVERGENCE_TIMEOUT, World, WorldEvent, records};
 use crate::checkers::{PartitionNumber, Violation};
 
-/// How much longer than `delete.retention.ms` the source keeps a tombstone. It covers an answer's time
-/// in flight and a deposed leader's, which matter only because retention is so short here.
+/// How much longer than `delete.retention.ms` the source keeps a tombstone. This covers responses
+/// in flight and those of a deposed leader, which matter only because retention is so short here.
 const CLEANER_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ pub(super) enum MirrorEvent {
     Answer(Caller, Duration, Result<Answer, ErrorCode>),
 }
 
-/// The source, and what is known of its copy.
+/// The source cluster and the state of its mirror.
 #[derive(Debug)]
 pub(super) struct Mirror {
     plan: MirrorPlan,
@@ -65,7 +65,7 @@ impl Mirror {
 }
 
 impl MirrorEvent {
-    /// The process that it happens to, if any.
+    /// Returns the broker process that the event belongs to, if any.
     pub(super) fn process(&self) -> Option<(BrokerId, u64)> {
         match self {
             Self::Answer(caller, ..) => Some((caller.broker, caller.run)),
@@ -80,8 +80,8 @@ impl World {
         mirror.expect("only a world with a mirror has its events")
     }
 
-    /// Gives the source a past and creates the mirror, which copies nothing until the faults begin.
-    /// Returns whether its topic was created.
+    /// Fills the source with records and creates the mirror, which copies nothing until the faults
+    /// begin. Returns whether its topic was created.
     pub(super) fn create_mirror(&mut self, plan: MirrorPlan) -> bool {
         let topic_id = TopicId(self.random.uuid());
         let partitions = 0..self.plan.topics[0].partitions;
@@ -258,7 +258,7 @@ impl World {
         self.report(number, checked);
     }
 
-    /// Checks the stops and openings in the metadata log from `from` on.
+    /// Checks the `MirrorStop` and `MirrorOpened` records in the metadata log from `from` on.
     fn watch_mirror_records(&mut self, from: i64) {
         let entries = self.controller.entries(from);
         let records: Vec<_> = entries.flat_map(|(_, it)| it.records.clone()).collect();
@@ -352,7 +352,7 @@ impl World {
         copy.starts_at(start, source, mirror.plan.own_retention)
     }
 
-    /// Runs until `check` passes for every partition. Otherwise its last complaint is the violation.
+    /// Runs until `check` passes for every partition. On a timeout, reports its last error.
     fn await_all(&mut self, check: fn(&mut Self, PartitionNumber) -> Checked) {
         for number in 0..self.partitions.len() {
             let deadline = self.queue.elapsed() + CONVERGENCE_TIMEOUT;

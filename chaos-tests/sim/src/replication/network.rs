@@ -15,7 +15,7 @@ use kuorum_replication::{IsrProposal, IsrReply, Ticket};
 use super::plan;
 use crate::checkers::PartitionNumber;
 
-/// An end of a link.
+/// A network endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Peer {
     Broker(BrokerId),
@@ -25,18 +25,18 @@ pub(super) enum Peer {
     Source,
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Envelope {
     pub(super) from: Peer,
     pub(super) to: Peer,
-    /// The run of the process it is meant for, if only that one may read it: an answer comes over
-    /// the connection its question went out on.
+    /// For a response, the process that sent the request. A restarted broker must not receive it,
+    /// because the connection is gone.
     pub(super) to_run: Option<u64>,
     pub(super) message: Message,
 }
 
-/// Everything that is said.
+/// A request or response.
 #[derive(Clone, Debug)]
 pub(super) enum Message {
     Fetch {
@@ -84,7 +84,7 @@ pub(super) enum Message {
         run: u64,
         request: Box<RegisterRequest>,
     },
-    /// `None` when refused.
+    /// The epoch is `None` if the registration was rejected.
     RegisterAnswer {
         broker_epoch: Option<BrokerEpoch>,
     },
@@ -95,17 +95,17 @@ pub(super) enum Message {
     HeartbeatAnswer {
         may_shut_down: bool,
     },
-    /// Nobody answers: it is said until the metadata has it.
+    /// AssignReplicasToDirs. It has no response, and is repeated until the metadata shows it.
     Places {
         run: u64,
         request: AssignDirectoriesRequest,
     },
-    /// A client asks who leads.
+    /// A client's request for a partition's leader.
     Metadata {
         client: usize,
         partition: PartitionNumber,
     },
-    /// `None` if nobody does, or the broker does not know.
+    /// The leader is `None` if there is none, or the broker does not know it.
     MetadataAnswer {
         leader: Option<(BrokerId, LeaderEpoch)>,
     },
@@ -149,7 +149,7 @@ pub(super) enum Message {
     },
 }
 
-/// What a consumer is answered: records, or where its history parts from the leader's.
+/// A consumer's fetch response: records, or the diverging epoch and its end offset.
 #[derive(Clone, Debug)]
 pub(super) struct Read {
     pub(super) records: Bytes,
@@ -173,32 +173,32 @@ impl Network {
         }
     }
 
-    /// Bad weather, or good.
+    /// Turns message loss, duplication and long delays on or off.
     pub(super) fn set_rough(&mut self, rough: bool) {
         self.rough = rough;
     }
 
-    /// Nothing goes from `from` to `to` any more.
+    /// Drops all further messages from `from` to `to`.
     pub(super) fn cut(&mut self, from: Peer, to: Peer) {
         self.cut.insert((from, to));
     }
 
-    /// It does again.
+    /// Restores the link from `from` to `to`.
     pub(super) fn mend(&mut self, from: Peer, to: Peer) {
         self.cut.remove(&(from, to));
     }
 
-    /// Every link is whole again.
+    /// Restores all links.
     pub(super) fn mend_all(&mut self) {
         self.cut.clear();
     }
 
-    /// Whether nothing goes from `from` to `to`.
+    /// Whether messages from `from` to `to` are dropped.
     pub(super) fn is_cut(&self, from: Peer, to: Peer) -> bool {
         self.cut.contains(&(from, to))
     }
 
-    /// When the copies of a message arrive: none, one, or two.
+    /// Returns the delay of each delivery of a message: none if it is lost, two if duplicated.
     pub(super) fn arrivals(&self, from: Peer, to: Peer, random: &mut Random) -> Vec<Duration> {
         if self.is_cut(from, to) {
             return Vec::new();

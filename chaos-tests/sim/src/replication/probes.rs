@@ -9,7 +9,7 @@ use super::{World, WorldEvent};
 use crate::checkers::{Event, PartitionNumber};
 
 impl World {
-    /// All probes, and the last look.
+    /// Runs all probes and the final checks.
     pub(super) fn be_probed(&mut self) {
         let probes = [
             Self::probe_epochs,
@@ -36,7 +36,8 @@ impl World {
         self.controller.image().partition(topic, index)?.leader
     }
 
-    /// Every epoch there was, and the two ways to be wrong about the current one.
+    /// Sends OffsetsForLeaderEpoch for every epoch, with a correct, an older and a newer current
+    /// epoch.
     fn probe_epochs(&mut self) {
         for partition in 0..self.partitions.len() {
             let Some(leader) = self.leader_of(partition) else {
@@ -119,7 +120,7 @@ impl World {
         self.await_convergence("the follower that had been silent did not come back");
     }
 
-    /// Leadership goes around, nothing is written meanwhile.
+    /// Changes the leader several times without any writes.
     fn probe_elections_without_data(&mut self) {
         for _ in 0..3 {
             let Some(leader) = self.leader_of(0) else {
@@ -136,7 +137,7 @@ impl World {
         self.await_convergence("a preferred election was not sorted out");
     }
 
-    /// A leader is drained: another one that is in sync leads at once, and it stays in sync.
+    /// Drains a leader. Another replica must lead at once, and the old leader must stay in sync.
     fn probe_drain(&mut self) {
         let Some(leader) = self.leader_of(0) else {
             return;
@@ -171,7 +172,7 @@ impl World {
         self.run_for(Duration::from_secs(2));
     }
 
-    /// A leader is told to shut down while somebody writes.
+    /// Shuts a leader down while a producer writes.
     fn probe_shutdown(&mut self) {
         if self.plan.topic_of(0).min_isr >= self.plan.replication_factor {
             return;
@@ -205,8 +206,7 @@ impl World {
         self.await_convergence("a broker that had shut down did not come back");
     }
 
-    /// The only one in sync is told to shut down. It goes on until another has caught up, and hands
-    /// over.
+    /// Shuts down the only ISR member. It must keep leading until a follower has caught up.
     fn probe_shutdown_of_the_only_one(&mut self) {
         let Some(leader) = self.leader_of(0) else {
             return;
@@ -216,7 +216,7 @@ impl World {
         for other in others.into_iter().filter(|other| *other != leader) {
             self.network.cut(Peer::Broker(other), Peer::Broker(leader));
         }
-        // Who has all there is stays in sync for as long as nothing is written.
+        // Caught-up followers leave the ISR only once there is a record that they lack.
         if self.produce_once(0).is_none() {
             return;
         }
@@ -249,8 +249,7 @@ impl World {
         node.run() == run && node.is_up()
     }
 
-    /// A leader and the active controller die together, and the broker's host says that nobody
-    /// listens there.
+    /// Kills a leader and the active controller together. The broker's host refuses connections.
     fn probe_failover(&mut self) {
         let Some(leader) = self.leader_of(0) else {
             return;
@@ -273,8 +272,7 @@ impl World {
         self.await_convergence("a broker that had died with the controller did not come back");
     }
 
-    /// Nothing is written, nothing is broken; that another controller takes office is nobody's
-    /// business.
+    /// Runs without writes. A controller failover meanwhile must not change any leader or ISR.
     fn stay_idle(&mut self) {
         self.checkers.event(&Event::Quiet(true));
         let span = self.plan.replica_lag_time_max * 4 + self.plan.session_timeout;

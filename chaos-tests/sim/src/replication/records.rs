@@ -11,7 +11,7 @@ use kuorum_storage::{Dir, Log, SimDir};
 
 use crate::checkers::{Logged, NOT_SEEN, Salvaged};
 
-/// Who sends a batch: an idempotent producer and the sequence of its first record.
+/// The producer id and base sequence of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Idempotence {
     pub(super) producer_id: ProducerId,
@@ -34,11 +34,11 @@ pub(super) fn batch(values: &[u64], now: Timestamp, idempotence: Option<Idempote
     builder.build()
 }
 
-/// The records of whole batches, each with its offset. A mirror's log also has gaps, tombstones and
-/// markers, whose offsets get the value [`NOT_SEEN`].
+/// Decodes whole batches into records with their offsets. Gaps, tombstones and markers, which occur
+/// in a mirror's log, get the value [`NOT_SEEN`].
 ///
 /// # Errors
-/// What is wrong with the bytes.
+/// If a batch is corrupt.
 pub(super) fn records(bytes: &[u8]) -> Result<Vec<(Offset, Logged)>, String> {
     let mut found = Vec::new();
     for batch in batches(bytes) {
@@ -59,10 +59,10 @@ pub(super) fn records(bytes: &[u8]) -> Result<Vec<(Offset, Logged)>, String> {
     Ok(found)
 }
 
-/// The records of a log in `[from, until)`.
+/// Reads the records of a log in `[from, until)`.
 ///
 /// # Errors
-/// What cannot be read.
+/// If the log cannot be read.
 pub(super) fn read_log(
     log: &Log<SimDir>,
     from: Offset,
@@ -73,11 +73,10 @@ pub(super) fn read_log(
     Ok(found)
 }
 
-/// The batches of a log that cover `[from, until)`. One read ends with its segment, so it may take
-/// several.
+/// Reads the batches that cover `[from, until)`, across segments.
 ///
 /// # Errors
-/// What cannot be read.
+/// If the log cannot be read.
 pub(super) fn read_batches(
     log: &Log<SimDir>,
     from: Offset,
@@ -98,11 +97,11 @@ pub(super) fn read_batches(
     Ok(found)
 }
 
-/// All records in a log's files. A log refuses to be read once another one on its disk has failed,
-/// but may still acknowledge what it had flushed before.
+/// Reads all records directly from a log's files. A log in a failed directory rejects reads, but
+/// may still acknowledge records that it had flushed.
 ///
 /// # Errors
-/// What cannot be read.
+/// If a file cannot be read.
 pub(super) fn read_files(dir: &SimDir) -> Result<Vec<(Offset, Logged)>, String> {
     let mut found = Vec::new();
     for entry in dir.list().map_err(|error| error.to_string())? {
@@ -117,10 +116,10 @@ pub(super) fn read_files(dir: &SimDir) -> Result<Vec<(Offset, Logged)>, String> 
     Ok(found)
 }
 
-/// What a machine has set aside of one partition.
+/// Reads a partition's salvaged items from a broker's disk.
 ///
 /// # Errors
-/// What cannot be read.
+/// If an item cannot be read.
 pub(super) fn salvaged(
     broker: BrokerId,
     disk: &SimDir,

@@ -4,7 +4,7 @@ use kuorum_sim::groups::{self, orders};
 use kuorum_sim::replication::{Tally, run, run_with_balancer, run_with_damage, run_with_mirror};
 use kuorum_sim::{Options, transactions};
 
-/// Seeds enough to meet every kind of fault, and few enough for every build.
+/// Enough seeds to cover every kind of fault, and few enough for every build.
 const SEEDS: std::ops::RangeInclusive<u64> = 33..=58;
 
 #[test]
@@ -20,8 +20,8 @@ fn nothing_is_found() {
             );
         }
     }
-    // A simulation in which nothing happens finds nothing either. Far below what so many seeds
-    // bring on average: which seed has a move depends on every rule.
+    // Check that the runs exercised the cluster. The bounds are far below the averages, because any
+    // change to a rule changes what each seed does.
     assert!(total.acked > 1_000, "{total}");
     assert!(total.elections > 50, "{total}");
     assert!(total.truncations > 5, "{total}");
@@ -91,8 +91,7 @@ fn nothing_is_found_with_a_mirror() {
     assert_eq!(first, again);
 }
 
-/// A run follows from its seed alone, event by event: not from what else runs, nor from whether it
-/// is watched.
+/// A run depends only on its seed, and not on other threads or on tracing.
 #[test]
 fn a_seed_replays_bit_for_bit() {
     let other = std::thread::spawn(|| {

@@ -50,7 +50,7 @@ impl World {
         });
     }
 
-    /// Asks the leader what the follower wants to know, unless a question is under way.
+    /// Sends the follower's next request to its leader, unless one is in flight.
     pub(in crate::replication) fn fetch_now(&mut self, broker: BrokerId, number: PartitionNumber) {
         let now = self.now();
         let Some(hosted) = self.hosted(broker, number) else {
@@ -137,7 +137,7 @@ impl World {
         }
     }
 
-    /// Whether that request was still under way.
+    /// Marks a request as finished, and returns whether it was still in flight.
     pub(super) fn request_ended(
         &mut self,
         broker: BrokerId,

@@ -21,24 +21,24 @@ pub(in crate::replication) struct Hosted {
     replica: Mutex<Replica>,
 }
 
-/// The same, to work with.
+/// The mutable state of a hosted replica.
 #[derive(Debug)]
 pub(in crate::replication) struct Replica {
     pub(in crate::replication) partition: Partition<SimDir, Token>,
     pub(super) flush: Option<FlushJob<SimDir>>,
     pub(super) fetching: Option<u64>,
     pub(super) altering: Option<u64>,
-    /// The last proposal that was sent.
+    /// The number of the last ISR proposal that was sent.
     pub(super) proposed: Option<u64>,
     pub(super) led: Option<LeaderEpoch>,
     pub(super) high_watermark: Offset,
 }
 
-/// What a replica did, and what it asks for.
+/// The effects of one operation on a replica.
 #[derive(Debug)]
 pub(super) struct Done {
     pub(super) number: PartitionNumber,
-    /// Its log before that.
+    /// The log before the operation.
     pub(super) before: LogView,
     pub(super) fx: Effects<Token>,
 }
@@ -48,7 +48,7 @@ impl Hosted {
         alone(&self.replica)
     }
 
-    /// Runs `act`; what follows is for the world to carry out.
+    /// Runs `act`, and returns its result with the effects that the world must carry out.
     pub(super) fn with<R>(
         &self,
         act: impl FnOnce(&mut Partition<SimDir, Token>, &mut Effects<Token>) -> R,
@@ -62,12 +62,12 @@ impl Hosted {
     }
 }
 
-/// One thread, one event at a time: whoever finds somebody else here would wait for ever.
+/// Locks without waiting. The simulation has one thread, so contention would be a deadlock.
 fn alone<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.try_lock().expect("nobody else is at work on it")
 }
 
-/// The shell of a process for the time of one event.
+/// Collects the effects of a process's replicas during one event.
 #[derive(Debug)]
 pub(super) struct EffectQueue {
     pub(super) now: Now,
@@ -77,7 +77,7 @@ pub(super) struct EffectQueue {
 }
 
 impl EffectQueue {
-    /// What the replicas did, in the order in which they did it.
+    /// Returns the effects in the order in which they arose.
     pub(super) fn into_done(self) -> Vec<Done> {
         self.done.into_inner().expect("nobody panicked at it")
     }
@@ -101,7 +101,7 @@ impl Shell for EffectQueue {
         let identity = replica.identity();
         let key = (identity.topic_id, identity.index);
         let number = self.partitions.iter().position(|known| *known == key);
-        // A clock that stands still is always in time.
+        // The stopwatch never advances, so salvaging never times out.
         let salvager = Salvager {
             dir: self.disk.subdirectory(SALVAGE),
             item_bytes: u64::MAX,

@@ -61,8 +61,8 @@ impl World {
         self.write_ledger(broker, number, leader_epoch, high_watermark);
     }
 
-    /// Notes what has become visible. What was visible before must be the same. What leaders say
-    /// whom an unclean election has replaced counts only as far as that election has kept it.
+    /// Adds newly committed records to the ledger. For a leader deposed by an unclean election,
+    /// only the records that the election kept count.
     pub(super) fn write_ledger(
         &mut self,
         broker: BrokerId,
@@ -86,8 +86,8 @@ impl World {
         };
         let given_up = !self.ledgers[number].cuts().is_empty();
         if from < log_start && given_up {
-            // An unclean leader whose log begins beyond all that was kept: nobody will ever see
-            // what lies between.
+            // An unclean leader's log may start beyond the ledger's end. Fill the gap with
+            // placeholders, which no consumer can read.
             let gone = Logged {
                 epoch: epoch.unwrap_or(leader_epoch),
                 value: NOT_SEEN,

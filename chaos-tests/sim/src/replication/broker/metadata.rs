@@ -14,7 +14,7 @@ use crate::replication::network::{Message, Peer};
 use crate::replication::{World, WorldEvent};
 
 impl World {
-    /// The metadata log reaches the process, some of it or all.
+    /// Delivers some or all new entries of the metadata log to a broker.
     pub(in crate::replication) fn feed(&mut self, broker: BrokerId, run: u64) {
         let again = self.between(3_000, 20_000);
         self.plan_in(again, WorldEvent::Feed { broker, run });
@@ -48,7 +48,7 @@ impl World {
             }
         }
         process.caught_up |= process.image.offset() + 1 >= end;
-        // Until its own registration is in the image, the image may show what another process was.
+        // Until the image includes this registration, it may show the previous process as leader.
         let registered = process
             .broker_epoch
             .is_some_and(|epoch| process.image.offset() >= epoch.0);
@@ -59,8 +59,7 @@ impl World {
     }
 
     fn act_on(&mut self, broker: BrokerId, news: Option<&MetadataDelta>) {
-        // The thread that removes deleted logs may not come to it before the process ends: the next
-        // one finds them.
+        // Sometimes leave deleted logs on disk, as after a crash, for the next process to remove.
         let removes = self.random.below(4) > 0;
         let made = self.with_replicas(broker, |process, hands| {
             let replicas = &process.replicas;
@@ -73,7 +72,7 @@ impl World {
         });
         let run = self.nodes[&broker].run;
         for number in made.into_iter().flatten() {
-            // Most new logs are made to last before anything is in them.
+            // Usually flush a new log while it is still empty.
             self.begin_flush(broker, number, run);
         }
         for (number, key) in self.partitions.clone().into_iter().enumerate() {
@@ -106,8 +105,8 @@ impl World {
         }
     }
 
-    /// Tells the controllers that new replicas lie in the directory of this machine, once their
-    /// being there outlasts a power cut.
+    /// Reports the log directory of each new replica to the controllers, once the log's creation is
+    /// durable.
     pub(super) fn tell_places(&mut self, broker: BrokerId, run: u64) {
         let node = &self.nodes[&broker];
         let directory = node.directory;
@@ -143,7 +142,7 @@ impl World {
         }
     }
 
-    /// Lets the replicas of a process do something together, and carries out what they ask for.
+    /// Runs `act` on a broker's process, and carries out the effects of its replicas.
     pub(super) fn with_replicas<R>(
         &mut self,
         broker: BrokerId,

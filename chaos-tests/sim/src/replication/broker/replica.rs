@@ -57,14 +57,14 @@ impl World {
         self.nodes[&broker].replica(self.partitions[number])
     }
 
-    /// What the wall clock and the monotonic one of a machine say.
+    /// Returns the time on a broker's machine, including its clock skew.
     fn now_at(&self, broker: BrokerId) -> Now {
         let mut now = self.now();
         now.wall.0 += self.nodes[&broker].wall_offset;
         now
     }
 
-    /// The shell of a process, for what happens now.
+    /// Creates the effect queue for a broker's current event.
     pub(super) fn hands(&self, broker: BrokerId) -> EffectQueue {
         EffectQueue {
             now: self.now_at(broker),
@@ -74,8 +74,7 @@ impl World {
         }
     }
 
-    /// Runs `act` on a replica and carries out what it asks for. `None` if the process holds no
-    /// such replica.
+    /// Runs `act` on a replica and carries out its effects. Returns `None` if it is not hosted.
     pub(in crate::replication) fn with_partition<R>(
         &mut self,
         broker: BrokerId,
@@ -89,7 +88,7 @@ impl World {
         Some(result)
     }
 
-    /// Tells the checkers what a replica has cut off, and what became of it.
+    /// Reports a truncation, and the result of salvaging it, to the checkers.
     fn watch_cut(
         &mut self,
         broker: BrokerId,
@@ -97,7 +96,7 @@ impl World {
         before: &LogView,
         fx: &mut Effects<Token>,
     ) {
-        // One item: here whole segments get names, and copying takes no time.
+        // There is at most one item, because salvaging never hits a limit in the simulation.
         let aside = fx.set_aside.pop().map(|aside| match aside {
             SalvageOutcome::Kept(item) => SetAside::Kept {
                 first: item.first_offset,
@@ -112,13 +111,13 @@ impl World {
             SalvageOutcome::Failed(_) => SetAside::Failed,
         });
         let (first, end, unclean) = match (fx.truncated, &aside) {
-            // Within the log its end is cut off; anywhere else it begins anew.
+            // A target within the log removes its tail. Any other target removes the whole log.
             (Some(cut), _) => {
                 let within = cut.to >= before.log_start && cut.to <= before.log_end;
                 let first = if within { cut.to } else { before.log_start };
                 (first, before.log_end, cut.unclean)
             }
-            // It was to be cut or deleted; whether it was, its disk decides.
+            // The log was salvaged before a deletion, or before a truncation that then failed.
             (None, Some(_)) => (before.log_start, before.log_end, true),
             (None, None) => return,
         };
@@ -143,7 +142,7 @@ impl World {
         }
     }
 
-    /// Does what a replica asks for.
+    /// Carries out a replica's effects.
     pub(super) fn carry_out(&mut self, broker: BrokerId, done: Done) {
         let Done {
             number,
@@ -171,8 +170,7 @@ impl World {
             };
             let broker_epoch = process.broker_epoch.unwrap_or(BrokerEpoch::UNKNOWN);
             let mut replica = hosted.lock();
-            // Whom the controllers have left in the ISR may stay there; only new members are asked
-            // about.
+            // Only new members must be eligible. Those in the committed ISR may stay.
             let leader = replica.partition.leader();
             let committed = leader.map(|leader| leader.isr().committed());
             let not_admissible = proposal
@@ -185,8 +183,7 @@ impl World {
             replica.altering = Some(proposal.number);
             let again = replica.proposed.replace(proposal.number) == Some(proposal.number);
             drop(replica);
-            // A proposal that is sent again may have been decided already: it must not be another
-            // one.
+            // Do not check a retry. It must repeat the proposal, which may already be committed.
             if !again {
                 self.checkers.event(&Event::IsrProposed {
                     partition: number,

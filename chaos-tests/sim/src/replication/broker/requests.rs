@@ -376,7 +376,7 @@ impl World {
     }
 }
 
-/// What a produce asked for.
+/// The parameters of a produce request.
 struct Parking {
     client: usize,
     attempt: u64,

@@ -1,8 +1,8 @@
-//! The properties of a mirror. They compare what its leaders made visible, and what the controllers
-//! recorded, with everything that the source ever wrote.
+//! The properties of a mirror. They compare its committed records and its metadata with everything
+//! that the source ever wrote.
 //!
-//! That a mirror never truncates, and that it appends a local producer's records under an id that the
-//! source used, is checked by the replication world's own properties.
+//! The replication world's own checkers verify that a mirror never truncates, and that it accepts a
+//! local producer whose id the source also used.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub(super) fn ensure(holds: bool, checker: &'static str, what: impl FnOnce() -> 
     }
 }
 
-/// What has become visible of the copy of one partition.
+/// The committed part of one mirrored partition.
 #[derive(Debug, Default)]
 pub(super) struct VisibleCopy {
     /// The offset after the last copied batch or gap.
@@ -47,7 +47,7 @@ impl VisibleCopy {
     pub(super) fn add(&mut self, batch: &BatchView<'_>, source: &SourcePartition) -> Checked {
         let base = batch.base_offset();
         let is_same = |form: &[u8]| form[CRC_OFFSET..] == batch.as_bytes()[CRC_OFFSET..];
-        // Two markers can have the same bytes. The one that continues this copy is meant then.
+        // Two markers can have the same bytes. Prefer the one that follows the last copied batch.
         let ids = (0..source.history.len()).filter(|id| {
             let written = &source.history[*id];
             written.base == base && written.forms.iter().any(|form| is_same(form))
@@ -194,7 +194,7 @@ impl VisibleCopy {
         last.map(|it| it.base)
     }
 
-    /// `stops-for-a-cause`: what a stop names has happened at the source.
+    /// `stops-for-a-cause`: the reason that a mirror gives for stopping really occurred.
     pub(super) fn was_stopped(
         &self,
         stop: &MirrorStop,
@@ -203,7 +203,7 @@ impl VisibleCopy {
     ) -> Checked {
         let has_happened = match stop.reason {
             StopReason::SourceRecreated => was_recreated,
-            // Requests other than Fetch name the topic, so they may reach the new one unawares.
+            // Only Fetch uses the topic id, so other requests may reach a recreated topic.
             StopReason::SourceLostRecords => source.has_lost_records || was_recreated,
             StopReason::SourceRanAhead => source.log.start > self.end || was_recreated,
             StopReason::TombstonesExpired => source.has_compacted(),

@@ -1,5 +1,5 @@
-//! The broker's part: a leader asks the source what its partition wants to know, and has the
-//! controllers commit what it must record.
+//! The broker's side of a mirror: a leader fetches from the source, and sends changes of the
+//! mirror's state to the controllers.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::checkers::PartitionNumber;
 use crate::replication::network::Peer;
 use crate::replication::{World, WorldEvent};
 
-/// A later answer is dropped with its connection.
+/// A response that takes longer is dropped.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// One partition in one run of a broker's process.
@@ -40,7 +40,7 @@ pub(in crate::replication) enum Request {
     Offsets(MirrorTicket),
     EpochEnd(MirrorTicket, LeaderEpoch),
     Fetch(MirrorTicket),
-    /// To the controllers, with the fetched records that wait for the commit.
+    /// A request to the controllers, with any fetched records that wait for its commit.
     Alter(AlterMirrorsRequest, Option<(MirrorTicket, SourceFetched)>),
 }
 

@@ -24,14 +24,14 @@ const MIRROR: &str = "simulated";
 
 #[derive(Debug, Default)]
 pub(super) struct Operator {
-    /// When the operator acts, if the faults last that long.
+    /// When the operator promotes or fails over, if the faults last that long.
     switches_at: Duration,
     /// Set while the operator repeats the command.
     wanted: Option<SwitchKind>,
     pub(super) switched: Option<SwitchKind>,
-    /// The source's ends one round earlier.
+    /// The source's end offsets in the previous round.
     earlier: Option<TopicEnds>,
-    /// The group's offsets, read one round before the ends that go with them.
+    /// The group's offsets, read one round before the end offsets that they are compared with.
     offsets: Option<GroupOffsets>,
     pending: Option<Round>,
 }
@@ -133,7 +133,7 @@ impl World {
         }
     }
 
-    /// The operator gives up until [`Self::switch_at_rest`].
+    /// Stops retrying the promotion or failover until [`Self::switch_at_rest`].
     pub(super) fn postpone_switch(&mut self) {
         self.mirror().operator.wanted = None;
     }
@@ -153,7 +153,7 @@ impl World {
         });
     }
 
-    /// The source's ends, if the active controller gets them all.
+    /// Returns the source's end offsets, if the active controller can fetch all of them.
     fn source_ends(&mut self) -> Option<TopicEnds> {
         if !self.source_is_reachable() || !self.controller.is_active() {
             return None;
@@ -170,7 +170,7 @@ impl World {
         })
     }
 
-    /// Looks at the replica of the leader that the controllers have elected, if it runs.
+    /// Calls `look` with the elected leader's replica, if its broker is up.
     pub(super) fn at_leader<R>(
         &self,
         number: PartitionNumber,

@@ -27,7 +27,7 @@ pub(super) type BatchId = usize;
 /// The first offset of each producer's open transaction.
 pub(super) type OpenTransactions = BTreeMap<ProducerId, Offset>;
 
-/// A batch that the source has written, whatever became of it.
+/// A batch that the source wrote, even if it was later truncated or deleted.
 #[derive(Debug)]
 pub(super) struct Written {
     /// The batch before it. Unclean elections turn the history into a tree.
@@ -255,8 +255,8 @@ impl SourcePartition {
         };
     }
 
-    /// Compacts the stable part of the log, except for the last batch. Tombstones and abort markers
-    /// go `retention` after the first compaction that saw them.
+    /// Compacts the log below the last stable offset, except for the last batch. Tombstones and
+    /// abort markers expire `retention` after the first compaction that saw them.
     pub(super) fn compact(&mut self, now: Now, retention: Duration, random: &mut Random) {
         let (stable, end) = (self.last_stable_offset(), self.log.end);
         let (mut keys, mut outcomes) = (BTreeSet::new(), BTreeMap::new());
@@ -365,8 +365,8 @@ impl Written {
             .expect("a batch has the form it was written in")
     }
 
-    /// Keeps the records at `offsets`. If none is left, the batch goes, or stays as an empty one,
-    /// which Kafka keeps for its producer's sequence number.
+    /// Keeps the records at `offsets`. If none is left, the batch is removed, or kept empty as
+    /// Kafka does to preserve a producer's sequence number.
     fn retain(&mut self, offsets: &[i64], now: Timestamp, random: &mut Random) -> Option<Removal> {
         let batch = BatchView::parse(self.bytes()).expect("the source's batches are whole");
         let kept = retain(&batch, now, |offset, _| offsets.contains(&offset.0));
