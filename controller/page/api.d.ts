@@ -60,6 +60,11 @@ declare namespace Api {
     controller_epoch: number
     voters: Voter[]
   }
+  interface Scrub {
+    progress: number | null
+    last_pass_ms: number | null
+  }
+
   interface StopCheck {
     id: number
     roles: string[]

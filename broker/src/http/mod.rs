@@ -14,6 +14,7 @@ pub(crate) mod metrics;
 mod mirrors;
 mod repair;
 mod salvage;
+mod scrub;
 mod transaction_watch;
 mod usage;
 
@@ -105,6 +106,7 @@ fn router(services: &Arc<HttpServices>, shutdown: CancellationToken) -> Router {
         .merge(mirrors::routes())
         .merge(repair::routes())
         .merge(salvage::routes())
+        .merge(scrub::routes())
         .merge(usage::routes())
         .merge(inspection::routes(shutdown))
         .merge(group_watch::http::routes())

@@ -17,6 +17,7 @@ pub mod traffic;
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use kuorum_protocol::api_key::ApiKey;
 use kuorum_protocol::error_code::ErrorCode;
@@ -104,6 +105,11 @@ metric_table! {
             "Time for which compaction paused to keep writes fast";
         pub cleaner_behind: Gauge = "kuorum_broker_log_cleaner_behind",
             "1 while compaction does not yield, because its backlog keeps growing or a disk is nearly full";
+        pub scrub_bytes: Counter = "kuorum_broker_scrub_bytes", "Bytes that the scrub has checked";
+        pub scrub_progress: Gauge<f64, AtomicU64> = "kuorum_broker_scrub_progress_ratio",
+            "Share of the scrub's current pass that is done; 1 between passes";
+        pub scrub_last_pass: Gauge = "kuorum_broker_scrub_last_pass_timestamp_seconds",
+            "When the scrub last completed a pass; 0 until every log directory has had one";
         pub events_dropped: Counter = "kuorum_broker_events_dropped",
             "Events that were not reported to the controllers because the queue was full";
         pub authorization_denied: Counter = "kuorum_broker_authorization_denied",

@@ -18,6 +18,7 @@ pub(crate) mod repair;
 pub mod replica_fetcher;
 pub mod replica_manager;
 pub mod salvage;
+mod scrub;
 mod takeover;
 pub mod throttle;
 
@@ -189,6 +190,9 @@ impl ReplicaServices {
             },
         };
         supervisor.spawn("log cleaner", cleaner.run(stop.clone()));
+
+        let scrub = scrub::Scrub::new(config, &self.clock, metadata(), manager(), &self.metrics);
+        supervisor.spawn("scrub", scrub.run(stop.clone()));
 
         let interval = config.log_retention_check_interval;
         let task = Arc::clone(&self.salvage).run(metadata(), interval, stop.clone());

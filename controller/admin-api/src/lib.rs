@@ -34,6 +34,7 @@ mod reassignment;
 mod record;
 mod recovery;
 mod salvage;
+mod scrub;
 mod session;
 mod size;
 mod stop_check;
@@ -101,6 +102,7 @@ pub use salvage::{
     ReplaySalvage, ReplayState, SalvageDeleted, SalvageDetail, SalvageEpoch, SalvageHeader,
     SalvageItem, SalvagePage, SalvageRecord, SalvageRecords, SalvageReplay,
 };
+pub use scrub::{PartitionVerified, ReplicaProblem, ReplicaProblemKind, Scrub, VerifyPartition};
 pub use session::{CreateSession, Session};
 pub use size::{BrokerSize, Sizes, SizesQuery, TopicSize};
 pub use stop_check::{NodeRole, StopCheck, StopCheckQuery, StopChecks};

@@ -12,6 +12,7 @@ pub mod inventory;
 pub mod mirror;
 pub mod mirror_sync;
 pub mod presence;
+pub mod scrub;
 pub mod security;
 
 use std::collections::BTreeMap;

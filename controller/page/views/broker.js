@@ -87,6 +87,17 @@ const clientsCard = (source, id) =>
     }),
   )
 
+/**
+ * @param {Api.Scrub | undefined} scrub
+ * @returns {[name: string, value: string, note?: string]}
+ */
+function scrubTile(scrub) {
+  if (scrub?.progress == null) return ['Scrub', UNKNOWN]
+  const last = scrub.last_pass_ms
+  const note = last == null ? 'no complete pass yet' : `last complete pass ${moment(last)}`
+  return ['Scrub', `${Math.floor(scrub.progress * 100)}%`, note]
+}
+
 /** @param {string} id */
 export default function broker(id) {
   /** @type {Source<Api.Broker>} */
@@ -94,6 +105,8 @@ export default function broker(id) {
   /** @type {Source<Api.StopCheck>} */
   const check = watch(() => get(path`/stop-checks/${id}`))
   const clients = watch(() => get('/clients'), { everyMs: 10_000, onEvents: false })
+  /** @type {Source<Api.Scrub>} */
+  const scrub = watch(() => get(path`/brokers/${id}/scrub`), { everyMs: 10_000, onEvents: false })
   const settings = watchSettings(path`/brokers/${id}/configs`)
 
   return () => {
@@ -128,6 +141,7 @@ export default function broker(id) {
         ['State', brokerState(data)],
         ['Leads', number(data.leaders), 'partitions'],
         ['Replicas in sync', number(data.in_sync), `of ${number(data.replicas)}`],
+        scrubTile(scrub.isStale ? undefined : scrub.data),
         ['Rack', data.rack ?? UNKNOWN],
         ['Version', data.version],
       ]),

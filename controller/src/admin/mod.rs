@@ -50,7 +50,7 @@ use routes::mirrors::{checks, switch};
 use routes::{
     acls, annotations, audit, balancer, brokers, clients, configs, elections, epochs, events,
     features, groups, health, incidents, index, matrix, metrics, mirrors, partitions, quorum,
-    quotas, rates, reassignments, records, recovery, salvage, sizes, stop_checks, topics,
+    quotas, rates, reassignments, records, recovery, salvage, scrub, sizes, stop_checks, topics,
     transactions, truncation, users,
 };
 
@@ -172,6 +172,7 @@ paths! {
     get "/brokers/{id}" brokers::get, Cluster(Describe);
     delete "/brokers/{id}" brokers::unregister, Cluster(Alter);
     get "/brokers/{id}/configs" configs::get_broker, Cluster(DescribeConfigs);
+    get "/brokers/{id}/scrub" scrub::get, Cluster(Describe);
     post "/brokers/{id}/drain" brokers::drain, Cluster(Alter);
     post "/brokers/{id}/undrain" brokers::undrain, Cluster(Alter);
     get "/brokers/{id}/decommission" balancer::progress, Cluster(Describe);
@@ -193,6 +194,7 @@ paths! {
     post "/topics/{topic}/partitions" topics::add_partitions, Topic(Alter);
     get "/topics/{topic}/partitions/{partition}" partitions::get, Topic(Describe);
     get "/topics/{topic}/partitions/{partition}/epochs" epochs::list, Topic(Describe);
+    post "/topics/{topic}/partitions/{partition}/verify" scrub::verify, Cluster(Alter);
     get "/events" events::list, Cluster(Describe);
     post "/events/annotations" annotations::create, Cluster(Alter);
     get "/failovers" incidents::list_failovers, Cluster(Describe);

@@ -14,6 +14,7 @@ mod listeners;
 mod mirror_sync;
 mod mirrors;
 mod salvage;
+mod scrub;
 mod security;
 mod strays;
 mod transactions;

@@ -102,6 +102,11 @@ settings! {
         /// and a controller on the same disk keep working. -1 means a tenth of the disk, and at
         /// most 512 MiB. Kuorum only.
         log_dir_reserve_bytes: i64 = "log.dir.reserve.bytes", long(-1), "-1";
+        /// How long the scrub, which looks for damage in all logs, rests after each pass. Kuorum
+        /// only.
+        log_scrub_interval: Duration = "log.scrub.interval.ms", long(1), "86400000", dynamic();
+        /// The maximum rate at which the scrub reads each log directory. 0 pauses it. Kuorum only.
+        log_scrub_bytes_per_second: u64 = "log.scrub.io.max.bytes.per.second", long(0), "8388608", dynamic();
         /// The maximum total size of salvaged data on this broker. Salvaged data is a copy of the
         /// records that a replica truncated after an unclean election. The oldest data is deleted
         /// first. Kuorum only.

@@ -29,6 +29,7 @@ pub(super) mod records;
 pub(super) mod recovery;
 mod retention_preview;
 pub(super) mod salvage;
+pub(super) mod scrub;
 pub(super) mod sizes;
 pub(super) mod stop_checks;
 pub(super) mod topics;

@@ -22,6 +22,7 @@ pub(super) mod mirrors;
 mod notes;
 mod orphans;
 mod quorum;
+mod rebuilt_files;
 mod replication;
 mod security;
 mod stuck_groups;
@@ -66,6 +67,7 @@ const CHECKS: &[Check] = &[
     |cx| Box::pin(machines::check(cx)),
     |cx| Box::pin(timestamps::check(cx)),
     |cx| Box::pin(security::check(cx)),
+    |cx| Box::pin(rebuilt_files::check(cx)),
     |cx| Box::pin(balancer::check(cx)),
     |cx| Box::pin(mirrors::check(cx)),
     |cx| Box::pin(stuck_groups::check(cx)),

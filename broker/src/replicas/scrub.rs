@@ -1,0 +1,344 @@
+//! Reads all logs slowly in the background, so that damage which no consumer meets is found while
+//! the other replicas still have the records. The log records the damage, which starts its repair.
+//!
+//! Invariant: a pass counts as complete only if every replica in the directory was read to its end.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
+use kuorum_partition::replica_set::Key;
+use kuorum_protocol::crc::crc32c;
+use kuorum_protocol::{BrokerId, DirectoryId, Offset, Timestamp};
+use kuorum_storage::{AnyDir, Dir, write_atomically};
+use kuorum_transport::Clock;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use crate::cluster::metadata_cache::MetadataCache;
+use crate::config::BrokerConfig;
+use crate::metrics::Metrics;
+use crate::replicas::replica_manager::ReplicaManager;
+
+/// The file in each log directory that lets a pass continue after a restart.
+const FILE: &str = "scrub-progress";
+/// The bytes of one read. A write may have to wait for it.
+const STEP_BYTES: u64 = 256 * 1024;
+/// The scrub rests this many times as long as it has read, so it slows down on a busy disk.
+const REST_FACTOR: u32 = 30;
+/// How long a broker runs before the scrub starts, and how often the position is saved.
+const MINUTE: Duration = Duration::from_secs(60);
+/// The longest pause, after which changed settings apply.
+const POLL: Duration = Duration::from_secs(1);
+
+/// The scrub's state in one log directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Progress {
+    /// Where the current pass continues.
+    position: Option<(Key, Offset)>,
+    done_bytes: u64,
+    total_bytes: u64,
+    last_pass: Option<Timestamp>,
+}
+
+impl Progress {
+    fn is_due(&self, now: Timestamp, interval: Duration) -> bool {
+        // The last pass is in the future if the clock was wrong then.
+        let is_old = |last: Timestamp| Duration::from_millis(now.0.abs_diff(last.0)) >= interval;
+        self.position.is_some() || self.last_pass.is_none_or(is_old)
+    }
+
+    fn ratio(&self) -> f64 {
+        match self.position {
+            None => f64::from(self.last_pass.is_some()),
+            // Logs grow during the pass.
+            Some(_) => (self.done_bytes as f64 / self.total_bytes.max(1) as f64).min(0.99),
+        }
+    }
+
+    fn read(dir: &AnyDir) -> Option<Self> {
+        let bytes = dir.read_file(FILE).ok()??;
+        let (json, crc) = bytes.split_last_chunk()?;
+        serde_json::from_slice(json)
+            .ok()
+            .filter(|_| crc32c(json).to_be_bytes() == *crc)
+    }
+
+    fn write(&self, dir: &AnyDir) -> std::io::Result<()> {
+        let mut bytes = serde_json::to_vec(self)?;
+        bytes.extend(crc32c(&bytes).to_be_bytes());
+        write_atomically(dir, FILE, &bytes)
+    }
+}
+
+/// Returns how long to rest after a read of `bytes` that `took` so long. `None` means for ever.
+fn rest(bytes: u64, took: Duration, bytes_per_second: u64) -> Option<Duration> {
+    let by_rate = bytes
+        .saturating_mul(1_000_000)
+        .checked_div(bytes_per_second)?;
+    Some(Duration::from_micros(by_rate).max(MINUTE.min(took * REST_FACTOR)))
+}
+
+/// The scrub of all of a broker's log directories.
+#[derive(Debug)]
+pub(super) struct Scrub {
+    me: BrokerId,
+    /// `log.scrub.interval.ms` and `log.scrub.io.max.bytes.per.second` in the broker's file.
+    interval: Duration,
+    bytes_per_second: u64,
+    clock: Clock,
+    metadata: Arc<MetadataCache>,
+    replicas: Arc<ReplicaManager>,
+    metrics: Arc<Metrics>,
+    progress: Mutex<BTreeMap<DirectoryId, Progress>>,
+}
+
+impl Scrub {
+    pub(super) fn new(
+        config: &BrokerConfig,
+        clock: &Clock,
+        metadata: Arc<MetadataCache>,
+        replicas: Arc<ReplicaManager>,
+        metrics: &Arc<Metrics>,
+    ) -> Self {
+        let progress = replicas
+            .log_dirs()
+            .roots()
+            .map(|(id, _)| (id, Progress::default()))
+            .collect();
+        Self {
+            me: config.node_id,
+            interval: config.log_scrub_interval,
+            bytes_per_second: config.log_scrub_bytes_per_second,
+            clock: clock.clone(),
+            metadata,
+            replicas,
+            metrics: Arc::clone(metrics),
+            progress: Mutex::new(progress),
+        }
+    }
+
+    /// Runs until `stop` is cancelled.
+    pub(super) async fn run(self, stop: CancellationToken) {
+        let roots = self.replicas.log_dirs().roots();
+        let directories: Vec<_> = roots.map(|(id, dir)| self.run_in(id, dir)).collect();
+        stop.run_until_cancelled(join_all(directories)).await;
+    }
+
+    async fn run_in(&self, id: DirectoryId, dir: &AnyDir) {
+        let (own, started) = (dir.clone(), self.clock.now().monotonic);
+        let saved = spawn_blocking(move || Progress::read(&own)).await;
+        let mut progress = saved.ok().flatten().unwrap_or_default();
+        self.publish(id, progress);
+        loop {
+            self.clock.sleep(POLL).await;
+            let interval = self.setting("log.scrub.interval.ms", self.interval.as_millis() as u64);
+            let (interval, now) = (Duration::from_millis(interval), self.clock.now());
+            let log_dirs = self.replicas.log_dirs();
+            if log_dirs.is_settled()
+                && log_dirs.failure(id).is_none()
+                && now.monotonic.since(started) >= interval.min(MINUTE)
+                && progress.is_due(now.wall, interval)
+            {
+                self.pass(id, dir, &mut progress).await;
+            }
+        }
+    }
+
+    /// Continues or starts a pass. Returns `None` if the disk interrupts it.
+    async fn pass(&self, id: DirectoryId, dir: &AnyDir, progress: &mut Progress) -> Option<()> {
+        self.pause(0, Duration::ZERO).await;
+        let remaining = self.remaining(id, progress);
+        let mut saved = self.clock.now().monotonic;
+        for key in remaining {
+            let resumed = progress.position.filter(|(at, _)| *at == key);
+            let mut from = resumed.map_or(Offset::ZERO, |(_, offset)| offset);
+            // The end is fixed at the first step, because a log may grow faster than it is read.
+            let mut end = None;
+            while end.is_none_or(|end| from < end) {
+                progress.position = Some((key, from));
+                self.publish(id, *progress);
+                let began = self.clock.now().monotonic;
+                let step = self.step(key, from).await?;
+                let now = self.clock.now().monotonic;
+                (from, end) = (step.next, Some(end.unwrap_or(step.end).min(step.end)));
+                progress.done_bytes += step.bytes;
+                self.metrics.scrub_bytes.inc_by(step.bytes);
+                if now.since(saved) >= MINUTE {
+                    saved = now;
+                    self.save(dir, *progress).await;
+                }
+                self.pause(step.bytes, now.since(began)).await;
+            }
+        }
+        info!(
+            directory = dir.path(),
+            bytes = progress.done_bytes,
+            "the scrub completed a pass"
+        );
+        *progress = Progress {
+            last_pass: Some(self.clock.wall()),
+            ..Progress::default()
+        };
+        self.save(dir, *progress).await;
+        self.publish(id, *progress);
+        Some(())
+    }
+
+    /// Returns the replicas that the pass has yet to read, in order, and measures a new pass.
+    fn remaining(&self, id: DirectoryId, progress: &mut Progress) -> Vec<Key> {
+        let mut all = self.replicas.all();
+        let first = progress.position.map(|(key, _)| key);
+        all.retain(|hosted| hosted.directory == id && Some(hosted.key()) >= first);
+        if first.is_none() {
+            progress.total_bytes = all
+                .iter()
+                .filter_map(|it| Some(it.stats()?.size_bytes))
+                .sum();
+        }
+        all.iter().map(|hosted| hosted.key()).collect()
+    }
+
+    async fn step(&self, key: Key, from: Offset) -> Option<Step> {
+        let Some(hosted) = self.replicas.get(key.0, key.1) else {
+            return Some(Step::default());
+        };
+        if hosted.hangs() {
+            return None;
+        }
+        let (plan, end) = hosted.with(|partition, _| {
+            let log = partition.log();
+            let planned = (log.plan_verify(from, STEP_BYTES), log.end_offset());
+            log.failure().is_none().then_some(planned)
+        })?;
+        let Some(plan) = plan else {
+            return Some(Step::default());
+        };
+        let verified = hosted.disk_threads().run(move || plan.run(|_| {})).await;
+        let bytes = verified.bytes;
+        let next = hosted
+            .with(|partition, _| partition.log().finish_verify(verified))
+            .ok()?;
+        Some(Step { next, end, bytes })
+    }
+
+    async fn pause(&self, bytes: u64, took: Duration) {
+        let began = self.clock.now().monotonic;
+        loop {
+            let rate = self.setting("log.scrub.io.max.bytes.per.second", self.bytes_per_second);
+            let wanted = rest(bytes, took, rate).unwrap_or(Duration::MAX);
+            let left = wanted.saturating_sub(self.clock.now().monotonic.since(began));
+            self.clock.sleep(left.min(POLL)).await;
+            if left <= POLL {
+                return;
+            }
+        }
+    }
+
+    fn setting(&self, name: &str, file: u64) -> u64 {
+        self.metadata.image().live_number(self.me, name, file)
+    }
+
+    async fn save(&self, dir: &AnyDir, progress: Progress) {
+        if self.metadata.image().feature(KUORUM_VERSION) < INTEGRITY_LEVEL {
+            return;
+        }
+        let dir = dir.clone();
+        if let Ok(Err(cause)) = spawn_blocking(move || progress.write(&dir)).await {
+            debug!(%cause, "the scrub's position was not saved");
+        }
+    }
+
+    /// Sets the metrics to the values of the directory that is furthest behind.
+    fn publish(&self, id: DirectoryId, progress: Progress) {
+        let mut all = self.progress.lock();
+        all.insert(id, progress);
+        let oldest = all.values().map(|it| it.last_pass).min().flatten();
+        self.metrics
+            .scrub_last_pass
+            .set(oldest.map_or(0, |at| at.0 / 1000));
+        self.metrics
+            .scrub_progress
+            .set(all.values().map(Progress::ratio).fold(1.0, f64::min));
+    }
+}
+
+/// The result of one read. The default means that the log has nothing more to read.
+#[derive(Default)]
+struct Step {
+    next: Offset,
+    end: Offset,
+    bytes: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+    use crate::testing::{TestBroker, Topic, batch, topic_id};
+
+    #[test]
+    fn the_rest_follows_the_rate_and_the_disk() {
+        let ms = Duration::from_millis;
+        // Bytes, duration of the read, rate, rest.
+        let rows = [
+            (1_000, 0, 10_000, Some(100)),
+            (1_000, 10, 10_000, Some(300)),
+            (1_000, 900_000, 10_000, Some(60_000)),
+            (0, 0, 0, None),
+        ];
+        for (bytes, took, rate, expected) in rows {
+            assert_eq!(rest(bytes, ms(took), rate), expected.map(ms));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pass_continues_at_its_saved_position_and_the_next_finds_earlier_damage() {
+        let configs = [("segment.bytes", "100")];
+        let broker = TestBroker::with(&[Topic {
+            configs: &configs,
+            ..Topic::default()
+        }])
+        .await;
+        let it = &broker.services;
+        let hosted = it.replicas.get(topic_id("orders"), 0).unwrap();
+        for _ in 0..3 {
+            let mut bytes = batch(&["amount=1000"]).to_vec();
+            hosted
+                .with(|partition, fx| partition.append(&mut bytes, it.clock.now(), fx))
+                .unwrap();
+        }
+        let path = it.config.log_dirs[0].join("orders-0/00000000000000000000.log");
+        let file = std::fs::File::options().write(true).open(path).unwrap();
+        file.write_all_at(b"9", 74).unwrap();
+
+        let scrub = Scrub::new(
+            &it.config,
+            &it.clock,
+            Arc::clone(&it.metadata),
+            Arc::clone(&it.replicas),
+            &it.metrics,
+        );
+        let (id, dir) = it.replicas.log_dirs().roots().next().unwrap();
+        let position = Some((hosted.key(), Offset(1)));
+        Progress {
+            position,
+            ..Progress::default()
+        }
+        .write(dir)
+        .unwrap();
+        let mut progress = Progress::read(dir).unwrap();
+        for damaged in [None, Some(Offset(0))] {
+            scrub.pass(id, dir, &mut progress).await.unwrap();
+            assert_eq!(hosted.with(|it, _| it.log().damaged_at()), damaged);
+            assert!(!progress.is_due(it.clock.wall(), MINUTE));
+        }
+        assert!(it.metrics.scrub_last_pass.get() > 0 && it.metrics.scrub_bytes.get() > 0);
+    }
+}
