@@ -15,7 +15,7 @@ const RESTART: &str =
     r#""$SCRIPT" stop $NODE_ROLE $NODE_ID && "$SCRIPT" start $NODE_ROLE $NODE_ID"#;
 
 /// Runs `kuorum`, and returns its exit code and everything that it wrote.
-fn kuorum(cluster: &LocalCluster, words: &[&str]) -> Result<(i32, String)> {
+pub(crate) fn kuorum(cluster: &LocalCluster, words: &[&str]) -> Result<(i32, String)> {
     let binaries = LocalCluster::built_binaries()?;
     let mut command = Command::new(binaries.join("kuorum"));
     command

@@ -3,6 +3,9 @@
 
 mod replicate;
 
+mod restore;
+mod verify;
+
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
@@ -38,6 +41,10 @@ pub(crate) enum Topics {
     Delete(Delete),
     /// Add partitions to a topic; this changes which partition keys map to
     AddPartitions(Add),
+    /// Check all replicas of a topic for damage now, and compare their records
+    Verify(verify::Verify),
+    /// Write the records in a partition's directory, including deleted ones, to a topic
+    Restore(restore::Restore),
 }
 
 #[derive(Debug, Args)]
@@ -118,6 +125,8 @@ impl Topics {
             Self::Epochs(command) => command.run(&admin, global.output).await,
             Self::Replicate(command) => command.run(&admin, global.output).await,
             Self::Delete(command) => command.run(&admin).await,
+            Self::Verify(command) => command.run(&admin, global).await,
+            Self::Restore(command) => Box::pin(command.run(&admin, global)).await,
             Self::AddPartitions(command) => command.run(&admin, global).await,
         }
     }
