@@ -15,6 +15,7 @@ use super::lab::Lab;
 
 mod controllers;
 mod disks;
+mod full_disks;
 mod groups;
 mod healing;
 mod leaders;
@@ -107,6 +108,7 @@ pub const ALL: &[Scenario] = &[
     disks::WIPED_FOLLOWER,
     disks::FAILING_DISKS,
     disks::HANGING_DISK,
+    full_disks::FULL_DISKS,
     disks::CLOCK_JUMP,
     power_cut::PATH_A,
     power_cut::PATH_B,
