@@ -97,6 +97,11 @@ impl Membership {
         self.phase.borrow().unfenced
     }
 
+    /// Sends the next heartbeat at once.
+    pub fn send_heartbeat(&self) {
+        self.wake.notify_one();
+    }
+
     /// Returns a watch on the phase.
     pub fn subscribe(&self) -> watch::Receiver<Phase> {
         self.phase.subscribe()

@@ -349,7 +349,12 @@ impl MetadataFollower {
                 }
             }
         }
+        let deletes_topics = !image.topics_gone_since(&self.cache.image()).is_empty();
         self.cache.publish(image, progress.offset);
+        if deletes_topics {
+            // The client that deleted a topic waits until this broker reports the new offset.
+            self.membership.send_heartbeat();
+        }
     }
 
     /// Whether the image contains this process's registration, and no cluster recovery awaits the

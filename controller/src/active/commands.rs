@@ -5,7 +5,7 @@ use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::command::{MeteredReply, QuotaClient};
 use kuorum_metadata::control::features::{self, ControllerFeatures};
 use kuorum_metadata::control::recovery::{self, Choices, Plan, Survey};
-use kuorum_metadata::control::{self, Command, CommandReply, Decision};
+use kuorum_metadata::control::{self, Command, CommandReply, Decision, deletions};
 use kuorum_metadata::image::{SalvageReplayImage, SalvageReplayedImage};
 use kuorum_metadata::record::{Actor, SalvageHistory};
 use kuorum_metadata::rpc::{QuorumObserver, QuorumReply, QuorumVoter, RpcError};
@@ -206,6 +206,8 @@ impl Active {
             Command::UpdateFeatures(_) => return Err(self.not_controller()),
             _ => ControllerFeatures::new(),
         };
+        self.await_deletions(&deletions::awaited_before(&command))
+            .await?;
         let unchanged = |reply| {
             Decision::unchanged(MeteredReply {
                 reply,
@@ -237,6 +239,12 @@ impl Active {
             Ok(decision)
         });
         let decided = decided.await?;
+        let names = deletions::awaited_after(&command, &decided.response.reply);
+        let confirmed = self.await_deletions(&names).await;
+        confirmed.map_err(|error| RpcError {
+            may_be_done: true,
+            ..error
+        })?;
         Ok((decided.response, decided.offset))
     }
 

@@ -10,6 +10,7 @@ mod balancer;
 mod brokers;
 mod commands;
 mod config_files;
+mod deletions;
 mod logging;
 mod metrics;
 mod mirrors;
@@ -24,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::control::deletions::Deletions;
 use kuorum_metadata::control::features::ControllerFeatures;
 use kuorum_metadata::control::heartbeats::Timings;
 use kuorum_metadata::control::{self, Heartbeats};
@@ -225,6 +227,9 @@ impl Active {
         for (presence, at) in self.inner.presences.lock().values() {
             heartbeats.resume(presence, *at, self.now());
         }
+        let deletions = quorum
+            .published()
+            .with_history(|it| Deletions::inherit(&image, it));
         let wake = Arc::new(Notify::new());
         {
             let retired = self.inner.retired.lock();
@@ -237,6 +242,7 @@ impl Active {
                 projected: MetadataImage::clone(&image),
                 heartbeats,
                 files,
+                deletions,
                 mutation_quotas: Default::default(),
                 standings: Default::default(),
                 in_flight: VecDeque::new(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use kuorum_metadata::control::Heartbeats;
 use kuorum_metadata::control::balance::Standings;
 use kuorum_metadata::control::config_files::ConfigFiles;
+use kuorum_metadata::control::deletions::Deletions;
 use kuorum_metadata::control::election::Eligibility;
 use kuorum_metadata::control::mutation_quota::MutationQuotas;
 use kuorum_metadata::parts::{self, Step};
@@ -30,6 +31,7 @@ pub(super) struct ActiveState {
     pub projected: MetadataImage,
     pub heartbeats: Heartbeats,
     pub files: ConfigFiles,
+    pub deletions: Deletions,
     pub mutation_quotas: MutationQuotas,
     pub standings: Standings,
     /// Entries that have been proposed, oldest first.
@@ -117,6 +119,8 @@ impl ActiveState {
         for record in &step.records {
             entry.elections.count(&self.projected, record);
             entry.closed |= matches!(record, MetadataRecord::RegisterBroker(_));
+            self.deletions
+                .observe(&self.projected, entry.offset, record);
             self.projected.apply(entry.offset, record, &mut delta);
         }
         entry.step.append(step);
@@ -142,6 +146,8 @@ impl ActiveState {
             self.next_offset += entry.step.entry_count() as i64;
             entry.offset = self.next_offset - 1;
             for record in &entry.step.records {
+                self.deletions
+                    .observe(&self.projected, entry.offset, record);
                 self.projected.apply(entry.offset, record, &mut delta);
             }
         }

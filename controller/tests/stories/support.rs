@@ -326,7 +326,8 @@ pub fn heartbeat(id: i32, broker_epoch: BrokerEpoch) -> HeartbeatRequest {
     HeartbeatRequest {
         broker_id: BrokerId(id),
         broker_epoch,
-        metadata_offset: broker_epoch.0,
+        // These brokers follow no feed, so they confirm every deletion in advance.
+        metadata_offset: i32::MAX.into(),
         want_fence: false,
         want_shut_down: false,
         offline_directories: Vec::new(),

@@ -10,6 +10,7 @@ pub mod balance;
 pub mod brokers;
 pub mod config_files;
 pub mod configs;
+pub mod deletions;
 pub mod election;
 pub mod features;
 pub mod heartbeats;
