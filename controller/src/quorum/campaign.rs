@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use super::lease::Lease;
 use super::network::{Network, PreVoteRequest};
 use super::pre_vote::{View, is_majority};
+use super::restart::Requirement;
 use super::types::{ControllerId, LogId, Raft, Vote, Voter};
 use super::{LogInfo, QuorumConfig};
 
@@ -30,6 +31,7 @@ pub(super) struct Campaign {
     pub network: Network,
     pub log: Arc<dyn LogInfo>,
     pub lease: Arc<Mutex<Lease>>,
+    pub requirement: Arc<Mutex<Requirement>>,
     pub config: QuorumConfig,
     pub clock: Clock,
 }
@@ -143,14 +145,21 @@ impl Campaign {
     fn may_campaign(&self, member: &MemberState) -> bool {
         member.state != ServerState::Leader
             && member.recorded == Some(self.directory)
+            && (member.others.is_empty() || self.admits(member.view.last_log_id))
             && member.voters.iter().any(|set| set.contains(&self.id))
+    }
+
+    /// Whether this member, which may have just restarted, may support a log that ends at `last`.
+    pub(super) fn admits(&self, last: Option<LogId>) -> bool {
+        self.requirement.lock().admits(last)
     }
 
     /// Whether this member grants the pre-vote request.
     pub(super) async fn would_vote(&self, request: &PreVoteRequest) -> bool {
         let last_log_id = self.log_to_compare(request.last_log_id).await;
         let member = self.read_state().await;
-        member.is_some_and(|mine| mine.view.would_vote(last_log_id, &self.config))
+        self.admits(last_log_id)
+            && member.is_some_and(|mine| mine.view.would_vote(last_log_id, &self.config))
     }
 
     /// Returns the log id that counts as the candidate's last entry when this member decides on a

@@ -46,6 +46,13 @@ pub(crate) const DAMAGE: Kind = Kind {
     magic: "KUORUM-DAMAGE",
     version: 1,
 };
+/// A file that is written when this directory's quorum turns out to be a second one, and that says
+/// so. A controller refuses to start while this file exists.
+pub(crate) const SUPERSEDED: Kind = Kind {
+    name: "superseded",
+    magic: "KUORUM-SUPERSEDED",
+    version: 1,
+};
 /// The file with the users that `format --add-scram` has stored.
 pub(crate) const INITIAL_USERS: Kind = Kind {
     name: "initial-users",

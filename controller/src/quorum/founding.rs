@@ -5,6 +5,7 @@
 //! added.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -28,6 +29,10 @@ impl Quorum {
     /// takes precedence over `format --standalone`, because otherwise each configured voter would
     /// create a separate quorum.
     pub async fn found(&self, founding: Founding) {
+        let founds_alone = self.would_found_alone(&founding).await;
+        self.inner
+            .founds_alone
+            .store(founds_alone, Ordering::Relaxed);
         if self.is_initialised() {
             return;
         }
@@ -61,6 +66,18 @@ impl Quorum {
                 "waiting to be added with `kuorum quorum add`; the first controller of a new \
                  cluster must be formatted with --standalone instead"
             ),
+        }
+    }
+
+    /// Whether the settings name this controller as the only voter or the only bootstrap server.
+    async fn would_found_alone(&self, founding: &Founding) -> bool {
+        let me = self.identity();
+        match &founding.servers[..] {
+            [only] if founding.voters.is_empty() => {
+                let found = self.inner.network.fetch_info(only).await;
+                found.is_ok_and(|info| info.directory_id == me.directory_id)
+            }
+            _ => founding.voters.keys().eq([&me.controller_id]),
         }
     }
 
@@ -136,7 +153,12 @@ impl Quorum {
 
     async fn initialise(&self, members: BTreeMap<ControllerId, Voter>) {
         match self.inner.raft.initialize(members).await {
-            Ok(()) => tracing::info!("bootstrapped the quorum"),
+            Ok(()) => {
+                self.inner
+                    .founded_at
+                    .get_or_init(|| self.inner.clock.now().monotonic);
+                tracing::info!("bootstrapped the quorum");
+            }
             // This controller has voted or received log entries in the meantime, so another
             // controller has already created the quorum and there is nothing to do.
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}

@@ -28,8 +28,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use super::file::{DAMAGE, DURABLE, PURGED, VOTE};
+use super::restart::vote_to_resume;
 use super::state_machine::Covered;
-use super::types::{Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
+use super::types::{ControllerId, Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote};
 use super::write_times::WriteTimes;
 use super::{CORE, Threads};
 
@@ -97,6 +98,7 @@ impl<D: Dir> Debug for LogStore<D> {
 }
 
 struct Shared<D: Dir> {
+    dir: D,
     state: Mutex<State<D>>,
     jobs: Jobs,
     write_times: Mutex<WriteTimes>,
@@ -285,6 +287,7 @@ impl<D: Dir> LogStore<D> {
         let share = |jobs| {
             let timer = clock.clone();
             let shared = Arc::new(Shared {
+                dir: dir.clone(),
                 state: Mutex::new(state),
                 jobs,
                 write_times: Mutex::default(),
@@ -325,6 +328,26 @@ impl<D: Dir> LogStore<D> {
     /// If the file cannot be written.
     pub(crate) async fn mark_durable_end(&self) -> io::Result<()> {
         self.submit(Job::Mark).await
+    }
+
+    pub(super) fn dir(&self) -> &D {
+        &self.shared.dir
+    }
+
+    /// Fails unless the snapshot covers every purged entry. openraft would skip the gap, and pass
+    /// the resulting metadata on to brokers and other controllers.
+    pub(super) fn check_snapshot(&self) -> io::Result<()> {
+        if self.shared.state.lock().purged > *self.covered.borrow() {
+            let gap = "the snapshot is missing, or older than the start of the metadata log";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, gap));
+        }
+        Ok(())
+    }
+
+    /// Replaces the vote that Raft is about to read with the one that is safe after a restart.
+    pub(super) fn resume_as(&self, me: ControllerId) {
+        let mut state = self.shared.state.lock();
+        state.vote = state.vote.map(|vote| vote_to_resume(me, vote, state.last));
     }
 
     /// Returns the index of the log's first entry, and the index just after its last entry.
@@ -701,7 +724,12 @@ fn read_entries<D: Dir>(
         }
         let mut rest = bytes;
         while !rest.is_empty() && next < until {
-            let size = BatchView::parse(&rest).map_err(io::Error::other)?.size();
+            let view = BatchView::parse(&rest).map_err(io::Error::other)?;
+            if !view.crc_is_valid() {
+                let damage = format!("entry {next} of the metadata log is damaged");
+                return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
+            }
+            let size = view.size();
             let batch = rest.split_to(size);
             let entry = decode(&batch)?;
             if entry.log_id.index != next {

@@ -138,7 +138,7 @@ impl Quorum {
     }
 
     /// Reads the membership from openraft's core task, because its metrics may lag behind.
-    async fn members(&self) -> Option<Members> {
+    pub(super) async fn members(&self) -> Option<Members> {
         let applied_end = self.inner.published.applied_end();
         let read = self.inner.raft.with_raft_state(move |state| {
             let effective = state.membership_state.effective();

@@ -15,11 +15,14 @@ mod log_store;
 mod members;
 mod network;
 mod pre_vote;
+mod restart;
 pub(crate) mod restore;
+mod reverted;
 mod routes;
 mod runtime;
 mod snapshot_trigger;
 mod state_machine;
+mod superseded;
 mod types;
 mod voters;
 mod write_times;
@@ -27,7 +30,8 @@ mod write_times;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -66,6 +70,8 @@ pub use write_times::advice_for_slow_writes;
 use campaign::Campaign;
 use change::Members;
 use links::Links;
+use restart::Requirement;
+use reverted::CheckedNetwork;
 use types::{LogId, Metrics, Raft};
 use write_times::WriteTimes;
 
@@ -272,6 +278,11 @@ struct Inner {
     leader_heard: Mutex<Option<Monotonic>>,
     /// A semaphore with one permit, so that only one membership change runs at a time.
     change_turn: Semaphore,
+    followers: CheckedNetwork,
+    /// When this process founded the quorum, if it did.
+    founded_at: OnceLock<Monotonic>,
+    founds_alone: AtomicBool,
+    is_superseded: AtomicBool,
 }
 
 impl Drop for Inner {
@@ -288,6 +299,7 @@ impl Drop for Inner {
 trait LogInfo: Send + Sync {
     fn bounds(&self) -> (u64, u64);
     fn is_pristine(&self) -> bool;
+    fn write_marker(&self, kind: file::Kind, text: &str) -> io::Result<()>;
     fn last_log_id(&self) -> Option<LogId>;
     fn write_times(&self) -> WriteTimes;
     fn mark_durable_end(&self) -> BoxFuture<'_, io::Result<()>>;
@@ -296,6 +308,10 @@ trait LogInfo: Send + Sync {
 impl<D: Dir> LogInfo for LogStore<D> {
     fn bounds(&self) -> (u64, u64) {
         Self::bounds(self)
+    }
+
+    fn write_marker(&self, kind: file::Kind, text: &str) -> io::Result<()> {
+        kind.write_json(self.dir(), &text)
     }
 
     fn is_pristine(&self) -> bool {
@@ -330,6 +346,7 @@ impl Quorum {
         supervisor: Supervisor,
         threads: Threads,
     ) -> io::Result<Self> {
+        superseded::check(&dir)?;
         let machine = StateMachine::open(dir.clone(), supervisor.clone(), config.kept_events)?;
         let log = LogStore::open(
             dir,
@@ -339,6 +356,8 @@ impl Quorum {
             machine.covered(),
         )?;
         let published = machine.published();
+        log.check_snapshot()?;
+        log.resume_as(identity.controller_id);
         let network = Network::new(
             client,
             identity.clone(),
@@ -360,7 +379,8 @@ impl Quorum {
             identity.controller_id,
             Arc::new(raft_config(&identity, &config)?),
         );
-        let (raft_network, raft_log) = (network.clone(), log.clone());
+        let followers = CheckedNetwork::new(network.clone(), clock.clone());
+        let (raft_network, raft_log) = (followers.clone(), log.clone());
         // Create the Raft node on Raft's dedicated runtime, if there is one, because openraft
         // spawns its tasks on the runtime in which it is created.
         let making =
@@ -378,6 +398,7 @@ impl Quorum {
             network: network.clone(),
             log: Arc::clone(&log),
             lease: Arc::default(),
+            requirement: Arc::new(Mutex::new(Requirement::AT_START)),
             config: config.clone(),
             clock: clock.clone(),
         };
@@ -404,6 +425,10 @@ impl Quorum {
                 lease_renewed: Mutex::default(),
                 leader_heard: Mutex::new(None),
                 change_turn: Semaphore::new(1),
+                followers,
+                founded_at: OnceLock::new(),
+                founds_alone: AtomicBool::new(false),
+                is_superseded: AtomicBool::new(false),
             }),
         };
         {
@@ -414,6 +439,7 @@ impl Quorum {
             supervisor.spawn_until_shutdown("snapshot trigger", trigger);
             supervisor.spawn_until_shutdown("quorum lease renewal", quorum.clone().renew_leases());
             supervisor.spawn_until_shutdown("quorum link check", quorum.clone().check_links());
+            supervisor.spawn_finite("quorum log comparison", quorum.clone().compare_logs());
         }
         supervisor.spawn_until_shutdown("quorum membership", quorum.clone().finish_changes());
         supervisor.spawn(CORE, quorum.clone().monitor());
@@ -454,6 +480,9 @@ impl Quorum {
             controller_id: self.inner.identity.controller_id,
             directory_id: self.inner.identity.directory_id,
             pristine: self.inner.log.is_pristine(),
+            last_log_id: self.inner.log.last_log_id(),
+            reverted: self.inner.followers.reverted(),
+            founds_alone: self.inner.founds_alone.load(Ordering::Relaxed),
             started_at_ms: Some(self.inner.started_at_ms),
             features: features::supported(),
             file: None,
@@ -637,6 +666,10 @@ impl Quorum {
                 self.inner.log.last_log_id(),
                 false,
             ));
+        }
+        if !self.inner.campaign.admits(request.last_log_id) {
+            let vote = self.inner.raft.metrics().borrow().vote;
+            return Ok(VoteResponse::new(vote, self.inner.log.last_log_id(), false));
         }
         self.inner.raft.vote(request).await
     }

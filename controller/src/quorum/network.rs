@@ -62,6 +62,15 @@ pub struct ControllerInfo {
     pub directory_id: DirectoryId,
     /// Whether the controller has never voted and its log is empty.
     pub pristine: bool,
+    /// The last entry of the controller's log. Older releases do not report this.
+    #[serde(default)]
+    pub last_log_id: Option<LogId>,
+    /// The controllers that have recently lost entries which they had acknowledged to this one.
+    #[serde(default)]
+    pub reverted: Vec<ControllerId>,
+    /// Whether the controller's settings would let it found a quorum alone on an empty directory.
+    #[serde(default)]
+    pub founds_alone: bool,
     /// When the controller started, in Unix milliseconds. Older releases do not report this.
     #[serde(default)]
     pub started_at_ms: Option<i64>,
@@ -257,7 +266,8 @@ pub struct Peer {
     node: Voter,
 }
 
-type RpcResult<T, E> = Result<T, RPCError<ControllerId, Voter, RaftError<ControllerId, E>>>;
+pub(super) type RpcResult<T, E> =
+    Result<T, RPCError<ControllerId, Voter, RaftError<ControllerId, E>>>;
 
 impl Peer {
     async fn exchange(

@@ -27,10 +27,7 @@ pub(crate) async fn read<D: Dir>(
     let mut log = LogStore::open(dir.clone(), clock, supervisor, Threads::Own, covered)?;
     let published = machine.published();
     let from = published.applied_end().unsigned_abs();
-    if log.bounds().0 > from {
-        let gap = "the snapshot is missing, or older than the start of the metadata log";
-        return Err(io::Error::new(io::ErrorKind::InvalidData, gap));
-    }
+    log.check_snapshot()?;
     let entries = log.try_get_log_entries(from..).await;
     let applied = machine.apply(entries.map_err(io::Error::other)?).await;
     applied.map_err(io::Error::other)?;

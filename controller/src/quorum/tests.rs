@@ -4,6 +4,7 @@ mod changes;
 mod degraded;
 mod elections;
 mod members;
+mod older_copies;
 mod parts;
 
 use std::fmt::Debug;

@@ -18,6 +18,9 @@ use crate::quorum::{HEADER_TO_DIRECTORY, Quorum, controller_name};
 
 /// Checks the headers every request carries.
 pub(super) async fn check(State(rpc): State<Rpc>, request: Request, next: Next) -> Response {
+    if let Some((sender, cluster_id)) = raft_sender(&rpc.quorum, request.headers()) {
+        rpc.quorum.addressed_as_voter(&sender, &cluster_id).await;
+    }
     let headers = request.headers();
     match check_request(&rpc, headers).and_then(|()| check_quorum_id(&rpc, headers)) {
         Ok(()) => next.run(request).await,
@@ -58,7 +61,20 @@ pub(super) async fn check_reachable(
     )
 }
 
+/// Returns the sender and its cluster id, if this is a Raft request for this controller's node id.
+fn raft_sender(quorum: &Quorum, headers: &HeaderMap) -> Option<(String, String)> {
+    let header = |name: &str| Some(headers.get(name)?.to_str().ok()?.to_owned());
+    let is_raft = headers.contains_key(HEADER_TO_DIRECTORY);
+    if !is_raft || header(HEADER_TO)? != controller_name(quorum.identity().controller_id) {
+        return None;
+    }
+    header(HEADER_FROM).zip(header(HEADER_CLUSTER_ID))
+}
+
 fn check_request(rpc: &Rpc, headers: &HeaderMap) -> Result<(), RpcError> {
+    if rpc.quorum.is_superseded() {
+        return Err(RpcError::not_controller(None));
+    }
     let me = rpc.quorum.identity();
     let cluster = text(headers, HEADER_CLUSTER_ID)?;
     if cluster != me.cluster_id {

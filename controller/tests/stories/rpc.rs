@@ -2,7 +2,7 @@
 
 use kuorum_controller::quorum::{HEADER_FROM_DIRECTORY, HEADER_TO_DIRECTORY, PATH_VOTE};
 use kuorum_metadata::rpc::{
-    HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, PATH_HEARTBEAT, Reply,
+    HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, PATH_HEARTBEAT, PATH_REGISTER, Reply,
 };
 use kuorum_protocol::BrokerEpoch;
 use uuid::Uuid;
@@ -48,26 +48,6 @@ async fn what_is_not_meant_for_this_controller_is_refused() {
         assert_eq!(error.code, code, "{changed}: {value:?}: {error}");
     }
 
-    // A request from another voter must name this controller's directory.
-    let own = cluster.running[&1]
-        .quorum()
-        .identity()
-        .directory_id
-        .to_string();
-    let foreign = Uuid::new_v4().to_string();
-    for (from, to) in [(&own, &foreign), (&foreign, &foreign)] {
-        let response = cluster
-            .post(1, PATH_VOTE)
-            .header(HEADER_FROM, "controller-1")
-            .header(HEADER_FROM_DIRECTORY, from)
-            .header(HEADER_TO_DIRECTORY, to)
-            .body("{}")
-            .send()
-            .await
-            .unwrap();
-        assert_eq!(response.status().as_u16(), 403, "{from} {to}");
-    }
-
     // A body that is not JSON or is too large is rejected. A body that is too large is not read to
     // its end, so the connection closes.
     let garbled = cluster
@@ -78,8 +58,30 @@ async fn what_is_not_meant_for_this_controller_is_refused() {
         400
     );
     let large = cluster
-        .post(1, PATH_HEARTBEAT)
+        .post(1, PATH_REGISTER)
         .header("content-type", "application/json");
     let response = large.body(vec![b' '; 5 * 1024 * 1024]).send().await;
     assert!(response.is_err() || response.unwrap().status().as_u16() == 413);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_for_another_directory_is_refused_and_stops_a_lone_founder() {
+    for size in [3, 1] {
+        let cluster = Cluster::start(size).await;
+        cluster.active().await;
+        let quorum = cluster.running[&1].quorum();
+        let foreign = Uuid::new_v4().to_string();
+        for from in [&quorum.identity().directory_id.to_string(), &foreign] {
+            let response = cluster
+                .post(1, PATH_VOTE)
+                .header(HEADER_FROM_DIRECTORY, from)
+                .header(HEADER_TO_DIRECTORY, &foreign)
+                .body("{}")
+                .send()
+                .await
+                .unwrap();
+            assert_eq!(response.status().as_u16(), 403, "{size} voters, {from}");
+        }
+        assert_eq!(quorum.is_superseded(), size == 1);
+    }
 }

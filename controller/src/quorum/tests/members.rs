@@ -1,6 +1,7 @@
 //! A quorum in one runtime with a paused clock, over an in-memory network that can be partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -282,13 +283,27 @@ impl Members {
 
     /// Starts a controller on its directory, after stopping it if it runs.
     pub(super) async fn restart(&mut self, id: ControllerId) {
+        self.stop(id).await;
+        self.start_on(id, self.disk(id)).await.unwrap();
+    }
+
+    pub(super) fn disk(&self, id: ControllerId) -> SimDir {
+        self.disks[&id].1.clone()
+    }
+
+    pub(super) async fn stop(&self, id: ControllerId) {
         let running = self.network.inner.lock().members.remove(&id);
         if let Some(quorum) = running {
             quorum.supervisor().start_shutdown();
             quorum.shut_down().await;
         }
+    }
+
+    /// Starts a stopped controller with its directory id on `disk`.
+    pub(super) async fn start_on(&mut self, id: ControllerId, disk: SimDir) -> io::Result<()> {
         let clock = Clock::seeded(self.seed * 10 + id);
-        let (directory, disk) = self.disks[&id].clone();
+        let directory = self.disks[&id].0;
+        self.disks.insert(id, (directory, disk.clone()));
         let threads = self.threads.get(&id).copied();
         let quorum = open(
             disk,
@@ -299,15 +314,13 @@ impl Members {
             &clock,
             threads,
         )
-        .await;
+        .await?;
         self.network.inner.lock().members.insert(id, quorum.clone());
-        let timings = Timings {
-            session_timeout: None,
-            disconnect_grace: Duration::from_millis(250),
-        };
+        let timings = Timings::default();
         let active = Active::new(quorum, clock, timings, BTreeMap::new(), Vec::new());
         tokio::spawn(active.clone().run());
         self.controllers.insert(id, active);
+        Ok(())
     }
 
     pub(super) fn quorum(&self, id: ControllerId) -> Quorum {
@@ -337,7 +350,7 @@ async fn open(
     network: &Network,
     clock: &Clock,
     threads: Option<Threads>,
-) -> Quorum {
+) -> io::Result<Quorum> {
     let identity = Identity {
         cluster_id: "members".to_owned(),
         controller_id: id,
@@ -361,5 +374,5 @@ async fn open(
         supervisor,
         threads,
     );
-    opening.await.unwrap()
+    opening.await
 }
