@@ -448,3 +448,31 @@ fn a_recovered_mirror_copies_nothing_into_topics_that_may_have_been_promoted() {
         assert_eq!(phase, MirrorPhase::Stopped);
     }
 }
+
+/// A broker on an empty disk counted as present, so the topics that only it had were dropped.
+#[test]
+fn an_empty_disk_does_not_stand_for_the_one_it_replaced() {
+    // Either the directory's id is new, or it was copied to a disk that has never been used.
+    for (directory, quorum_ids) in [(home(9), vec![LOST]), (home(2), vec![])] {
+        let mut old = World::with_brokers(2);
+        old.topic("t", "2");
+        let mut recovering = Recovering::new(&old.image, RecoverySource::Backup, "1");
+        let mut request = recovering.world.request(2);
+        request.directories = vec![directory];
+        recovering.world.register(&request).unwrap();
+        let inventory = Inventory {
+            incarnation_id: request.incarnation_id,
+            quorum_ids,
+            ..Inventory::default()
+        };
+        recovering.survey.inventories.insert(BrokerId(2), inventory);
+        assert!(
+            recovering
+                .refusal()
+                .contains("broker 2 has a new or empty disk")
+        );
+        recovering.choices.without_brokers = ids("2");
+        recovering.finish();
+        assert_eq!(recovering.world.line("t"), "leader=none epoch=1000 isr=");
+    }
+}

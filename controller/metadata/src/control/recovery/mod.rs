@@ -27,6 +27,7 @@ pub use topics::{Action, TopicPlan};
 use super::features::{self, ControllerFeatures};
 use super::{Command, Decision, Refusal};
 use crate::image::MetadataImage;
+use crate::log_state::LogState;
 use crate::record::{
     MetadataRecord, QUORUM_PREDECESSORS, RECOVERY_EPOCH, Recovery, RecoverySource, UserCredential,
 };
@@ -40,6 +41,7 @@ const OFFSET_JUMP: i64 = 1 << 30;
 /// If a log has a leader epoch above this value, the epoch is treated as corrupt. A batch's
 /// checksum does not cover the leader epoch, so it cannot detect such corruption.
 const MAX_EPOCH: i64 = 1 << 30;
+const NEW_DISK: &str = "has a new or empty disk";
 
 /// Builds the first metadata image of the new quorum `quorum_id` from the old metadata in `source`,
 /// which is empty if only the brokers' logs are left. The SCRAM credentials in `users` are added to
@@ -96,8 +98,12 @@ fn revoke_roles(record: &mut MetadataRecord) {
             // If the partition was being reassigned, keep only its target replicas. The recovery
             // plan later adds back every replica that still has a log.
             let removing = std::mem::take(&mut partition.removing_replicas);
-            partition.replicas.retain(|id| !removing.contains(id));
-            partition.directories = vec![Default::default(); partition.replicas.len()];
+            partition
+                .directories
+                .resize(partition.replicas.len(), Default::default());
+            let replicas = partition.replicas.iter().zip(&partition.directories);
+            let targets = replicas.filter(|(id, _)| !removing.contains(id));
+            (partition.replicas, partition.directories) = targets.unzip();
             partition.adding_replicas.clear();
             partition.original_replicas.clear();
         }
@@ -276,7 +282,11 @@ pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result
     let producer = producers.map(|id| id.0).filter(|id| *id < i64::MAX / 2);
     let next_producer_id = jump(producer.max(), PRODUCER_ID_JUMP, &predecessors);
 
-    let planned = topics::plan(image, recovery, &inventories, &missing, &choices.topic_ids);
+    let mut planned = topics::plan(image, recovery, &inventories, &missing, &choices.topic_ids);
+    for broker in brokers.iter().filter(|it| it.missing == Some(NEW_DISK)) {
+        let partitions = planned.topics.iter_mut().flat_map(|it| &mut it.partitions);
+        partitions.for_each(|partition| partition.exclude_new_disk(broker.id));
+    }
     blockers.extend(planned.blockers);
     Ok(Plan {
         recovery,
@@ -311,7 +321,7 @@ fn brokers(
         let inventory = inventories.get(&id);
         let missing = match inventory {
             Some(inventory) if inventory.some_offline => Some("has an offline log directory"),
-            Some(_) => None,
+            Some(inventory) => has_new_disk(image, id, inventory).then_some(NEW_DISK),
             None if survey.not_restarted.contains(&id) => Some("has not been restarted"),
             None => Some("has not reported its logs"),
         };
@@ -325,12 +335,33 @@ fn brokers(
     ids.into_iter().map(broker).collect()
 }
 
+/// Whether a broker's directories have never been used, or it lacks a log together with the
+/// directory that held it. That such a broker has no log does not show that a topic was deleted.
+fn has_new_disk(image: &MetadataImage, id: BrokerId, inventory: &Inventory) -> bool {
+    let logs = inventory
+        .logs
+        .iter()
+        .map(|log| (log.topic_id, log.partition));
+    let logs: BTreeSet<_> = logs.collect();
+    let is_unused =
+        inventory.quorum_ids.is_empty() && logs.is_empty() && inventory.strays.is_empty();
+    is_unused
+        || image.partitions().any(|(topic, index, partition)| {
+            image.log_state(partition, id) == LogState::Unreadable
+                && !logs.contains(&(topic.id, index))
+        })
+}
+
 fn broker_blockers(brokers: &[BrokerPlan], choices: &Choices) -> Vec<String> {
     let mut blockers = Vec::new();
     for BrokerPlan { id, missing, .. } in brokers {
         if let Some(why) = missing.filter(|_| !choices.without_brokers.contains(id)) {
+            let remedy = match why {
+                NEW_DISK => "restart it on its original disk",
+                _ => "start or restart it",
+            };
             blockers.push(format!(
-                "broker {id} {why}: start or restart it, or go on with --without-broker {id}"
+                "broker {id} {why}: {remedy}, or go on with --without-broker {id}"
             ));
         }
     }

@@ -14,6 +14,8 @@ use crate::image::MetadataImage;
 use crate::record::{LeaderRecoveryState, MetadataRecord, PartitionChange, PartitionRecord};
 use crate::rpc::inventory::{LogReport, StrayReport};
 
+const STAYS_OFFLINE: &str = "no log was found: it stays offline until an unclean election";
+
 /// The logs of one partition that were found on the brokers, at most one per broker.
 #[derive(Debug, Default)]
 pub(super) struct Copies<'a> {
@@ -83,7 +85,7 @@ pub(super) fn plan(
             Some(*only)
         }
         (None, _) => {
-            differences.push("no log was found: it stays offline until an unclean election".into());
+            differences.push(STAYS_OFFLINE.into());
             None
         }
     };
@@ -155,6 +157,17 @@ fn doubts(leader: BrokerId, best: &LogReport, logs: &[(BrokerId, &LogReport)]) -
 }
 
 impl PartitionPlan {
+    /// Keeps `broker`, which runs on a new disk, from leading this partition with an empty log.
+    pub(super) fn exclude_new_disk(&mut self, broker: BrokerId) {
+        let mut replicas = self.replicas.iter().zip(&self.directories);
+        if replicas.any(|(id, directory)| *id == broker && directory.is_zero()) {
+            self.unfilled.push(broker);
+            if self.leader.take_if(|leader| *leader == broker).is_some() {
+                self.differences = vec![STAYS_OFFLINE.into()];
+            }
+        }
+    }
+
     /// Builds the record that creates or changes the partition.
     ///
     /// The election always counts as unclean, because a broker that the recovery does not know
