@@ -5,6 +5,7 @@
 
 mod addresses;
 mod http;
+mod quorums;
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -19,7 +19,12 @@ impl Status {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
         let mut admin = Admin::new(global)?;
         let quorum = admin.quorum().await?;
-        let health: Health = admin.get("/cluster/health").await?;
+        let (health, split) = tokio::join!(admin.get("/cluster/health"), admin.two_quorums());
+        let mut health: Health = health?;
+        if let Some(split) = split {
+            health.healthy = false;
+            health.reasons.insert(0, split);
+        }
         // Listing brokers needs an active controller. If there is none, skip the retries, and show
         // the rest of the status even if the request fails.
         let brokers: Result<Vec<Broker>, Failure> = match lacks_a_controller(&health) {
