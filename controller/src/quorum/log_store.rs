@@ -5,6 +5,8 @@
 //! completed call means the data is fsynced. An I/O error is reported once and terminates the
 //! process.
 
+mod scrub;
+
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
@@ -99,6 +101,9 @@ impl<D: Dir> Debug for LogStore<D> {
 
 struct Shared<D: Dir> {
     dir: D,
+    /// `meta.properties` as it was at the start.
+    identity: Option<String>,
+    damaged_files: Mutex<Vec<&'static str>>,
     state: Mutex<State<D>>,
     jobs: Jobs,
     write_times: Mutex<WriteTimes>,
@@ -148,6 +153,8 @@ enum Job {
     Purge(LogId, oneshot::Sender<io::Result<()>>),
     /// Writes the index up to which the log is fsynced to the `durable-end` file.
     Mark(oneshot::Sender<io::Result<()>>),
+    /// Writes the vote and the checkpoints again from memory.
+    Rewrite(oneshot::Sender<io::Result<()>>),
 }
 
 impl<D: Dir> LogStore<D> {
@@ -288,6 +295,8 @@ impl<D: Dir> LogStore<D> {
             let timer = clock.clone();
             let shared = Arc::new(Shared {
                 dir: dir.clone(),
+                identity: scrub::read_identity(&dir),
+                damaged_files: Mutex::default(),
                 state: Mutex::new(state),
                 jobs,
                 write_times: Mutex::default(),
@@ -534,6 +543,10 @@ fn run<D: Dir>(dir: &D, state: &Mutex<State<D>>, job: Job, supervisor: &Supervis
                 "cannot remove old entries of the metadata log",
                 supervisor,
             );
+        }
+        Job::Rewrite(done) => {
+            let result = scrub::rewrite(dir, state);
+            complete(result, done, "cannot replace a damaged file", supervisor);
         }
         Job::Mark(done) => complete(mark(dir, state), done, CANNOT_MARK, supervisor),
     }

@@ -299,6 +299,7 @@ impl Drop for Inner {
 trait LogInfo: Send + Sync {
     fn bounds(&self) -> (u64, u64);
     fn is_pristine(&self) -> bool;
+    fn damaged_files(&self) -> Vec<&'static str>;
     fn write_marker(&self, kind: file::Kind, text: &str) -> io::Result<()>;
     fn last_log_id(&self) -> Option<LogId>;
     fn write_times(&self) -> WriteTimes;
@@ -312,6 +313,10 @@ impl<D: Dir> LogInfo for LogStore<D> {
 
     fn write_marker(&self, kind: file::Kind, text: &str) -> io::Result<()> {
         kind.write_json(self.dir(), &text)
+    }
+
+    fn damaged_files(&self) -> Vec<&'static str> {
+        Self::damaged_files(self)
     }
 
     fn is_pristine(&self) -> bool {
@@ -390,6 +395,7 @@ impl Quorum {
             None => Box::pin(making).await,
         }
         .map_err(io::Error::other)?;
+        supervisor.spawn_until_shutdown("metadata scrub", log.clone().scrub(raft.clone()));
         let log: Arc<dyn LogInfo> = Arc::new(log);
         let campaign = Campaign {
             id,
@@ -481,6 +487,13 @@ impl Quorum {
             directory_id: self.inner.identity.directory_id,
             pristine: self.inner.log.is_pristine(),
             last_log_id: self.inner.log.last_log_id(),
+            damaged_files: self
+                .inner
+                .log
+                .damaged_files()
+                .into_iter()
+                .map(Into::into)
+                .collect(),
             reverted: self.inner.followers.reverted(),
             founds_alone: self.inner.founds_alone.load(Ordering::Relaxed),
             started_at_ms: Some(self.inner.started_at_ms),

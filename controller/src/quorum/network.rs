@@ -68,6 +68,9 @@ pub struct ControllerInfo {
     /// The controllers that have recently lost entries which they had acknowledged to this one.
     #[serde(default)]
     pub reverted: Vec<ControllerId>,
+    /// The files in the metadata directory that the last check found damaged.
+    #[serde(default)]
+    pub damaged_files: Vec<String>,
     /// Whether the controller's settings would let it found a quorum alone on an empty directory.
     #[serde(default)]
     pub founds_alone: bool,

@@ -458,6 +458,14 @@ struct News {
     events: Vec<Event>,
 }
 
+/// Reads the snapshot in `dir`, and returns the id of its last entry.
+pub(super) fn last_in_snapshot<D: Dir>(dir: &D) -> io::Result<Option<LogId>> {
+    match SNAPSHOT.read(dir)? {
+        Some(bytes) => Ok(Stored::from_bytes(&bytes)?.meta.last_log_id),
+        None => Ok(None),
+    }
+}
+
 /// Encodes a snapshot: the image, followed by the event history.
 fn pack(image: &MetadataImage, history: &History) -> Vec<u8> {
     let mut data = snapshot::encode(image);

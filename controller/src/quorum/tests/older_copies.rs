@@ -193,3 +193,20 @@ async fn only_a_lone_founder_is_stopped_by_another_quorum() {
         assert_eq!(members.start_on(4, members.disk(4)).await.is_err(), stops);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_running_member_reports_damaged_files_and_rewrites_what_it_can() {
+    let (members, id, older) = with_history(false).await;
+    let (disk, damaged) = (members.disk(id), || members.quorum(id).info().damaged_files);
+    members.clock.sleep(20 * SECOND).await;
+    assert_eq!(damaged(), [""; 0]);
+    write_atomically(&disk, "vote", b"KUORUM").unwrap();
+    write_atomically(&disk, "snapshot", &older[&(false, "snapshot".to_owned())]).unwrap();
+    disk.remove("purged").unwrap();
+    disk.remove_all(LOG).unwrap();
+    disk.subdirectory(LOG).create().unwrap();
+    members.clock.sleep(10 * SECOND).await;
+    assert_eq!(damaged(), ["vote", "purged", "snapshot", LOG]);
+    members.clock.sleep(10 * SECOND).await;
+    assert!(damaged().iter().all(|name| name == LOG), "{:?}", damaged());
+}
