@@ -6,11 +6,13 @@
 
 mod checkpoints;
 mod deletions;
+mod duplicates;
 mod inventory;
 mod opening;
 pub mod parallel;
 mod reconcile;
 mod topic_ids;
+mod unverified;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -121,6 +123,7 @@ pub struct ReplicaSet<S: Shell> {
     /// The logs that a cluster recovery put back into use after they had been set aside as strays
     /// (logs that are kept on disk but belong to no replica).
     restored: Mutex<BTreeSet<Key>>,
+    unverified: Mutex<unverified::Unverified>,
 }
 
 /// A replica and its location.
@@ -149,6 +152,7 @@ impl<S: Shell> ReplicaSet<S> {
             checkpoints: Mutex::default(),
             damaged: Mutex::default(),
             restored: Mutex::default(),
+            unverified: Mutex::default(),
         }
     }
 

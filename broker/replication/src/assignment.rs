@@ -27,6 +27,8 @@ pub struct Assignment {
     /// The eligible leader replicas (ELR, KIP-966). They have left the ISR but still have all
     /// committed records, so the controller may elect one as leader.
     pub elr: BTreeSet<BrokerId>,
+    /// The replicas that were away when a restarted replica was elected, and have not rejoined.
+    pub uncompared: Vec<BrokerId>,
     /// Whether the leader was chosen in an unclean election, and has not yet told the controller
     /// that it has recovered and its log is ready for use (KIP-704).
     pub recovering: bool,
@@ -48,6 +50,7 @@ impl Assignment {
             removing: partition.removing_replicas.iter().copied().collect(),
             isr: partition.isr.iter().copied().collect(),
             elr: partition.elr.iter().copied().collect(),
+            uncompared: partition.last_known_elr.clone(),
             recovering: partition.leader_recovery_state == LeaderRecoveryState::Recovering,
             last_unclean_epoch: partition.last_unclean_epoch,
             registrations: partition

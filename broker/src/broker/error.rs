@@ -27,12 +27,6 @@ pub enum StartError {
     )]
     Damaged { path: String, reason: String },
     #[error(
-        "{path} and {other} are logs of the same partition, and only one of them is current; move the stale \
-         one out of the log \
-         directories (it was left behind when its directory was replaced; kuorum dump-log shows what each has)"
-    )]
-    Doubled { path: String, other: String },
-    #[error(
         "{path} is in use by another process; stop that broker, or give this one a log.dirs of its own"
     )]
     Locked { path: String },
@@ -78,7 +72,6 @@ impl From<LogDirsError> for StartError {
             LogDirsError::Unformatted { path } => Self::Unformatted { path },
             LogDirsError::Foreign { path, reason } => Self::Foreign { path, reason },
             LogDirsError::Damaged { path, reason } => Self::Damaged { path, reason },
-            LogDirsError::Duplicate { path, other } => Self::Doubled { path, other },
             error @ LogDirsError::BrokenLink { .. } => Self::BrokenLink(error.to_string()),
             LogDirsError::Storage(failure) => Self::Directory {
                 path: failure.path.clone(),

@@ -31,6 +31,7 @@ pub(super) async fn run(
     let logs = services
         .replicas
         .log_states(&opened, &services.metadata.image());
+    services.membership.set_unverified(None);
     let some_offline = !services.replicas.log_dirs().all_online();
     let directories = services.replicas.log_dirs().directories();
     let config = &services.config;

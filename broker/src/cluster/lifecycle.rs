@@ -15,6 +15,7 @@ use kuorum_metadata::control::config_files::File;
 use kuorum_metadata::control::features;
 use kuorum_metadata::record::Listener;
 use kuorum_metadata::rpc::condition::{Condition, DiskCondition, MAX_DAMAGED};
+use kuorum_metadata::rpc::unverified::UnverifiedLogs;
 use kuorum_metadata::rpc::{HeartbeatRequest, RegisterRequest, SessionRequest};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, IncarnationId, PartitionIndex, TopicId};
@@ -54,6 +55,8 @@ pub struct Membership {
     condition: Mutex<Condition>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
+    /// Whether it is not yet known which replicas are unverified.
+    awaits_replicas: AtomicBool,
     wake: Notify,
 }
 
@@ -78,6 +81,7 @@ impl Membership {
             condition: Mutex::default(),
             wants_fence: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
+            awaits_replicas: AtomicBool::new(false),
             wake: Notify::new(),
         }
     }
@@ -95,6 +99,19 @@ impl Membership {
     /// Whether the broker is registered and unfenced.
     pub fn is_unfenced(&self) -> bool {
         self.phase.borrow().unfenced
+    }
+
+    /// Sets the replicas that are unverified since the restart. While they are unknown, the broker
+    /// stays fenced, so that none of them is elected.
+    pub fn set_unverified(&self, logs: Option<UnverifiedLogs>) {
+        let is_unknown = logs.is_none();
+        let logs = logs.unwrap_or_default();
+        let is_empty = logs.is_empty();
+        let before = std::mem::replace(&mut self.condition.lock().unverified, logs);
+        let was_unknown = self.awaits_replicas.swap(is_unknown, Ordering::AcqRel);
+        if was_unknown || (is_empty && !before.is_empty()) {
+            self.wake.notify_one();
+        }
     }
 
     /// Sends the next heartbeat at once.
@@ -395,7 +412,8 @@ impl Lifecycle {
                 broker_id: self.membership.id,
                 broker_epoch: epoch,
                 metadata_offset: self.cache.offset(),
-                want_fence: self.membership.wants_fence(),
+                want_fence: self.membership.wants_fence()
+                    || self.membership.awaits_replicas.load(Ordering::Acquire),
                 want_shut_down: leaving_until.is_some(),
                 offline_directories: self.membership.offline_directories(),
                 online_again: self.membership.hanging(false),

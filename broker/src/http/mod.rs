@@ -26,8 +26,9 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get};
 use kuorum_metadata::rpc::internal::{
-    EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_EPOCHS, PATH_LISTENERS, PATH_PARTITIONS,
-    PATH_SECURITY, PATH_STRAYS, PartitionReport, PartitionsQuery, ReplicaReport, StrayLog,
+    EpochReport, EpochStart, EpochsQuery, PATH_AUDIT, PATH_COMMITTED_TRUNCATIONS, PATH_EPOCHS,
+    PATH_LISTENERS, PATH_PARTITIONS, PATH_SECURITY, PATH_STRAYS, PartitionReport, PartitionsQuery,
+    ReplicaReport, StrayLog,
 };
 use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_storage::DirtyBytes;
@@ -100,6 +101,7 @@ fn router(services: &Arc<HttpServices>, shutdown: CancellationToken) -> Router {
         .route(PATH_EPOCHS, get(epochs))
         .route(PATH_LISTENERS, get(listeners))
         .route(PATH_STRAYS, get(strays))
+        .route(PATH_COMMITTED_TRUNCATIONS, get(committed_truncations))
         .route(PATH_AUDIT, get(audit))
         .route(PATH_SECURITY, get(security))
         .merge(inventory::routes())
@@ -225,6 +227,13 @@ async fn strays(State(services): WeakServices) -> Response {
         topic_id: stray.topic_id,
     });
     Json(strays.collect::<Vec<_>>()).into_response()
+}
+
+async fn committed_truncations(State(services): WeakServices) -> Response {
+    match services.upgrade() {
+        Some(services) => Json(services.salvage.committed_truncations()).into_response(),
+        None => shutting_down(),
+    }
 }
 
 /// Responds with the state of the partitions that this broker leads, optionally only for the topic

@@ -482,6 +482,11 @@ impl Hosted {
         if let Some(proposal) = propose_isr {
             self.sinks.proposals.push(self, proposal);
         }
+        if let Some(cut) = &truncated {
+            self.sinks
+                .salvage
+                .was_truncated(self.key(), cut, &set_aside);
+        }
         for aside in set_aside {
             self.sinks
                 .salvage
@@ -545,8 +550,8 @@ fn cause_of(cut: &Truncation) -> &'static str {
             "the records were written before an unclean election, and the new leader does not have them"
         }
         (false, false) if cut.unexplained => {
-            "the records were committed, and there was no unclean election: this broker's disk or the \
-             leader's has lost or changed data"
+            "the records were or may have been committed, and there was no unclean election: this \
+             broker's disk or the leader's has lost or changed data"
         }
         (false, false) => "the records were never committed, and the leader does not have them",
     }

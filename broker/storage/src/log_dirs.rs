@@ -117,14 +117,6 @@ pub enum LogDirsError {
         /// A description of the problem in the file.
         reason: String,
     },
-    /// Two logs of the same partition: one of them is stale.
-    #[error("{path} and {other} are logs of the same partition")]
-    Duplicate {
-        /// The path of one log.
-        path: String,
-        /// The path of the other log.
-        other: String,
-    },
     /// A partition's directory is a symbolic link that leads nowhere.
     #[error(
         "{path} is a symbolic link whose target is missing; mount or restore the target, or remove \
@@ -223,7 +215,7 @@ impl<D: Dir> LogDirs<D> {
     /// call. A directory with an I/O error is left offline, but at least one must be usable.
     ///
     /// # Errors
-    /// `Locked`, `Unformatted`, `Foreign`, `Damaged`, `Duplicate`; `Storage` if no directory works.
+    /// `Locked`, `Unformatted`, `Foreign`, `Damaged`; `Storage` if no directory works.
     pub fn open(dirs: Vec<D>, cluster_id: &str, node_id: i32) -> Result<Self, LogDirsError> {
         let mut directories: Vec<Directory<D>> = Vec::new();
         let mut found: Vec<FoundLog<D>> = Vec::new();
@@ -248,7 +240,6 @@ impl<D: Dir> LogDirs<D> {
             return Err(broken.unwrap_or(nothing).into());
         }
         check_one_quorum(&directories)?;
-        let found = resolve_duplicates(found)?;
         Ok(Self {
             directories,
             some_unreadable: broken.is_some(),
@@ -381,7 +372,7 @@ impl<D: Dir> LogDirs<D> {
         Ok(dir.sync_parent().map_err(io)?)
     }
 
-    /// Returns every partition found at startup, whether or not its log has been opened.
+    /// Returns every log found at startup, opened or not. A partition may have several.
     pub fn found(&self) -> &[FoundLog<D>] {
         &self.found
     }
@@ -1087,39 +1078,6 @@ fn read_offsets<D: Dir>(dir: &D, name: &str) -> io::Result<Option<Vec<OffsetLine
             offsets_from_text(&String::from_utf8_lossy(&bytes))
         }
     })
-}
-
-/// Handles a partition that has a log in more than one directory. Fails if two of the logs have
-/// records, because there is no way to tell here which is current, and the stale one must never
-/// become the leader.
-///
-/// A duplicate without records is ignored. Such a duplicate is left behind if a disk fails while
-/// the log is being created. A duplicate without a topic id, which a power loss can leave, is
-/// ignored too.
-fn resolve_duplicates<D: Dir>(found: Vec<FoundLog<D>>) -> Result<Vec<FoundLog<D>>, LogDirsError> {
-    let mut kept: Vec<FoundLog<D>> = Vec::with_capacity(found.len());
-    let mut indexes = BTreeMap::new();
-    for log in found {
-        let key = (log.topic.clone(), log.partition, log.topic_id);
-        let index = *indexes.entry(key).or_insert(kept.len());
-        let Some(other) = kept.get_mut(index) else {
-            kept.push(log);
-            continue;
-        };
-        let ignored = match (has_records(&log.dir), has_records(&other.dir)) {
-            (true, true) if log.topic_id.is_some() => {
-                let (path, other) = (log.dir.path(), other.dir.path());
-                return Err(LogDirsError::Duplicate { path, other });
-            }
-            (true, false) => std::mem::replace(other, log),
-            _ => log,
-        };
-        tracing::error!(
-            path = ignored.dir.path(),
-            "a second log of the same partition is ignored"
-        );
-    }
-    Ok(kept)
 }
 
 /// Returns whether a log has records. Assumes that it does if it cannot be read.

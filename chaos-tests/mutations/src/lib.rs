@@ -53,6 +53,8 @@ pub enum Mutation {
     DeposedLeaderStays,
     /// A process that has just started takes up what the process before it led.
     RestartedLeaderResumes,
+    /// A restarted replica is elected without a comparison with a second log.
+    RestoredReplicaLeads,
     /// The leader epoch a caller names is not looked at (before KIP-320).
     EpochsNotCompared,
     /// Every epoch is said to end where the log ends (KAFKA-6857).
@@ -234,6 +236,7 @@ impl Mutation {
         Self::LatestBeforeEpochStart,
         Self::DeposedLeaderStays,
         Self::RestartedLeaderResumes,
+        Self::RestoredReplicaLeads,
         Self::EpochsNotCompared,
         Self::EpochsEndAtLogEnd,
         Self::HighWatermarkFalls,

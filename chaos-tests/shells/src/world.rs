@@ -92,8 +92,6 @@ struct Inner {
     orders: Orders,
     running: BTreeMap<ControllerId, Running>,
     brokers: BTreeMap<i32, broker::Running>,
-    /// The log directories that were offline when each broker last stopped.
-    offline: BTreeMap<i32, Vec<kuorum_protocol::DirectoryId>>,
     /// Who has ended itself, and why.
     ended: Vec<(Machine, Ended)>,
     /// Who has gone down as it was told.
@@ -579,10 +577,7 @@ impl<'a> World<'a> {
             }
             Machine::Broker(id) => {
                 let running = self.cluster.inner.lock().brokers.remove(&id);
-                if let Some(services) = running.and_then(|it| it.services.upgrade()) {
-                    let offline = services.membership.offline_directories();
-                    self.cluster.inner.lock().offline.insert(id, offline);
-                }
+                drop(running);
             }
         }
         self.sim.crash(machine.host());

@@ -14,6 +14,7 @@ pub mod mirror_sync;
 pub mod presence;
 pub mod scrub;
 pub mod security;
+pub mod unverified;
 
 use std::collections::BTreeMap;
 

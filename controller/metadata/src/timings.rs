@@ -19,6 +19,8 @@ pub struct Timings {
     pub session_timeout: Option<Duration>,
     /// The value of `broker.disconnect.grace.ms`.
     pub disconnect_grace: Duration,
+    /// `leader.election.replica.wait.ms`.
+    pub replica_wait: Duration,
 }
 
 impl Default for Timings {
@@ -26,6 +28,7 @@ impl Default for Timings {
         Self {
             session_timeout: None,
             disconnect_grace: Duration::from_millis(250),
+            replica_wait: Duration::from_secs(30),
         }
     }
 }

@@ -45,11 +45,13 @@ impl Active {
             let eligibility = |id| state.heartbeats.eligibility(&state.projected, id);
             let brokers = state.projected.brokers().map(|it| eligibility(it.id)).collect();
             let brokers = Some((brokers, state.heartbeats.impairments().version()));
+            // Elections among restarted replicas also depend on the time.
+            let brokers = brokers.filter(|_| !state.heartbeats.has_unverified(&state.projected));
             for _ in 0..TICK_DECISIONS {
                 if state.waiting >= MAX_WAITING {
                     return;
                 }
-                if !has_expired && state.settled == brokers {
+                if !has_expired && brokers.is_some() && state.settled == brokers {
                     break;
                 }
                 let Some(decision) = control::tick::tick(&state.projected, &state.heartbeats, now) else {

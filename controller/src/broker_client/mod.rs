@@ -18,6 +18,7 @@ mod scrub;
 mod security;
 mod strays;
 mod transactions;
+mod truncations;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -48,6 +48,8 @@ use crate::quorum::{
 pub const RELAY: &str = "/relay";
 /// The largest body a broker may send.
 const BODY_BYTES: usize = 4 * 1024 * 1024;
+/// After a restart of the whole cluster, a heartbeat lists all of its broker's replicas.
+const HEARTBEAT_BYTES: usize = 64 * 1024 * 1024;
 /// The maximum body size of a Raft request. It must fit a snapshot chunk, whose bytes are encoded
 /// as an array of JSON numbers, or a single very large log entry.
 const RAFT_BODY_BYTES: usize = 64 * 1024 * 1024;
@@ -67,8 +69,11 @@ pub struct Rpc {
 pub fn router(rpc: Rpc, relayed: Router) -> Router {
     let short = Router::new()
         .route(PATH_REGISTER, post(register))
-        .route(PATH_HEARTBEAT, post(heartbeat))
         .route(PATH_PRESENCE, post(presence))
+        .route(
+            PATH_HEARTBEAT,
+            post(heartbeat).layer(DefaultBodyLimit::max(HEARTBEAT_BYTES)),
+        )
         .route(PATH_GOODBYE, post(goodbye))
         .route(PATH_ALTER_PARTITION, post(alter_partition))
         .route(PATH_ASSIGN_DIRECTORIES, post(assign_directories))

@@ -267,7 +267,11 @@ impl<D: Dir, T> Partition<D, T> {
         let (from, epoch) = (before.log_end, before.latest_epoch);
         let unclean = epoch < self.known.last_unclean_epoch;
         let takes_committed = matches!(cut, TruncationAction::To(end) | TruncationAction::Restart(end) if end < self.high_watermark);
-        let unexplained = takes_committed && !unclean;
+        // After a crash, the high watermark is only an old checkpoint. If the leader was elected
+        // without a comparison with this log, any record that it lacks may have been committed.
+        let may_take_committed = self.known.uncompared.contains(&self.identity.me)
+            && matches!(cut, TruncationAction::To(end) if end < from);
+        let unexplained = (takes_committed || may_take_committed) && !unclean;
         let why = match unexplained {
             true => SalvageReason::Unexplained,
             false => SalvageReason::Cut,

@@ -14,6 +14,9 @@ use kuorum_storage::{Dir, Log, LogError};
 
 use super::Identity;
 
+/// The words in a salvaged item's cause which say that no unclean election explains it.
+pub const LACKS_COMMITTED: &str = "lacks committed records";
+
 /// A monotonic clock that can be read during a long operation.
 #[derive(Clone)]
 pub struct Stopwatch(Arc<dyn Fn() -> Monotonic + Send + Sync>);
@@ -109,7 +112,7 @@ impl<D: Dir> Salvager<D> {
         let words = match loss.why {
             SalvageReason::Cut => election,
             SalvageReason::Unexplained => format!(
-                "the leader of epoch {unclean_epoch} lacks committed records, or has them in another epoch: \
+                "the leader of epoch {unclean_epoch} {LACKS_COMMITTED}, or has them in another epoch: \
                  its disk or this broker's is damaged. First check whether the records are in the topic"
             ),
             SalvageReason::Outrun => format!(

@@ -206,6 +206,7 @@ fn assignment(leader: Option<i32>, epoch: i32, partition_epoch: i32, isr: &[i32]
         removing: Default::default(),
         isr: isr.iter().map(|id| BrokerId(*id)).collect(),
         elr: BTreeSet::new(),
+        uncompared: Vec::new(),
         recovering: false,
         last_unclean_epoch: None,
         registrations: standing,
@@ -1168,6 +1169,22 @@ fn committed_records_are_salvaged_even_without_an_unclean_election() {
     // committed too, so this truncation must also be reported as unexplained.
     replica.step(|it, now, fx| it.cut(TruncationAction::Restart(Offset::ZERO), now, fx));
     assert!(replica.last.truncated.unwrap().unexplained);
+}
+
+/// After a crash the high watermark is an old checkpoint, so it does not show what was committed.
+#[test]
+fn what_a_lone_survivor_lacks_counts_as_committed() {
+    for was_away in [false, true] {
+        let mut replica = deposed(None, true);
+        let assignment = Assignment {
+            uncompared: Vec::from_iter(was_away.then_some(BrokerId(1))),
+            ..assignment(Some(2), 9, 5, &[2])
+        };
+        replica.step(|it, now, fx| it.apply(&assignment, now, fx));
+        replica.step(|it, now, fx| it.cut(TruncationAction::To(it.high_watermark()), now, fx));
+        assert_eq!(replica.last.truncated.unwrap().unexplained, was_away);
+        assert_eq!(replica.last.set_aside.len(), usize::from(was_away));
+    }
 }
 
 #[test]

@@ -82,6 +82,7 @@ impl<S: Shell> ReplicaSet<S> {
                 }
             })
             .collect();
+        let found = self.without_duplicates(shell, found);
         let results = in_parallel(self.threads, &found, |(found, topic_id)| {
             self.open_one(shell, found, *topic_id)
         });
@@ -109,14 +110,7 @@ impl<S: Shell> ReplicaSet<S> {
         found: &FoundLog<S::Dir>,
         topic_id: TopicId,
     ) -> Option<Found> {
-        // The topic's retention settings are not known until the cluster metadata arrives. Until
-        // then, delete no segments and expire no producer ids.
-        let keeps_all = LogConfig {
-            delete: false,
-            producer_id_expiration_ms: i64::MAX,
-            ..LogConfig::default()
-        };
-        let opened = self.log_dirs.open_log(found, keeps_all, shell.now());
+        let opened = self.log_dirs.open_log(found, keeps_all(), shell.now());
         let (log, recovery) = match opened {
             Ok(opened) => opened,
             Err(LogError::Storage(failure)) if failure.is_transient() => {
@@ -253,6 +247,15 @@ impl<S: Shell> ReplicaSet<S> {
             warn!(target: LOGGER, cause = %error, "the log directories could not be marked as cleanly shut down");
         }
         marked.is_ok()
+    }
+}
+
+/// The settings of a log until its topic's arrive: no segment is deleted, and no producer id expires.
+pub(super) fn keeps_all() -> LogConfig {
+    LogConfig {
+        delete: false,
+        producer_id_expiration_ms: i64::MAX,
+        ..LogConfig::default()
     }
 }
 

@@ -18,6 +18,7 @@ use kuorum_storage::{Log, LogError, PendingDeletion};
 use tracing::{error, info, warn};
 
 use super::parallel::in_parallel;
+use super::unverified::end_of;
 use super::{Key, Location, ReplicaSet, Shell};
 use crate::LOGGER;
 use crate::partition::Partition;
@@ -67,6 +68,7 @@ impl<S: Shell> ReplicaSet<S> {
         // needed: `image` contains this process's registration, so the controllers have been told
         // which logs are damaged.
         self.log_dirs.settle();
+        self.unverified.lock().update(self.me, image);
         let unassigned = self.unassigned(shell, image, delta);
         RemainingWork {
             deleted: self.drop_replicas(shell, image, &unassigned),
@@ -382,6 +384,10 @@ impl<S: Shell> ReplicaSet<S> {
             let before = (replica.is_leader(), replica.leader_hint());
             replica.set_mirror_mode(MirrorMode::of(image, key.0, key.1));
             replica.apply(&assignment, now, fx);
+            let end = end_of(replica.log());
+            self.unverified
+                .lock()
+                .assigned(self.me, key, partition, end);
             (before, (replica.is_leader(), replica.leader_hint()))
         });
         if before != after {

@@ -31,6 +31,7 @@ fn assignment(isr: &[i32], partition_epoch: i32) -> Assignment {
         removing: Replicas::new(),
         isr: brokers(isr),
         elr: BTreeSet::new(),
+        uncompared: Vec::new(),
         recovering: false,
         last_unclean_epoch: None,
         registrations: [(1, 101), (2, 102), (3, 103)]

@@ -72,6 +72,10 @@ impl ReplicaManager {
         self.update_addresses(image);
         self.hosts.sinks.throttle.configure(image, self.hosts.me);
         let left = self.set.apply(&self.hosts, image, delta);
+        self.hosts
+            .sinks
+            .membership
+            .set_unverified(self.set.unverified());
         self.remove(left.deleted);
         self.await_dir_requests(&left.created);
         for key in left.skipped {

@@ -608,3 +608,40 @@ async fn a_replica_is_created_in_the_requested_directory_and_never_moved() {
         .stop_awaiting_dirs(&[(topic_id("late"), 0)]);
     assert!(!waits("late"));
 }
+
+/// A replica that moved away and back while its directory was offline kept the broker from starting.
+#[tokio::test]
+async fn the_longer_of_two_logs_is_used_and_the_other_is_kept() {
+    use kuorum_storage::{LogDirs, RealDir};
+
+    async fn with_records(count: i64) -> TestBroker {
+        let broker = TestBroker::with(&[Topic::default()]).await;
+        let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
+        for _ in 0..count {
+            let (mut batch, now) = (
+                crate::testing::batch(&["a"]).to_vec(),
+                broker.services.clock.now(),
+            );
+            hosted
+                .with(|partition, effects| partition.append(&mut batch, now, effects))
+                .unwrap();
+        }
+        hosted.flush_now();
+        broker
+    }
+
+    for (first, second) in [(1, 2), (2, 1), (2, 2)] {
+        let donor = with_records(second).await;
+        let config = &donor.services.config;
+        let broker = with_records(first).await.killed(|data| {
+            let other = data.with_file_name("gone");
+            LogDirs::format(&RealDir::new(&other), &config.cluster_id, 1, directory(78)).unwrap();
+            std::fs::rename(config.log_dirs[0].join("orders-0"), other.join("orders-0")).unwrap();
+        });
+        let manager = &broker.services.replicas;
+        manager.open_found();
+        let hosted = manager.get(topic_id("orders"), 0).unwrap();
+        assert_eq!(hosted.with(|it, _| it.log_view().log_end), Offset(2));
+        assert_eq!(manager.log_dirs().strays().unwrap().len(), 1);
+    }
+}

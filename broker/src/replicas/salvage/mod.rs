@@ -5,6 +5,7 @@
 //! Items are deleted only on request or by retention, oldest first, and every deletion is reported.
 
 pub mod catalogue;
+mod committed;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::record::BrokerEventKind;
+use kuorum_metadata::rpc::internal::CommittedTruncation;
 use kuorum_protocol::record::{BatchBuilder, Codec};
 use kuorum_protocol::{DirectoryId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId};
 use kuorum_storage::salvage::{self, Contents, Item, ItemId, SalvageOutcome, Summary, Visit};
@@ -91,6 +93,8 @@ pub struct Salvage {
     /// The on-disk cache of summaries of the saved records, opened on first use. The lock is held
     /// throughout a scan of the salvage directories.
     catalogue: Mutex<Option<Catalogue>>,
+    /// Each partition's last truncation of committed records that were not all salvaged.
+    unsaved: Mutex<BTreeMap<(TopicId, PartitionIndex), CommittedTruncation>>,
     wake: Notify,
     /// Limits how many requests read saved records from disk at the same time.
     pub(crate) readers: Semaphore,
@@ -118,6 +122,7 @@ impl Salvage {
             reports,
             entries: RwLock::default(),
             catalogue: Mutex::new(None),
+            unsaved: Mutex::default(),
             wake: Notify::new(),
             readers: Semaphore::new(READERS),
         })

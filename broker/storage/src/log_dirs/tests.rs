@@ -107,37 +107,6 @@ fn a_directory_must_be_formatted_ours_and_free() {
     LogDirs::open(vec![dir.clone()], "cluster", 1).unwrap();
 }
 
-/// Two log directories hold a log of the same partition, as when a replaced disk is configured
-/// again with its old contents. Opening them must fail if both logs have records.
-#[test]
-fn of_two_logs_of_a_partition_neither_is_believed() {
-    for written in [
-        &[true, true],
-        &[true, false],
-        &[false, true],
-        &[false, false],
-    ] {
-        let dirs = formatted(&SimDir::new(1), &["a", "b"]);
-        for (dir, is_written) in dirs.iter().zip(written) {
-            let (_, mut log) = create(&open(std::slice::from_ref(dir)), "t", 0);
-            if *is_written {
-                append(&mut log).unwrap();
-            }
-            log.close().unwrap();
-        }
-        match LogDirs::open(dirs, "cluster", 1) {
-            Err(LogDirsError::Duplicate { .. }) => assert_eq!(written, &[true, true]),
-            Ok(opened) => {
-                let found = opened.found();
-                let ids: Vec<u128> = found.iter().map(|log| log.directory.0.as_u128()).collect();
-                let expected = if written == &[false, true] { 2 } else { 1 };
-                assert_eq!(ids, [expected], "{written:?}");
-            }
-            Err(error) => panic!("{written:?}: {error}"),
-        }
-    }
-}
-
 #[test]
 fn what_was_flushed_is_found_after_a_power_cut() {
     for seed in 0..50 {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kuorum_broker::api::services::BrokerServices;
-use kuorum_broker::broker::{Broker, Environment, StartError};
+use kuorum_broker::broker::{Broker, Environment};
 use kuorum_broker::cluster::control_runtime::ControlRuntime;
 use kuorum_broker::loggers::Loggers;
 use kuorum_broker::tls::Certificates;
@@ -57,25 +57,6 @@ fn directory_id(broker: i32, number: u128) -> DirectoryId {
     DirectoryId(Uuid::from_u128(1_000 * broker as u128 + number))
 }
 
-/// If `error` names two logs of one partition, removes the one whose directory was offline, as an
-/// operator would. Returns whether it did.
-///
-/// A replica that moves away and back while its log directory is offline leaves a stale log there.
-fn remove_stale_log(cluster: &Cluster, id: i32, error: &(dyn Error + 'static)) -> bool {
-    let Some(StartError::Doubled { path, other }) = error.downcast_ref() else {
-        return false;
-    };
-    let offline = cluster.inner.lock().offline.get(&id).cloned();
-    let directories = DIRECTORIES.iter().zip(1..);
-    let mut failed = directories.filter(|(_, it)| offline == Some(vec![directory_id(id, *it)]));
-    failed.any(|(name, _)| {
-        let dir = cluster.disk(Machine::Broker(id)).subdirectory(name);
-        let prefix = format!("/{name}/");
-        let log = path.strip_prefix(&prefix).or(other.strip_prefix(&prefix));
-        log.is_some_and(|log| dir.remove_all(log).and_then(|()| dir.sync()).is_ok())
-    })
-}
-
 /// Runs until the host crashes. A process that ends, or would end itself, says so and stands still.
 pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
     let machine = Machine::Broker(id);
@@ -83,13 +64,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
     if let Some(elapsed) = turmoil::sim_elapsed() {
         clock.move_wall(elapsed.as_millis() as i64);
     }
-    let started = loop {
-        match start(&cluster, id, &clock).await {
-            Err(error) if remove_stale_log(&cluster, id, &*error) => {}
-            started => break started,
-        }
-    };
-    match started {
+    match start(&cluster, id, &clock).await {
         Err(error) => cluster.ended(machine, Ended::fatal(format!("cannot start: {error}"))),
         Ok(broker) => {
             let leave = CancellationToken::new();

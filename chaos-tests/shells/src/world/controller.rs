@@ -34,6 +34,7 @@ const CONNECTIONS: usize = 4_096;
 const TIMINGS: Timings = Timings {
     session_timeout: Some(Duration::from_secs(4)),
     disconnect_grace: Duration::from_millis(250),
+    replica_wait: Duration::from_secs(2),
 };
 
 /// What the world sees of a process that runs.

@@ -50,6 +50,8 @@ pub(super) struct Node {
     pub(super) taken_from: BTreeMap<PartitionNumber, BrokerEpoch>,
     /// The disk said no: it needs a power cycle before it is used again.
     disk_failed: bool,
+    /// Whether the disk was ever replaced with a snapshot of itself.
+    pub(super) is_restored: bool,
     /// How far its wall clock is off, in milliseconds.
     pub(super) wall_offset: i64,
     /// What its heartbeats report about its replicas and links.
@@ -66,7 +68,7 @@ pub(super) struct Process {
     caught_up: bool,
     /// What has changed since the replicas were told; `None` before the first time.
     news: Option<MetadataDelta>,
-    replicas: ReplicaSet<EffectQueue>,
+    pub(super) replicas: ReplicaSet<EffectQueue>,
     opened: Opened,
     /// Replicas of which it found nothing although there had been something, or that never had
     /// anything, until they are in sync.
@@ -120,6 +122,7 @@ impl Node {
             lost: BTreeSet::new(),
             taken_from: BTreeMap::new(),
             disk_failed: false,
+            is_restored: false,
             wall_offset: 0,
             condition: Condition::default(),
         }

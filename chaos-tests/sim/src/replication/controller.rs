@@ -70,6 +70,7 @@ impl Controller {
         let timings = Timings {
             session_timeout: Some(plan.session_timeout),
             disconnect_grace: Duration::from_millis(250),
+            replica_wait: plan.replica_wait,
         };
         let settings = plan.balancer.into_iter().flat_map(|(mode, delay)| {
             [

@@ -20,6 +20,8 @@ pub struct Plan {
     pub segment_bytes: u64,
     pub replica_lag_time_max: Duration,
     pub session_timeout: Duration,
+    /// `leader.election.replica.wait.ms`.
+    pub replica_wait: Duration,
     /// Producers for each partition; the first is idempotent, the others by turns.
     pub producers: usize,
     /// How many of a hundred acknowledgements a producer takes a long rest after.
@@ -216,6 +218,7 @@ impl Plan {
             segment_bytes: pick(random, &[1 << 11, 1 << 13, 1 << 20]),
             replica_lag_time_max: Duration::from_millis(pick(random, &[600, 1_500, 3_000])),
             session_timeout: Duration::from_millis(pick(random, &[900, 1_800])),
+            replica_wait: Duration::from_millis(500),
             producers: pick(random, &[1, 2, 3]),
             rests: pick(random, &[0, 0, 5, 20]),
             delivery_timeout: Duration::from_secs(12),
@@ -335,6 +338,7 @@ impl Plan {
             segment_bytes: 1 << 13,
             replica_lag_time_max: Duration::from_secs(30),
             session_timeout: Duration::from_secs(9),
+            replica_wait: Duration::from_millis(500),
             producers: 1,
             rests: 0,
             delivery_timeout: Duration::from_secs(120),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kuorum_metadata::image::PartitionImage;
 use kuorum_partition::Truncation;
 use kuorum_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use kuorum_storage::{Dir, SimDir, write_atomically};
 
 use super::Tally;
 use super::network::Peer;
@@ -113,6 +114,22 @@ impl ScriptedRun {
     pub fn take_data(&mut self, broker: i32) {
         assert!(!self.is_up(broker), "broker {broker} is still up");
         self.world.lose_data(BrokerId(broker), None);
+    }
+
+    /// Takes a snapshot of a broker's disk.
+    #[must_use]
+    pub fn snapshot(&self, broker: i32) -> SimDir {
+        let snapshot = SimDir::new(1);
+        copy(&self.world.nodes[&BrokerId(broker)].disk, &snapshot).expect("the disks work");
+        snapshot
+    }
+
+    /// Replaces the disk of a broker that is down.
+    pub fn restore(&mut self, broker: i32, snapshot: SimDir) {
+        assert!(!self.is_up(broker), "broker {broker} is still up");
+        let node = self.world.node(BrokerId(broker));
+        node.disk = snapshot;
+        node.is_restored = true;
     }
 
     /// SIGTERM; the process ends when it is let go.
@@ -281,4 +298,16 @@ impl ScriptedRun {
             }
         }
     }
+}
+
+fn copy(from: &SimDir, to: &SimDir) -> std::io::Result<()> {
+    to.create()?;
+    for entry in from.list()? {
+        let name = &entry.name;
+        match entry.is_dir {
+            true => copy(&from.subdirectory(name), &to.subdirectory(name))?,
+            false => write_atomically(to, name, &from.read_file(name)?.unwrap_or_default())?,
+        }
+    }
+    to.sync_parent()
 }

@@ -295,6 +295,7 @@ const TOLD: &[Mutation] = &[
     Mutation::GapsUnconfirmed,
     Mutation::MissingPartsGoUnnoticed,
     Mutation::PartsApplyAlone,
+    Mutation::RestoredReplicaLeads,
     Mutation::UnfilledLeadsTheRest,
 ];
 

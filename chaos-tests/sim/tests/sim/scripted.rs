@@ -78,6 +78,42 @@ fn the_crisis_decided_for_no_loss() {
     told(story);
 }
 
+/// Broker 1 is restored to 100 of 200 records after a power cut, and runs alone for a while.
+fn restored_first(seed: u64, alone: Duration) -> ScriptedRun {
+    let mut story = ScriptedRun::begin(Plan {
+        replica_wait: 30 * SECOND,
+        ..Plan::calm(seed, &[transfers(2)])
+    });
+    assert_eq!(story.produce(0, 100, SECOND), Ok(Offset(0)));
+    story.shut_down(1);
+    story.wait(3 * SECOND);
+    let snapshot = story.snapshot(1);
+    story.heal();
+    assert_eq!(story.produce(0, 100, 5 * SECOND), Ok(Offset(100)));
+    story.depose();
+    (1..=3).for_each(|broker| story.cut_power(broker));
+    story.restore(1, snapshot);
+    story.take_office();
+    story.start(1);
+    story.wait(alone);
+    story
+}
+
+#[test]
+fn a_restored_broker_that_starts_first_costs_no_record() {
+    for seed in 0..20 {
+        let mut story = restored_first(seed, SECOND * seed as u32);
+        story.heal();
+        assert_eq!(
+            story.log_ends(0),
+            [(1, 200), (2, 200), (3, 200)],
+            "seed {seed}"
+        );
+        assert_eq!(story.cut_off(), [], "seed {seed}");
+        told(story);
+    }
+}
+
 #[test]
 fn the_crisis_decided_for_availability() {
     let mut story = crisis(telemetry(1, true));
@@ -561,7 +597,7 @@ fn a_deposed_leader_says_nothing_of_sequences() {
 #[test]
 fn each_script_fails_without_its_rule() {
     use kuorum_replication::mutation::{Mutation, without};
-    let rows: [(Mutation, fn()); 13] = [
+    let rows: [(Mutation, fn()); 14] = [
         (
             Mutation::PartsApplyAlone,
             crate::parts::images_show_whole_decisions,
@@ -609,6 +645,10 @@ fn each_script_fails_without_its_rule() {
         (
             Mutation::LeavingLeaderKeepsTheDead,
             the_only_one_in_sync_hands_over_to_the_one_that_catches_up,
+        ),
+        (
+            Mutation::RestoredReplicaLeads,
+            a_restored_broker_that_starts_first_costs_no_record,
         ),
         (
             Mutation::GapsUnconfirmed,

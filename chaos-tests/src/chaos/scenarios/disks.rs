@@ -39,7 +39,7 @@ pub(super) const POWER_LOSS: Scenario = Scenario {
     ],
     checkers: &["acked-is-read", "offset-immutable"],
     needs: CHAOS_BUILD,
-    set: "",
+    set: "leader.election.replica.wait.ms=500",
     run: |lab| Box::pin(power_loss(lab)),
 };
 

@@ -63,6 +63,9 @@ settings! {
         records_kept_after_snapshot: u64 = "metadata.log.kept.after.snapshot", long(0), "5000";
         /// The number of recent cluster events to keep, up to 16 MiB in total. Kuorum only.
         max_events: usize = "metadata.events.max.count", long(1), "20000";
+        /// How long a restarted replica of a leaderless partition waits for a second one, so that the
+        /// longer log can be elected. After that it leads alone. Kuorum only.
+        replica_wait: Duration = "leader.election.replica.wait.ms", long(0), "30000";
         /// Whether leadership moves back to preferred leaders automatically.
         auto_leader_rebalance_enable: bool = "auto.leader.rebalance.enable", Boolean, "true";
         /// How long a broker that has come back must stay in sync before it becomes leader again of
@@ -135,6 +138,7 @@ impl ControllerConfig {
         Timings {
             session_timeout: self.session_timeout,
             disconnect_grace: self.disconnect_grace,
+            replica_wait: self.replica_wait,
         }
     }
 }

@@ -250,6 +250,8 @@ pub fn heartbeat(
     let broker = known_incarnation(image, id, request.broker_epoch)?;
     soft.heard(request, now);
     soft.impairments.heard(image, request, now.monotonic);
+    soft.restarted
+        .heard(id, &request.condition.unverified, now.monotonic);
     let caught_up = request.metadata_offset >= broker.epoch.0;
 
     let mut records = Vec::new();

@@ -434,6 +434,9 @@ pub fn candidacy(
     if !eligibility.is_electable() {
         return eligibility;
     }
+    if soft.restarted.holds_back(key, partition, replica) {
+        return Eligibility::Suspect;
+    }
     let impairment = |id| soft.impairments().of(image, key, partition, id);
     match impairment(replica) {
         Some(Impairment::Unreachable) => Eligibility::Unreachable,

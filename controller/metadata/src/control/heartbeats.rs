@@ -11,6 +11,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
 
 use super::election::Eligibility;
 use super::impairments::Impairments;
+use super::restarted::Restarted;
 use crate::image::MetadataImage;
 use crate::rpc::HeartbeatRequest;
 use crate::rpc::presence::PresenceRequest;
@@ -39,6 +40,7 @@ pub struct Heartbeats {
     brokers: BTreeMap<BrokerId, Contact>,
     sessions_opened: u64,
     pub(super) impairments: Impairments,
+    pub(super) restarted: Restarted,
     /// The time of the most recent contact with any broker.
     latest: Monotonic,
 }
@@ -329,6 +331,15 @@ impl Heartbeats {
     /// Returns what the brokers have reported about their replicas, disks and links.
     pub fn impairments(&self) -> &Impairments {
         &self.impairments
+    }
+
+    /// Whether an unfenced broker has replicas that are unverified since its restart.
+    pub fn has_unverified(&self, image: &MetadataImage) -> bool {
+        self.restarted.partitions(image).next().is_some()
+    }
+
+    pub(super) fn replica_wait(&self) -> Duration {
+        self.timings.replica_wait
     }
 
     /// Removes an unregistered broker.

@@ -96,6 +96,9 @@ fn decide(
     );
     change.leader_recovery_state = new_state.then_some(proposal.leader_recovery_state);
     change.elr = (elr != partition.elr).then_some(elr);
+    let mut last_known = partition.last_known_elr.clone();
+    last_known.retain(|replica| !isr.contains(replica));
+    change.last_known_elr = (last_known != partition.last_known_elr).then_some(last_known);
     change.isr = new_isr.then_some(isr);
     reassignment::complete(image, topic, partition, &mut change);
     Ok(Some(change))

@@ -9,6 +9,7 @@ use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 use super::command::{ElectLeaders, ElectLeadersResult, ElectionType, Outcome};
 use super::election::{self, Elected, ElectionConfig, Eligibility, Policy, UNCLEAN_ELECTION};
 use super::heartbeats::Heartbeats;
+use super::restarted::Candidates;
 use super::{Decision, Refusal, topics};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionChange};
@@ -132,7 +133,9 @@ fn unclean(
         eligibility(image, soft, (topic.id, index), partition),
         config,
     );
-    election::change(topic.id, index, partition, &elected, UNCLEAN_ELECTION).ok_or_else(|| {
+    let change = election::change(topic.id, index, partition, &elected, UNCLEAN_ELECTION);
+    let without_waiting = || Candidates::of(image, soft, topic, index)?.elect();
+    change.or_else(without_waiting).ok_or_else(|| {
         Refusal::new(
             ErrorCode::EligibleLeadersNotAvailable,
             "no replica is eligible: none is alive, or one that may have more records is still starting",

@@ -27,6 +27,7 @@ pub mod producer_ids;
 pub mod reassignment;
 pub mod recovery;
 pub mod reports;
+pub mod restarted;
 pub mod restarts;
 pub mod salvage;
 pub mod security;

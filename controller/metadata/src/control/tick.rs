@@ -7,7 +7,7 @@
 use kuorum_protocol::{BrokerId, Now};
 
 use super::heartbeats::{FenceReason, Heartbeats};
-use super::{Decision, brokers, election, reassignment};
+use super::{Decision, brokers, election, reassignment, restarted};
 use crate::image::MetadataImage;
 
 /// What a tick decided.
@@ -43,13 +43,16 @@ pub fn tick(image: &MetadataImage, soft: &Heartbeats, now: Now) -> Option<Decisi
         let fenced = brokers::fence(image, soft, broker, reason, now);
         return Some(fenced.map(|()| Ticked::Fenced(broker, reason)));
     }
-    let records = election::reconcile(
+    let mut records = election::reconcile(
         image,
         soft,
         |id| soft.eligibility(image, id),
         None,
         "reconciled",
     );
+    if records.is_empty() {
+        records = restarted::step(image, soft, now.monotonic);
+    }
     if !records.is_empty() {
         return Some(Decision {
             response: Ticked::Reconciled(records.len()),

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kuorum_protocol::{BrokerId, DirectoryId, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
+use super::unverified::UnverifiedLogs;
+
 /// The most damaged replicas that one heartbeat lists, which bounds its size.
 pub const MAX_DAMAGED: usize = 10_000;
 
@@ -17,6 +19,7 @@ pub struct Condition {
     /// The brokers whose internal listener did not answer this broker's latest request.
     pub unreachable: BTreeSet<BrokerId>,
     pub disks: BTreeMap<DirectoryId, DiskCondition>,
+    pub unverified: UnverifiedLogs,
 }
 
 /// The condition of the disk that holds one of a node's directories.

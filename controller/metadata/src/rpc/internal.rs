@@ -7,7 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use kuorum_protocol::{BrokerId, PartitionIndex, ProducerId, Timestamp, TopicId};
+use kuorum_protocol::{
+    BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, Timestamp, TopicId,
+};
 use serde::{Deserialize, Serialize};
 
 /// GET [`PartitionsQuery`] → an array of [`PartitionReport`].
@@ -20,6 +22,8 @@ pub const PATH_LISTENERS: &str = "/internal/v1/listeners";
 pub const PATH_SECURITY: &str = "/internal/v1/security";
 /// GET → an array of [`StrayLog`]: logs that the broker no longer uses but has kept on disk.
 pub const PATH_STRAYS: &str = "/internal/v1/strays";
+/// GET → an array of [`CommittedTruncation`].
+pub const PATH_COMMITTED_TRUNCATIONS: &str = "/internal/v1/committed-truncations";
 /// GET → [`UsageReport`].
 pub const PATH_USAGE: &str = "/internal/v1/usage";
 /// `GET`: the recent failed logins and denied requests, as a list of audit records.
@@ -189,6 +193,19 @@ pub struct StrayLog {
     pub path: String,
     /// `None` if the log does not say which topic it belongs to.
     pub topic_id: Option<TopicId>,
+}
+
+/// Records that a replica has truncated without an unclean election, although they were or may have
+/// been committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommittedTruncation {
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    pub first_offset: Offset,
+    pub end_offset: Offset,
+    /// The epoch of the leader that lacked the records.
+    pub leader_epoch: LeaderEpoch,
+    pub salvaged: bool,
 }
 
 /// The sizes of a broker's replicas, and the space on its disks.

@@ -263,11 +263,13 @@ impl History {
                     }
                 }
                 None => {
+                    // Only a heartbeat tells the controller whether a replica is unverified.
                     let able = partition.isr.iter().chain(&partition.elr).any(|id| {
-                        matches!(
-                            eligibility(*id),
-                            Eligibility::Active | Eligibility::Draining
-                        )
+                        world.soft.metadata_offset(*id) >= 0
+                            && matches!(
+                                eligibility(*id),
+                                Eligibility::Active | Eligibility::Draining
+                            )
                     });
                     assert!(!able, "{}: somebody could lead", topic.name);
                 }

@@ -90,16 +90,20 @@ impl World {
         let Some(broker_epoch) = process.broker_epoch else {
             return;
         };
+        let unverified = process.replicas.unverified();
+        let want_fence = unverified.is_none();
+        let mut condition = self.nodes[&broker].condition.clone();
+        condition.unverified = unverified.unwrap_or_default();
         let request = HeartbeatRequest {
             broker_id: broker,
             broker_epoch,
             metadata_offset: process.image.offset(),
-            want_fence: false,
+            want_fence,
             want_shut_down: leaving,
             offline_directories: Vec::new(),
             interval_ms: None,
             online_again: Vec::new(),
-            condition: self.nodes[&broker].condition.clone(),
+            condition,
         };
         self.send(
             Peer::Broker(broker),

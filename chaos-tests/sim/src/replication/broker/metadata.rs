@@ -33,10 +33,12 @@ impl World {
             return;
         };
         let from = process.image.offset() + 1;
-        if from >= end {
+        // The reply to a registration may arrive after its entry, and lets the replicas begin too.
+        let may_begin = process.news.is_none() && process.broker_epoch.is_some();
+        if from >= end && !may_begin {
             return;
         }
-        let count = if self.random.below(4) == 0 {
+        let count = if from < end && self.random.below(4) == 0 {
             1 + self.random.below((end - from) as usize) as i64
         } else {
             end - from

@@ -115,7 +115,17 @@ impl World {
             (Some(cut), _) => {
                 let within = cut.to >= before.log_start && cut.to <= before.log_end;
                 let first = if within { cut.to } else { before.log_start };
-                (first, before.log_end, cut.unclean)
+                // A replica that missed a lone survivor's election must salvage as after an
+                // unclean one.
+                let (topic, index) = self.partitions[number];
+                let image = self.nodes[&broker].image();
+                let partition = image.and_then(|image| image.partition(topic, index));
+                let was_away = partition.is_some_and(|it| it.last_known_elr.contains(&broker));
+                (
+                    first,
+                    before.log_end,
+                    cut.unclean || (was_away && cut.unexplained),
+                )
             }
             // The log was salvaged before a deletion, or before a truncation that then failed.
             (None, Some(_)) => (before.log_start, before.log_end, true),

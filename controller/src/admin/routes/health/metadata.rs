@@ -287,7 +287,10 @@ fn unavailable_state(image: &MetadataImage, broker: BrokerId) -> &'static str {
         Some(broker) if broker.fenced => "is fenced (stopped, cut off, or starting)",
         Some(broker) if broker.directories.is_empty() => "has no working log directory",
         Some(broker) if broker.in_controlled_shutdown => "is shutting down",
-        Some(_) => "sends no heartbeats, or its log directory is offline",
+        Some(_) => {
+            "sends no heartbeats, or its log directory is offline, or it has restarted and waits \
+             leader.election.replica.wait.ms for a second replica"
+        }
     }
 }
 

@@ -29,7 +29,9 @@ mod stuck_groups;
 #[cfg(test)]
 mod tests;
 mod timestamps;
+mod truncations;
 mod visibility;
+mod voter_directories;
 pub(super) mod voters;
 
 use axum::Extension;
@@ -56,6 +58,7 @@ type Check = for<'a> fn(&'a Context<'a>) -> BoxFuture<'a, Vec<Finding>>;
 const CHECKS: &[Check] = &[
     |cx| Box::pin(orphans::check(cx)),
     |cx| Box::pin(broker_links::check(cx)),
+    |cx| Box::pin(truncations::check(cx)),
     |cx| Box::pin(metadata::check(cx)),
     |cx| Box::pin(damaged_logs::check(cx)),
     |cx| Box::pin(hanging_transactions::check(cx)),
@@ -96,6 +99,7 @@ pub(crate) async fn get(
         silent.map(voters::Checked::name).collect(),
     );
     findings.extend(voters::problems(&admin, &voters));
+    findings.extend(voter_directories::findings(&voters));
     // A controller outside the quorum has stale metadata or none, so its other checks mean nothing.
     let is_excluded = |it: &Finding| it.code == voters::NOT_A_VOTER && it.count > 0;
     if findings.iter().any(is_excluded) {

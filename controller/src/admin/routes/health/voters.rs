@@ -43,8 +43,12 @@ impl Checked {
     }
 
     pub(crate) fn started_at_ms(&self) -> Option<i64> {
+        self.info()?.started_at_ms
+    }
+
+    pub(super) fn info(&self) -> Option<&ControllerInfo> {
         match &self.probe {
-            Probe::Voter(found) => found.started_at_ms,
+            Probe::Voter(found) => Some(found),
             _ => None,
         }
     }
