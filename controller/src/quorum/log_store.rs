@@ -495,7 +495,10 @@ impl<D: Dir> Writer<D> {
                 self.timer
                     .random_below(slowest_write.as_micros() as u64 + 1),
             ),
-            Threads::SlowDisk { sync } => sync * syncs,
+            Threads::SlowDisk { after, .. } if self.timer.now().monotonic.0 < after => {
+                Duration::ZERO
+            }
+            Threads::SlowDisk { sync, .. } => sync * syncs,
         };
         self.timer.sleep(time).await;
     }

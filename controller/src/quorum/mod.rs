@@ -103,7 +103,11 @@ pub enum Threads {
     /// flush takes up to `slowest_write`.
     Borrowed { slowest_write: Duration },
     /// Like `Borrowed`, but every sync takes exactly `sync`. An append has one, a vote has two.
-    SlowDisk { sync: Duration },
+    SlowDisk {
+        sync: Duration,
+        /// The uptime at which the disk becomes slow.
+        after: Duration,
+    },
 }
 
 /// The quorum's settings: its timeouts, how much of the log it retains, and fallback addresses for

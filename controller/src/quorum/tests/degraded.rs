@@ -77,7 +77,10 @@ fn a_slow_quorum_elects_a_controller_that_stays_and_commits() {
                     };
                     let mut members = Members::new(seed, &config);
                     members.network.delay(ms(latency));
-                    let disks = syncs.map(|sync| Threads::SlowDisk { sync: ms(sync) });
+                    let disks = syncs.map(|sync| Threads::SlowDisk {
+                        sync: ms(sync),
+                        after: Duration::ZERO,
+                    });
                     members.threads.extend(ALL.into_iter().zip(disks));
                     members.found().await;
                     let first = members.active(&ALL).await;
@@ -120,9 +123,13 @@ async fn a_member_whose_disk_is_far_too_slow_delays_nobody_and_is_reported() {
     let mut members = Members::bootstrap(1, &QuorumConfig::default(), &[]).await;
     let active = members.active(&ALL).await;
     let slow = others(active)[0];
-    members
-        .threads
-        .insert(slow, Threads::SlowDisk { sync: ms(3_000) });
+    members.threads.insert(
+        slow,
+        Threads::SlowDisk {
+            sync: ms(3_000),
+            after: Duration::ZERO,
+        },
+    );
     members.restart(slow).await;
     assert_stays_and_commits(&members, active).await;
     for (id, report) in members.quorum(active).node_reports() {
