@@ -157,6 +157,26 @@ sim-mutations: ## the simulation and its scripted runs with each rule removed, o
 sim-shells: shells-build ## controllers with openraft, brokers and clients on a simulated network and disks: SEEDS=n, or SEED=s to run one again
 	$(BIN_DIR)/sim-shells $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
 
+.PHONY: faults faults-smoke faults-mutations
+FAULTS = faults '$(or $(CASE),*)' $(addprefix --seed ,$(SEED))
+REAL_FAULTS = $(filter process/%,$(or $(CASE),process/*))
+faults: shells-build $(if $(REAL_FAULTS),smoke-build) ## one fault on one node at a time (docs/faults.md): CASE='disk/*' selects cases, SEED=n varies them
+	$(if $(filter process/%,$(CASE)),,$(TARGET_DIR)/release/sim-shells $(FAULTS))
+	$(if $(REAL_FAULTS),$(TARGET_DIR)/debug/harness $(FAULTS))
+
+faults-smoke: ## the sample of those cases that CI runs, in two minutes; after `make test`
+	$(TARGET_DIR)/debug/sim-shells $(FAULTS) --sample 20
+
+WITHOUT := cargo run --locked -p kuorum-shell-tests --features mutations -- faults --without
+faults-mutations: ## cases with one fix removed at a time: each time a case must fail
+	$(WITHOUT) ActiveFileWins setting/log.retention.hours/missing/active
+	$(WITHOUT) LogStartCheckpointIsBelieved 'file/log-start-offset-checkpoint/flipped/*'
+	$(WITHOUT) DamageIsNotRepaired file/closed.log/flipped/running/leader
+	$(WITHOUT) ReadsGoUnchecked 'file/*.log/flipped/running/leader'
+	$(WITHOUT) RestoredReplicaLeads disk/older/power-cut/leader
+	$(WITHOUT) ImpairedKeepsLeading link/internal-port/leader
+	$(WITHOUT) LookupsInDeadlines lookups/5s/active
+
 # By itself: it needs what tokio has for tests, which must not get into the programs.
 shells-build:
 	cargo build --release --locked -p kuorum-shell-tests --bins

@@ -1,4 +1,4 @@
-//! A local cluster of real processes. They are started and stopped only through the script behind
+//! A local cluster of real processes. They are started and stopped through the script behind
 //! `make up`.
 
 use std::io::{BufRead, BufReader, Read, Write};
@@ -231,6 +231,20 @@ impl LocalCluster {
     /// When it does not come up.
     pub fn start(&self, process: Process) -> Result<()> {
         self.act("start", process)
+    }
+
+    /// Starts a stopped broker or controller as a child that logs to `stderr`. The script does not
+    /// know of it, and dropping the child kills it.
+    ///
+    /// # Errors
+    /// If the program cannot be run.
+    pub fn spawn(&self, process: Process, stderr: Stdio) -> Result<tokio::process::Child> {
+        let [role, _] = process.words();
+        let config = self.homes(process)[0].join(format!("{role}.properties"));
+        let mut command =
+            tokio::process::Command::new(self.binaries.join(format!("kuorum-{role}")));
+        command.args(["run", "--config"]).arg(config);
+        Ok(command.stderr(stderr).kill_on_drop(true).spawn()?)
     }
 
     /// SIGSTOP.

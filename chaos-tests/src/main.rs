@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Parser;
 
-use crate::commands::{chaos, conformance, demo, handover, kill_a_broker, many_replicas};
+use crate::commands::{chaos, conformance, demo, faults, handover, kill_a_broker, many_replicas};
 
 /// Tests and demonstrations with real Kuorum processes.
 #[derive(Debug, Parser)]
@@ -20,6 +20,8 @@ enum Command {
     Conformance(conformance::Arguments),
     /// Kills a leader under 100,000 bank transfers and counts what was lost.
     Demo(demo::Arguments),
+    /// Runs the cases of `make faults` that need real processes.
+    Faults(faults::Arguments),
     /// Shuts brokers down gracefully under load; no write may fail.
     Handover(handover::Arguments),
     /// Kills controllers, leaders and then all processes under load.
@@ -34,6 +36,7 @@ fn main() -> Result<ExitCode> {
         Command::Chaos(arguments) => chaos::run(&arguments),
         Command::Conformance(arguments) => conformance::run(&arguments),
         Command::Demo(arguments) => demo::run(&arguments),
+        Command::Faults(arguments) => faults::run(&arguments),
         Command::Handover(arguments) => handover::run(&arguments),
         Command::KillABroker(arguments) => kill_a_broker::run(&arguments),
         Command::ManyReplicas(arguments) => {

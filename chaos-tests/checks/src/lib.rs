@@ -3,6 +3,7 @@
 
 pub mod balancer;
 pub mod checkers;
+pub mod faults;
 pub mod history;
 pub mod member;
 pub mod seeds;

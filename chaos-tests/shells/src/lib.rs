@@ -5,6 +5,8 @@
 //! fault and delay but not the order of tasks within a process, so a run does not replay exactly.
 
 mod disk;
+pub mod faults;
+mod firewall;
 mod history;
 mod ledger;
 mod network;

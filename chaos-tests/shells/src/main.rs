@@ -1,17 +1,23 @@
 //! `make sim-shells`: runs seeds of the shells under turmoil until all are done, and says how to
 //! see a failure again.
 
+mod faults_command;
+
 use std::process::ExitCode;
 
 use clap::Parser;
 use kuorum_checks::seeds;
 use kuorum_shell_tests::{Kind, Options, Outcome, Tally, run};
+use kuorum_transport::program;
 use tracing_subscriber::EnvFilter;
 
 /// Seeded fuzzing of the shells on simulated disks and a simulated network: each seed once with the
 /// controllers alone, openraft included, and once with brokers and their clients.
 #[derive(Debug, Parser)]
+#[command(args_conflicts_with_subcommands = true)]
 struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// How many seeds to run.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
@@ -28,6 +34,12 @@ struct Arguments {
     /// Only one of the two worlds.
     #[arg(long)]
     only: Option<World>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// Gives one node one fault at a time, and checks the promise of docs/faults.md.
+    Faults(faults_command::Arguments),
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -55,9 +67,12 @@ fn options(kind: Kind) -> Options {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    match arguments.seed {
-        Some(seed) => again(seed, &arguments.kinds()),
-        None => search(&arguments),
+    match (&arguments.command, arguments.seed) {
+        (Some(Command::Faults(faults)), _) => {
+            program::exit("sim-shells", faults_command::run(faults))
+        }
+        (None, Some(seed)) => again(seed, &arguments.kinds()),
+        (None, None) => search(&arguments),
     }
 }
 

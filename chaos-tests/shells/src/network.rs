@@ -1,7 +1,5 @@
-//! The other side of the doors to the network: requests go out, and listeners take them in, over
-//! turmoil's TCP.
-//! Law: HTTP and Kafka's protocol as in production, byte for byte; only the socket below them is
-//! another.
+//! A host's access to the simulated network. HTTP and Kafka's protocol are the same as in
+//! production; only the sockets are turmoil's.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,42 +17,121 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use kuorum_transport::http::client::{self, Body, BoxError, Transport};
 use kuorum_transport::tcp::Dialed;
-use kuorum_transport::{Accepting, CallError, Connection, Dialing, Instant, Network};
+use kuorum_transport::{Accepting, CallError, Connection, Dialing, Instant, Network, Resolver};
 use parking_lot::Mutex;
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout, timeout_at};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// Where every controller listens.
+use crate::firewall::{Filtered, Firewall};
+
+/// The port of every controller's quorum listener.
 pub(crate) const PORT: u16 = 9093;
-/// As in production.
-const CONNECT: Duration = Duration::from_millis(200);
+/// The connect timeout of a broker's HTTP client.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// turmoil refuses a connection across a partition at once, and never frees its port. This delay
+/// makes the refusal resemble a timeout.
+const REFUSAL_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) type Requests = SendRequest<Full<Bytes>>;
 
-/// Carries requests over turmoil, and keeps connections for the next one, as the clients of
-/// production do.
-#[derive(Clone, Debug, Default)]
+/// Opens connections, and pools those for HTTP. Clones share the pool.
+#[derive(Clone, Debug)]
 pub(crate) struct Roads {
     idle: Arc<Mutex<BTreeMap<String, Vec<Requests>>>>,
+    firewall: Firewall,
+    /// This host's name in the firewall's rules.
+    host: String,
+    resolver: Resolver,
+    connect_timeout: Duration,
+    refusal_delay: Duration,
+}
+
+impl Default for Roads {
+    /// For simulations that cut links with turmoil's partitions.
+    fn default() -> Self {
+        Self {
+            refusal_delay: REFUSAL_DELAY,
+            ..Self::behind(&Firewall::default(), "", Duration::ZERO)
+        }
+    }
 }
 
 impl Transport for Roads {
+    fn resolver(&self) -> &Resolver {
+        &self.resolver
+    }
+
     fn send(
         &self,
         request: Request<Bytes>,
     ) -> BoxFuture<'static, Result<Response<Body>, client::Error>> {
         let roads = self.clone();
-        async move { roads.stream(request).await.map_err(client::Error::Request) }.boxed()
+        async move {
+            roads
+                .stream(request)
+                .await
+                .map_err(|error| match error.downcast() {
+                    // Once a connection is open, errors come from hyper.
+                    Ok(error) => client::Error::Connect(*error),
+                    Err(error) => client::Error::Request(error),
+                })
+        }
+        .boxed()
     }
 }
 
 impl Roads {
+    /// For a process on `host`, each of whose name lookups takes `lookup_time`.
+    pub(crate) fn behind(firewall: &Firewall, host: &str, lookup_time: Duration) -> Self {
+        Self {
+            idle: Arc::default(),
+            firewall: firewall.clone(),
+            host: host.to_owned(),
+            resolver: Resolver::new(move |name| async move {
+                sleep(lookup_time).await;
+                Ok(vec![turmoil::lookup(name)])
+            }),
+            connect_timeout: CONNECT_TIMEOUT,
+            refusal_delay: Duration::ZERO,
+        }
+    }
+
+    /// For another HTTP client of the same process.
+    pub(crate) fn new_pool(&self, connect_timeout: Duration) -> Self {
+        Self {
+            idle: Arc::default(),
+            connect_timeout,
+            ..self.clone()
+        }
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<Filtered> {
+        let route = self.firewall.route(&self.host, address);
+        route.open().await;
+        let connected = self.resolver.connect(address, TcpStream::connect).await;
+        if connected.is_err() {
+            sleep(self.refusal_delay).await;
+        }
+        Ok(route.filter(connected?))
+    }
+
+    async fn open_http(&self, address: &str) -> Result<Requests, BoxError> {
+        let stream = timeout(self.connect_timeout, self.connect(address))
+            .await
+            .map_err(io::Error::from)??;
+        let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
+        // The task ends when the sender is dropped or the peer closes.
+        tokio::spawn(connection);
+        sender.ready().await?;
+        Ok(sender)
+    }
+
     pub(crate) async fn exchange(
         &self,
         request: Request<Vec<u8>>,
     ) -> Result<Response<Bytes>, BoxError> {
         let (address, request) = addressed(request)?;
-        let mut requests = self.way_to(&address).await?;
+        let mut requests = self.connection(&address).await?;
         let (head, body) = requests.send_request(request).await?.into_parts();
         let body = body.collect().await?.to_bytes();
         self.keep(address, requests);
@@ -65,7 +142,7 @@ impl Roads {
     /// has ended.
     async fn stream(&self, request: Request<Bytes>) -> Result<Response<Body>, BoxError> {
         let (address, request) = addressed(request)?;
-        let mut requests = self.way_to(&address).await?;
+        let mut requests = self.connection(&address).await?;
         let (head, body) = requests.send_request(request).await?.into_parts();
         let rest = Some((self.clone(), address, requests, body));
         let body = stream::unfold(rest, async |rest| {
@@ -95,14 +172,14 @@ impl Roads {
         idle.entry(address).or_default().push(requests);
     }
 
-    async fn way_to(&self, address: &str) -> Result<Requests, BoxError> {
-        match self.idle_one(address).await {
+    async fn connection(&self, address: &str) -> Result<Requests, BoxError> {
+        match self.pooled(address).await {
             Some(requests) => Ok(requests),
-            None => speak_http(address).await,
+            None => self.open_http(address).await,
         }
     }
 
-    async fn idle_one(&self, address: &str) -> Option<Requests> {
+    async fn pooled(&self, address: &str) -> Option<Requests> {
         loop {
             let mut requests = self.idle.lock().get_mut(address)?.pop()?;
             if requests.ready().await.is_ok() {
@@ -117,7 +194,7 @@ impl Roads {
         request: Request<Vec<u8>>,
     ) -> Result<(Response<Incoming>, Requests), BoxError> {
         let (address, request) = addressed(request)?;
-        let mut requests = speak_http(&address).await?;
+        let mut requests = self.open_http(&address).await?;
         let answer = requests.send_request(request).await?;
         Ok((answer, requests))
     }
@@ -131,11 +208,11 @@ impl Dialing for Roads {
         deadline: Instant,
     ) -> Dialed<'a> {
         Box::pin(async move {
-            let stream = timeout_at(deadline, connect(address))
+            let stream = timeout_at(deadline, self.connect(address))
                 .await
                 .map_err(|_| CallError::TimedOut)?
                 .map_err(|error| CallError::Connect(Arc::new(error)))?;
-            let (from, to) = stream.into_split();
+            let (from, to) = tokio::io::split(stream);
             Ok(Connection::over(from, to, client_id))
         })
     }
@@ -169,27 +246,6 @@ fn addressed(
     head.headers
         .insert(header::HOST, HeaderValue::try_from(address.as_str())?);
     Ok((address, Request::from_parts(head, Full::new(body.into()))))
-}
-
-async fn speak_http(address: &str) -> Result<Requests, BoxError> {
-    let stream = connect(address).await?;
-    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // Ends with the sender, or with the other side.
-    tokio::spawn(connection);
-    sender.ready().await?;
-    Ok(sender)
-}
-
-async fn connect(address: &str) -> io::Result<TcpStream> {
-    match tokio::time::timeout(CONNECT, TcpStream::connect(address)).await? {
-        Ok(stream) => Ok(stream),
-        Err(error) => {
-            // turmoil refuses at once where a packet that is lost says nothing, and keeps the port
-            // for good.
-            tokio::time::sleep(CONNECT).await;
-            Err(error)
-        }
-    }
 }
 
 /// A listener of the simulated network.

@@ -43,6 +43,15 @@ impl Machine {
     }
 }
 
+impl fmt::Display for Machine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Controller(id) => write!(f, "controller {id}"),
+            Self::Broker(id) => write!(f, "broker {id}"),
+        }
+    }
+}
+
 /// A topic that clients write to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Topic {

@@ -75,13 +75,18 @@ pub(crate) fn contents(
                 "clean-elections: {place:?} was given a leader uncleanly in epoch {epoch}"
             ));
         }
+        // Replicas compact independently, so their bytes may differ.
+        let is_compacted = image
+            .effective_topic_config(&topic.name)
+            .cleanup_policy
+            .compact;
         let mut first: Option<(i32, Bytes)> = None;
         for replica in &partition.replicas {
             let bytes = read(&brokers[&replica.0], topic.id, index)
                 .map_err(|error| format!("readable: {place:?} on broker {replica}: {error}"))?;
             match &first {
                 None => first = Some((replica.0, bytes)),
-                Some((_, known)) if *known == bytes => {}
+                Some((_, known)) if is_compacted || *known == bytes => {}
                 Some((other, known)) => {
                     return Err(format!(
                         "same-bytes: {place:?} differs on brokers {other} and {replica}: {:?}, {:?}",

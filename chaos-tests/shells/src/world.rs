@@ -1,8 +1,8 @@
 //! One run: the cluster starts, suffers faults under load, heals, converges, loses all power, and
 //! is compared. Every wait has a deadline, and missing it is a liveness violation.
 
-mod broker;
-mod client;
+pub(crate) mod broker;
+pub(crate) mod client;
 mod controller;
 mod operator;
 mod outsider;

@@ -3,6 +3,7 @@
 pub mod chaos;
 pub mod conformance;
 pub mod demo;
+pub mod faults;
 pub mod handover;
 pub mod kill_a_broker;
 pub mod many_replicas;

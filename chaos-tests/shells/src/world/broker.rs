@@ -26,8 +26,8 @@ use crate::plan::{CONTROLLERS, Machine, broker_host, controller_host};
 
 /// Where clients connect.
 pub(crate) const CLIENT_PORT: u16 = 9092;
-const INTERNAL_PORT: u16 = 9094;
-const HTTP_PORT: u16 = 8080;
+pub(crate) const INTERNAL_PORT: u16 = 9094;
+pub(crate) const HTTP_PORT: u16 = 8080;
 /// The log directories of a broker, both on its one disk.
 const DIRECTORIES: [&str; 2] = ["one", "two"];
 
@@ -95,14 +95,22 @@ async fn start(cluster: &Arc<Cluster>, id: i32, clock: &Clock) -> Result<Broker,
         clock.clone(),
         cluster.plan.slowest_write.as_millis() as u64,
     ));
-    let roads = Roads::default();
+    let disks = DIRECTORIES.map(|dir| AnyDir::new(disk.subdirectory(dir)));
+    let environment = environment(clock, disks.into(), flusher, Roads::default());
+    Ok(Broker::start(values, environment).await?)
+}
+
+/// The dependencies of a broker that runs entirely on its host's runtime.
+pub(crate) fn environment(
+    clock: &Clock,
+    disks: Vec<AnyDir>,
+    flusher: Flusher,
+    roads: Roads,
+) -> Environment<Roads> {
     let http = Client::with_transport(roads.clone());
-    let environment = Environment {
+    Environment {
         clock: clock.clone(),
-        disks: DIRECTORIES
-            .iter()
-            .map(|dir| AnyDir::new(disk.subdirectory(dir)))
-            .collect(),
+        disks,
         flusher,
         network: Arc::new(roads),
         heartbeat_runtime: ControlRuntime::current(http.clone()),
@@ -112,8 +120,7 @@ async fn start(cluster: &Arc<Cluster>, id: i32, clock: &Clock) -> Result<Broker,
         http,
         supervisor: Supervisor::new(),
         loggers: Loggers::shared(),
-    };
-    Ok(Broker::start(values, environment).await?)
+    }
 }
 
 /// Shorter times than the defaults, so that what they are for happens within a run.

@@ -69,7 +69,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: u64) -> turmoil::Result {
     Ok(())
 }
 
-fn bootstrap() -> String {
+pub(crate) fn bootstrap() -> String {
     let addresses: Vec<String> = BROKERS
         .iter()
         .map(|id| format!("{}:{CLIENT_PORT}", broker_host(*id)))

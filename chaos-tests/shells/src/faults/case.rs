@@ -1,0 +1,223 @@
+//! Generates the cases from the files that the nodes have, the links between them and the table of
+//! settings.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kuorum_checks::faults::{Damage, matches};
+use kuorum_metadata::config_def::Scope;
+
+use super::settings::Setting;
+use crate::network::PORT;
+use crate::world::broker::{HTTP_PORT, INTERNAL_PORT};
+
+/// What a node is doing when the fault begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    /// The broker that leads every partition.
+    Leader,
+    Follower,
+    OtherFollower,
+    /// The active controller.
+    Active,
+    Standby,
+    OtherStandby,
+}
+
+impl Role {
+    const ALL: [Self; 6] = [
+        Self::Leader,
+        Self::Follower,
+        Self::OtherFollower,
+        Self::Active,
+        Self::Standby,
+        Self::OtherStandby,
+    ];
+    const DISTINCT: [Self; 4] = [Self::Leader, Self::Follower, Self::Active, Self::Standby];
+
+    fn is_broker(self) -> bool {
+        matches!(self, Self::Leader | Self::Follower | Self::OtherFollower)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::OtherFollower => "follower2",
+            Self::Active => "active",
+            Self::Standby => "standby",
+            Self::OtherStandby => "standby2",
+        }
+    }
+}
+
+/// Damage to one kind of file.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FileFault {
+    pub(super) on_broker: bool,
+    pub(super) kind: String,
+    pub(super) damage: Damage,
+    pub(super) while_running: bool,
+}
+
+/// Which of a node's connections are dropped.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Link {
+    /// Those that it opens to a peer.
+    To(Role),
+    /// All between it and a peer.
+    Both(Role),
+    /// Those that other nodes open to one of its ports.
+    Port(u16),
+    /// All, including the clients'.
+    All,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Fault {
+    File(FileFault),
+    /// The whole directory is empty, or an older copy. After a power cut, the node starts first.
+    Directory {
+        is_empty: bool,
+        after_power_cut: bool,
+    },
+    SlowDisk(Duration),
+    /// Without any free space, writes fail. Otherwise the node's reserve remains.
+    FullDisk {
+        free_mib: u64,
+    },
+    FailedSync,
+    SlowLookups(Duration),
+    Link(Link),
+    Setting {
+        setting: Setting,
+        is_missing: bool,
+    },
+}
+
+/// One fault on one node.
+#[derive(Clone, Debug)]
+pub struct Case {
+    /// For example `file/closed.log/flipped/running/leader`.
+    pub name: String,
+    pub(super) role: Role,
+    pub(super) fault: Fault,
+}
+
+impl Case {
+    /// Whether the whole name matches `pattern`, in which `*` stands for any text.
+    pub fn matches(&self, pattern: &str) -> bool {
+        matches(pattern, &self.name)
+    }
+}
+
+pub(super) fn generate(found: &BTreeSet<FileFault>) -> Vec<Case> {
+    let mut cases = Vec::new();
+    for role in Role::ALL {
+        let mut faults = links(role);
+        if Role::DISTINCT.contains(&role) {
+            faults.extend([files(role, found), disks(), network(role), settings(role)].concat());
+        }
+        cases.extend(faults.into_iter().map(|(name, fault)| Case {
+            name: format!("{name}/{}", role.name()),
+            role,
+            fault,
+        }));
+    }
+    cases.sort_by(|a, b| a.name.cmp(&b.name));
+    cases
+}
+
+fn files(role: Role, found: &BTreeSet<FileFault>) -> Vec<(String, Fault)> {
+    let own = found.iter().filter(|it| it.on_broker == role.is_broker());
+    own.map(|it| {
+        let state = if it.while_running {
+            "running"
+        } else {
+            "stopped"
+        };
+        (
+            format!("file/{}/{}/{state}", it.kind, it.damage.name()),
+            Fault::File(it.clone()),
+        )
+    })
+    .collect()
+}
+
+fn disks() -> Vec<(String, Fault)> {
+    let mut faults = vec![
+        ("disk/full".to_owned(), Fault::FullDisk { free_mib: 25 }),
+        ("disk/enospc".to_owned(), Fault::FullDisk { free_mib: 0 }),
+        ("disk/failed-sync".to_owned(), Fault::FailedSync),
+    ];
+    for time in [150, 2_000].map(Duration::from_millis) {
+        faults.push((format!("disk/slow/{time:?}"), Fault::SlowDisk(time)));
+    }
+    for (contents, is_empty) in [("empty", true), ("older", false)] {
+        for (when, after_power_cut) in [("stopped", false), ("power-cut", true)] {
+            faults.push((
+                format!("disk/{contents}/{when}"),
+                Fault::Directory {
+                    is_empty,
+                    after_power_cut,
+                },
+            ));
+        }
+    }
+    faults
+}
+
+fn links(role: Role) -> Vec<(String, Fault)> {
+    let mut faults = Vec::new();
+    for peer in Role::ALL.into_iter().filter(|peer| *peer != role) {
+        faults.push((
+            format!("link/to-{}", peer.name()),
+            Fault::Link(Link::To(peer)),
+        ));
+        if role < peer {
+            faults.push((
+                format!("link/to-and-from-{}", peer.name()),
+                Fault::Link(Link::Both(peer)),
+            ));
+        }
+    }
+    faults
+}
+
+fn network(role: Role) -> Vec<(String, Fault)> {
+    let ports: &[_] = match role.is_broker() {
+        true => &[("internal", INTERNAL_PORT), ("http", HTTP_PORT)],
+        false => &[("quorum", PORT)],
+    };
+    let mut faults = vec![("link/all".to_owned(), Fault::Link(Link::All))];
+    for (name, port) in ports {
+        faults.push((format!("link/{name}-port"), Fault::Link(Link::Port(*port))));
+    }
+    for time in [300, 5_000].map(Duration::from_millis) {
+        faults.push((format!("lookups/{time:?}"), Fault::SlowLookups(time)));
+    }
+    faults
+}
+
+/// A changed file takes a restart, after which the node is made to lead. Its earlier role does not
+/// matter, so only one broker and one controller get these cases.
+fn settings(role: Role) -> Vec<(String, Fault)> {
+    let is_read = |setting: &Setting| match role {
+        Role::Leader => setting.key.scope != Scope::Controller,
+        Role::Active => !matches!(setting.key.scope, Scope::Broker | Scope::BrokerLive),
+        _ => false,
+    };
+    let mut faults = Vec::new();
+    for setting in Setting::all().filter(is_read) {
+        for (how, is_missing) in [("missing", true), ("different", false)] {
+            faults.push((
+                format!("setting/{}/{how}", setting.key.name),
+                Fault::Setting {
+                    setting,
+                    is_missing,
+                },
+            ));
+        }
+    }
+    faults
+}

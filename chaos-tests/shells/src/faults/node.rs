@@ -1,0 +1,216 @@
+//! One machine, and the whole broker or controller that it runs from a properties file.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use kuorum_broker::api::services::BrokerServices;
+use kuorum_broker::broker::Broker;
+use kuorum_controller::active::Active;
+use kuorum_controller::controller::{Controller, Environment};
+use kuorum_controller::identity;
+use kuorum_controller::quorum::{Quorum, Threads};
+use kuorum_metadata::config_def::{BrokerConfig, ControllerConfig, RawConfig, parse_properties};
+use kuorum_protocol::DirectoryId;
+use kuorum_storage::{AnyDir, Dir, Flusher, Flushes, LogDirs, SimDir};
+use kuorum_transport::Clock;
+use kuorum_transport::http::client::Client;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::settings;
+use crate::firewall::Firewall;
+use crate::network::Roads;
+use crate::plan::Machine;
+use crate::world::broker::environment;
+
+const CLUSTER_ID: &str = "faults";
+/// How long the service manager waits before it restarts a process that failed.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+/// A controller's disk is fast for this long after its start, so that it can become active first.
+pub(super) const CONTROLLER_SLOW_AFTER: Duration = Duration::from_secs(5);
+
+pub(super) struct Node {
+    machine: Machine,
+    /// The log directory, or the metadata directory.
+    pub(super) data: SimDir,
+    pub(super) properties: BTreeMap<&'static str, String>,
+    /// How long a sync takes. A controller reads this only when it starts.
+    pub(super) sync_time: Duration,
+    /// How long a name lookup takes, from the next start.
+    pub(super) lookup_time: Duration,
+    /// Whether the service manager keeps the process running.
+    pub(super) is_enabled: bool,
+    pub(super) is_started: bool,
+    pub(super) process: Option<Process>,
+    /// Begins a graceful shutdown.
+    pub(super) stop: CancellationToken,
+    /// Asks the simulation to end the process after the current step.
+    pub(super) exit: Option<Exit>,
+    /// The errors with which the process has exited since the operator started it.
+    pub(super) failures: Vec<String>,
+}
+
+/// The parts of a running process that the checks inspect.
+pub(super) enum Process {
+    Broker(Weak<BrokerServices>),
+    Controller(Quorum, Active),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Exit {
+    /// The page cache survives.
+    Process,
+    PowerCut,
+}
+
+impl Node {
+    pub(super) fn new(machine: Machine, seed: u64) -> Self {
+        Self {
+            machine,
+            data: SimDir::new(seed).subdirectory("data"),
+            properties: settings::properties(machine),
+            sync_time: Duration::ZERO,
+            lookup_time: Duration::ZERO,
+            is_enabled: false,
+            is_started: false,
+            process: None,
+            stop: CancellationToken::new(),
+            exit: None,
+            failures: Vec::new(),
+        }
+    }
+
+    /// Gives a stopped node an empty disk.
+    pub(super) fn replace_disk(&mut self, seed: u64) {
+        self.data = SimDir::new(seed).subdirectory("data");
+    }
+
+    pub(super) fn format(&self) -> Result<()> {
+        match self.machine {
+            Machine::Broker(id) => {
+                LogDirs::format(&self.data, CLUSTER_ID, id, DirectoryId(Uuid::new_v4()))?;
+            }
+            Machine::Controller(id) => {
+                identity::format_dir(self.data.clone(), CLUSTER_ID, id)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn exited(&mut self, exit: Exit) {
+        self.process = None;
+        self.is_started = false;
+        match exit {
+            Exit::Process => self.data.kill(),
+            Exit::PowerCut => self.data.crash(),
+        }
+    }
+
+    fn config(&self) -> Result<RawConfig> {
+        let lines = self
+            .properties
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"));
+        Ok(parse_properties(&lines.collect::<Vec<_>>().join("\n"))?)
+    }
+}
+
+/// Waits until the node is enabled, and runs its process once.
+pub(super) async fn run(
+    node: &RefCell<Node>,
+    clock: Clock,
+    firewall: &Firewall,
+) -> turmoil::Result {
+    if !node.borrow().failures.is_empty() {
+        sleep(RESTART_DELAY).await;
+    }
+    while !node.borrow().is_enabled {
+        sleep(Duration::from_millis(20)).await;
+    }
+    let (machine, stop) = (node.borrow().machine, CancellationToken::new());
+    node.borrow_mut().is_started = true;
+    node.borrow_mut().stop = stop.clone();
+    let network = Roads::behind(firewall, &machine.host(), node.borrow().lookup_time);
+    let result = match machine {
+        Machine::Broker(_) => Box::pin(run_broker(node, clock, network, stop)).await,
+        Machine::Controller(_) => Box::pin(run_controller(node, clock, network, stop)).await,
+    };
+    if let Err(error) = result {
+        tracing::info!("{machine} exits: {error}");
+        node.borrow_mut().failures.push(error.to_string());
+    }
+    node.borrow_mut().exit.get_or_insert(Exit::Process);
+    pending().await
+}
+
+async fn run_broker(
+    node: &RefCell<Node>,
+    clock: Clock,
+    network: Roads,
+    stop: CancellationToken,
+) -> Result<()> {
+    let config = BrokerConfig::load(&node.borrow().config()?)?;
+    let disk = AnyDir::new(node.borrow().data.clone());
+    let (flusher, flushes) = Flusher::borrowed();
+    let environment = environment(&clock, vec![disk.clone()], flusher, network);
+    let serve = async {
+        let broker = Broker::start(config, environment).await?;
+        node.borrow_mut().process = Some(Process::Broker(Arc::downgrade(broker.services())));
+        if let Some(failure) = stop.run_until_cancelled(broker.failed()).await {
+            bail!("{failure}");
+        }
+        broker.stop().await;
+        Ok(())
+    };
+    tokio::select! {
+        result = serve => result,
+        result = flush(node, &disk, flushes) => result,
+    }
+}
+
+/// Stands in for a broker's flush threads. Never returns.
+async fn flush(node: &RefCell<Node>, disk: &AnyDir, mut flushes: Flushes) -> Result<()> {
+    while let Some(due) = flushes.next().await {
+        let (time, activity) = (node.borrow().sync_time, Arc::clone(disk.activity()));
+        tokio::spawn(async move {
+            sleep(time).await;
+            // The broker times only the sync call, during which simulated time stands still.
+            activity.flushed(time);
+            due.run();
+        });
+    }
+    pending().await
+}
+
+async fn run_controller(
+    node: &RefCell<Node>,
+    clock: Clock,
+    network: Roads,
+    stop: CancellationToken,
+) -> Result<()> {
+    let config = ControllerConfig::load(&node.borrow().config()?)?;
+    let environment = Environment {
+        dir: AnyDir::new(node.borrow().data.clone()),
+        network: Arc::new(network),
+        http_client: |network: &Roads, timeout, _| {
+            Client::with_transport(network.new_pool(timeout))
+        },
+        threads: Threads::SlowDisk {
+            after: CONTROLLER_SLOW_AFTER,
+            sync: node.borrow().sync_time,
+        },
+    };
+    let controller = Controller::start_in(environment, config, clock).await?;
+    let (quorum, active) = (controller.quorum().clone(), controller.active().clone());
+    node.borrow_mut().process = Some(Process::Controller(quorum, active));
+    if let Some(ended) = stop.run_until_cancelled(controller.failed()).await {
+        bail!("{}", ended.what);
+    }
+    controller.stop().await;
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! The nodes' properties files, and the settings that a case changes in one of them.
+
+use std::collections::BTreeMap;
+
+use kuorum_metadata::config_def::{ConfigKey, KeyDefault, Kind, file_keys};
+
+use crate::network::PORT;
+use crate::plan::{CONTROLLERS, Machine, controller_host};
+use crate::world::broker::{CLIENT_PORT, HTTP_PORT, INTERNAL_PORT};
+
+/// The lines that all files have.
+const COMMON: &[(&str, &str)] = &[
+    ("min.insync.replicas", "2"),
+    ("default.replication.factor", "3"),
+    ("offsets.topic.replication.factor", "3"),
+    ("transaction.state.log.replication.factor", "3"),
+    ("transaction.state.log.min.isr", "2"),
+    // The workload writes records that the default retention would delete.
+    ("log.retention.hours", "-1"),
+    // Few and small logs, so that a few records produce every kind of file.
+    ("offsets.topic.num.partitions", "1"),
+    ("transaction.state.log.num.partitions", "1"),
+    ("log.segment.bytes", "1024"),
+    ("offsets.topic.segment.bytes", "1024"),
+    ("transaction.state.log.segment.bytes", "2048"),
+    ("log.index.interval.bytes", "128"),
+    ("metadata.log.max.records.between.snapshots", "20"),
+    // Periodic work runs often enough to happen within a case.
+    ("replica.lag.time.max.ms", "6000"),
+    ("replica.high.watermark.checkpoint.interval.ms", "1000"),
+    ("log.retention.check.interval.ms", "2000"),
+    ("offsets.retention.check.interval.ms", "2000"),
+    ("log.scrub.interval.ms", "4000"),
+    ("log.cleaner.backoff.ms", "3000"),
+    ("log.cleaner.dedupe.buffer.size", "65536"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
+
+/// A key affects retention or durability if its name contains one of these.
+const WORDS: &[&str] = &[
+    "retention",
+    "expiration",
+    "cleanup.policy",
+    "compaction.lag",
+    "delete.delay",
+    "durability",
+    "flush",
+    "insync",
+    "min.isr",
+    "replication.factor",
+    "unclean",
+];
+
+/// As milliseconds or bytes, this keeps everything that the workload writes.
+const LARGE: &str = "2000000000";
+
+pub(super) fn properties(machine: Machine) -> BTreeMap<&'static str, String> {
+    let listeners =
+        |host: &str| format!("CLIENT://{host}:{CLIENT_PORT},INTERNAL://{host}:{INTERNAL_PORT}");
+    let mut lines = BTreeMap::from(match machine {
+        Machine::Broker(id) => [
+            ("node.id", id.to_string()),
+            ("log.dirs", "/data".to_owned()),
+            ("listeners", listeners("0.0.0.0")),
+            ("advertised.listeners", listeners(&machine.host())),
+            ("http.listener", format!("0.0.0.0:{HTTP_PORT}")),
+        ],
+        Machine::Controller(id) => [
+            ("node.id", id.to_string()),
+            ("metadata.log.dir", "/data".to_owned()),
+            ("controller.listener", format!("0.0.0.0:{PORT}")),
+            ("admin.listener", format!("0.0.0.0:{HTTP_PORT}")),
+            ("admin.allow.unauthenticated", "true".to_owned()),
+        ],
+    });
+    let voters = CONTROLLERS.map(|id| format!("{id}@{}:{PORT}", controller_host(id)));
+    lines.insert("controller.quorum.voters", voters.join(","));
+    lines.extend(
+        COMMON
+            .iter()
+            .map(|(key, value)| (*key, (*value).to_owned())),
+    );
+    lines
+}
+
+/// A setting that affects retention or durability.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setting {
+    pub(super) key: &'static ConfigKey,
+    /// The value in all files before the fault.
+    pub(super) agreed: &'static str,
+    /// The value that one file gets by mistake.
+    pub(super) different: &'static str,
+}
+
+impl Setting {
+    /// Selects them from the product's table of settings.
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        file_keys()
+            .filter(|key| WORDS.iter().any(|word| key.name.contains(word)))
+            .filter(|key| key.only_default.is_none() && !key.doc.starts_with("No effect"))
+            .filter(|key| !key.name.contains("check.interval"))
+            .map(Self::new)
+    }
+
+    fn new(key: &'static ConfigKey) -> Self {
+        let choices = match key.kind {
+            Kind::Boolean => &["true", "false"],
+            Kind::Choice(choices) | Kind::ListOf(choices) => choices,
+            _ => &[],
+        };
+        let choice = |is_default| {
+            let mut choices = choices.iter().copied();
+            choices.find(|it| (key.default == KeyDefault::Is(it)) == is_default)
+        };
+        let common = COMMON.iter().find(|it| it.0 == key.name).map(|it| it.1);
+        Self {
+            key,
+            agreed: common.or(choice(true)).unwrap_or(LARGE),
+            different: choice(false).unwrap_or("1"),
+        }
+    }
+
+    /// Whether a file means the same without the line.
+    pub(super) fn is_default(self) -> bool {
+        self.key.default == KeyDefault::Is(self.agreed)
+    }
+}

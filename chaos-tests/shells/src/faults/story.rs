@@ -1,0 +1,505 @@
+//! Runs one case: applies the fault, checks the promise while it lasts, and checks it again with
+//! the faulty node leading.
+//!
+//! An error begins with the part of the promise that was broken, such as `writes-continue`.
+
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use kuorum_storage::{Dir, Space};
+use kuorum_transport::{Dialing, Instant};
+use serde_json::json;
+use tokio::time::{sleep, sleep_until};
+
+use super::case::{Case, Fault, FileFault, Link, Role};
+use super::cluster::{CLIENT_HOST, Cluster, MACHINES, eventually};
+use super::exceptions;
+use super::files::{Edit, Files};
+use super::lab::{Baseline, Lab};
+use super::node::CONTROLLER_SLOW_AFTER;
+use super::operator::SETTLE;
+use super::settings::Setting;
+use super::workload::PAYMENTS;
+use crate::firewall::Rule;
+use crate::network::Roads;
+use crate::plan::{CONTROLLERS, Machine};
+use crate::replicas;
+use crate::world::broker::HTTP_PORT;
+
+/// How soon health must name the node.
+const NAMED_WITHIN: Duration = Duration::from_secs(30);
+/// How soon damaged bytes must be gone. The scrub completes several passes in this time.
+const REPAIRED_WITHIN: Duration = Duration::from_secs(15);
+/// How long a lasting fault is left in place at least. Sessions and ISR membership expire sooner.
+const LASTS: Duration = Duration::from_secs(12);
+/// How long the operator waits for a node that is allowed to need help.
+const OPERATOR_DELAY: Duration = Duration::from_secs(5);
+/// After a power cut, how much sooner the faulty node starts than its peers.
+const HEAD_START: Duration = Duration::from_secs(5);
+/// Long enough for every broker to apply retention and compaction once.
+const CLEANUP: Duration = Duration::from_secs(3);
+
+/// What happened in a case that kept the promise. Times are simulated.
+#[derive(Debug, Default)]
+pub struct Report {
+    slowest_write: Duration,
+    /// The health codes that named the node, and how long after the fault they were seen.
+    named: Option<(Vec<String>, Duration)>,
+    needed_operator: bool,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "slowest write {:.1} s", self.slowest_write.as_secs_f64())?;
+        if let Some((codes, after)) = &self.named {
+            write!(
+                f,
+                "; {} within {:.0} s",
+                codes.join(", "),
+                after.as_secs_f64().ceil()
+            )?;
+        }
+        if self.needed_operator {
+            f.write_str("; the operator replaced its disk")?;
+        }
+        Ok(())
+    }
+}
+
+struct Story<'a> {
+    lab: &'a Lab,
+    cluster: &'a Cluster,
+    case: &'a Case,
+    victim: Machine,
+    /// The victim's directory in the baseline.
+    older: &'a Files,
+    began: Instant,
+    report: Report,
+}
+
+pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) -> Result<Report> {
+    if let Fault::Setting { setting, .. } = case.fault {
+        for machine in MACHINES {
+            cluster
+                .node(machine)
+                .properties
+                .insert(setting.key.name, setting.agreed.to_owned());
+        }
+    }
+    let lab = Lab::resume(cluster, baseline)
+        .await
+        .context("before the fault")?;
+    let victim = lab.machine(case.role)?;
+    let (_, before) = lab.cluster.active()?;
+    tracing::info!("the fault begins on {victim}");
+    let mut story = Story {
+        lab: &lab,
+        cluster: &lab.cluster,
+        case,
+        victim,
+        older: &baseline.disks[&victim],
+        began: Instant::now(),
+        report: Report::default(),
+    };
+    match case.fault {
+        Fault::File(ref fault) => story.damaged_files(fault).await,
+        Fault::Directory {
+            is_empty,
+            after_power_cut,
+        } => story.wrong_directory(is_empty, after_power_cut).await,
+        Fault::SlowDisk(time) => story.slow_disk(time).await,
+        Fault::FullDisk { free_mib } => story.full_disk(free_mib).await,
+        Fault::FailedSync => story.failed_sync().await,
+        Fault::SlowLookups(time) => story.slow_lookups(time).await,
+        Fault::Link(link) => story.dropped_link(link).await,
+        Fault::Setting {
+            setting,
+            is_missing,
+        } => story.wrong_setting(setting, is_missing).await,
+    }?;
+    let (_, after) = lab.cluster.active()?;
+    for topic in before.topics() {
+        ensure!(
+            after.topic_by_id(topic.id).is_some(),
+            "metadata-stays: {} is gone",
+            topic.name
+        );
+    }
+    story.compare_nodes().await?;
+    Ok(story.report)
+}
+
+/// The faults.
+impl Story<'_> {
+    async fn damaged_files(&mut self, fault: &FileFault) -> Result<()> {
+        let edits = self.plan_damage(fault).await?;
+        for edit in &edits {
+            edit.apply(&self.cluster.data(self.victim))?;
+        }
+        let files = self.lab.files(self.victim)?;
+        ensure!(
+            edits.iter().all(|it| it.is_applied(&files)),
+            "not-applied: a file is unchanged"
+        );
+        self.began = Instant::now();
+        self.cluster.start(&[self.victim]);
+        self.check_service().await?;
+        if fault.while_running && fault.on_broker && fault.kind.ends_with(".log") {
+            // Segments must be repaired without a restart, even if only the scrub reads them.
+            self.wait_until_repaired(&edits).await?;
+            self.lead_again().await?;
+        }
+        if fault.while_running {
+            // Most files are read only at the start, and a graceful shutdown would rewrite some.
+            self.cluster.cut_power(&[self.victim]).await;
+            self.cluster.start(&[self.victim]);
+        }
+        self.lead_again().await?;
+        self.wait_until_repaired(&edits).await
+    }
+
+    async fn wait_until_repaired(&self, edits: &[Edit]) -> Result<()> {
+        if exceptions::is_harmless(self.case) {
+            return Ok(());
+        }
+        eventually(REPAIRED_WITHIN, async || {
+            let files = self.lab.files(self.victim)?;
+            match edits.iter().find(|it| it.remains(&files)) {
+                Some(edit) => bail!("repairs: {} is still damaged", edit.path),
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Lets the node work until it has a file that the damage would change.
+    async fn plan_damage(&self, fault: &FileFault) -> Result<Vec<Edit>> {
+        let mut earlier = vec![self.older.clone()];
+        for _ in 0..20 {
+            if !fault.while_running {
+                earlier.push(self.lab.files(self.victim)?);
+                self.cluster.stop(self.victim).await?;
+            }
+            let files = self.lab.files(self.victim)?;
+            let paths = files.kinds().remove(&fault.kind).unwrap_or_default();
+            let edits = files.plan(&paths, fault.damage, &earlier, &self.cluster.random);
+            if !edits.is_empty() {
+                return Ok(edits);
+            }
+            earlier.push(files);
+            self.cluster.start(&[self.victim]);
+            self.lab.operator.wait_until_in_sync().await?;
+            self.lab
+                .operator
+                .make_leader(self.lab.machine(Role::Leader)?)
+                .await?;
+            self.lab.workload.progress(1).await?;
+            sleep(CLEANUP / 3 + CLEANUP * u32::from(!fault.while_running)).await;
+        }
+        bail!("not-applied: the damage would change no such file")
+    }
+
+    async fn wrong_directory(&mut self, is_empty: bool, after_power_cut: bool) -> Result<()> {
+        match after_power_cut {
+            true => self.cluster.cut_power(&MACHINES).await,
+            false => self.cluster.stop(self.victim).await?,
+        }
+        let before = self.lab.files(self.victim)?;
+        self.cluster
+            .node(self.victim)
+            .replace_disk(self.cluster.random.random());
+        match is_empty {
+            true => self.cluster.node(self.victim).format()?,
+            false => self.older.write(&self.cluster.data(self.victim))?,
+        }
+        ensure!(
+            self.lab.files(self.victim)? != before,
+            "not-applied: the directory is unchanged"
+        );
+        match after_power_cut {
+            true => self.start_victim_first().await,
+            false => self.cluster.start(&[self.victim]),
+        }
+        self.check_service().await?;
+        self.lead_again().await
+    }
+
+    async fn slow_disk(&mut self, time: Duration) -> Result<()> {
+        self.set_sync_time(time).await?;
+        if matches!(self.victim, Machine::Controller(_)) {
+            self.began = Instant::now() + CONTROLLER_SLOW_AFTER;
+            if self.case.role == Role::Active {
+                self.lab.operator.make_leader(self.victim).await?;
+            }
+            sleep_until(self.began).await;
+        }
+        let syncs = self.cluster.data(self.victim).sync_count();
+        self.endure(&[self.victim]).await?;
+        ensure!(
+            self.cluster.data(self.victim).sync_count() > syncs,
+            "not-applied: nothing was synced"
+        );
+        self.set_sync_time(Duration::ZERO).await?;
+        self.lead_again().await
+    }
+
+    async fn set_sync_time(&self, time: Duration) -> Result<()> {
+        self.cluster.node(self.victim).sync_time = time;
+        match self.victim {
+            Machine::Broker(_) => Ok(()),
+            Machine::Controller(_) => self.restart().await,
+        }
+    }
+
+    async fn full_disk(&mut self, free_mib: u64) -> Result<()> {
+        let space = |free_mib: u64| Space {
+            total_bytes: 512 << 20,
+            available_bytes: free_mib << 20,
+        };
+        let disk = self.cluster.data(self.victim);
+        disk.set_space(space(free_mib));
+        disk.set_full(free_mib == 0);
+        ensure!(
+            disk.space()?.available_bytes >> 20 == free_mib,
+            "not-applied: the disk has room"
+        );
+        self.endure(&[self.victim]).await?;
+        disk.set_full(false);
+        disk.set_space(space(400));
+        if free_mib > 0
+            && let Some(failure) = self.cluster.node(self.victim).failures.first()
+        {
+            bail!("recovers: it exited although the disk had a reserve: {failure}");
+        }
+        self.lead_again().await
+    }
+
+    async fn failed_sync(&mut self) -> Result<()> {
+        let disk = self.cluster.data(self.victim);
+        disk.fail_next_sync_of(".log");
+        self.check_service().await?;
+        ensure!(disk.failed_syncs() > 0, "not-applied: no sync failed");
+        self.lead_again().await?;
+        // The page cache hides what the failed sync lost, until the machine restarts.
+        self.cluster.cut_power(&MACHINES).await;
+        self.start_victim_first().await;
+        self.lead_again().await
+    }
+
+    async fn slow_lookups(&mut self, time: Duration) -> Result<()> {
+        // Only new connections look names up.
+        self.cluster.node(self.victim).lookup_time = time;
+        self.restart().await?;
+        self.lead_again().await?;
+        self.endure(&[self.victim]).await
+    }
+
+    async fn dropped_link(&mut self, link: Link) -> Result<()> {
+        let victim = self.victim.host();
+        let rule = |from: &str, to: &str, port| Rule {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            port,
+        };
+        let both = |peer: String| [rule(&victim, &peer, None), rule(&peer, &victim, None)];
+        let others = MACHINES
+            .into_iter()
+            .filter(|it| *it != self.victim)
+            .map(Machine::host);
+        // Nobody can tell which end of a single link is at fault, so health may name either.
+        let peer = match link {
+            Link::To(role) | Link::Both(role) => self.lab.machine(role)?,
+            Link::Port(_) | Link::All => self.victim,
+        };
+        let rules: Vec<_> = match link {
+            Link::To(_) => vec![rule(&victim, &peer.host(), None)],
+            Link::Both(_) => both(peer.host()).into(),
+            Link::Port(port) => others
+                .map(|from| rule(&from, &victim, Some(port)))
+                .collect(),
+            Link::All => others
+                .chain([CLIENT_HOST.to_owned()])
+                .flat_map(both)
+                .collect(),
+        };
+        let network = Roads::behind(&self.cluster.firewall, &rules[0].from, Duration::ZERO);
+        let address = format!("{}:{}", rules[0].to, rules[0].port.unwrap_or(HTTP_PORT));
+        let connects = async || {
+            network
+                .dial(&address, None, Instant::now() + Duration::from_secs(1))
+                .await
+                .is_ok()
+        };
+        ensure!(
+            connects().await,
+            "not-applied: nothing listens at {address}"
+        );
+        self.cluster.firewall.set(rules);
+        ensure!(
+            !connects().await,
+            "not-applied: {address} is still reachable"
+        );
+        self.endure(&[self.victim, peer]).await?;
+        self.cluster.firewall.set(Vec::new());
+        self.lead_again().await
+    }
+
+    async fn wrong_setting(&mut self, setting: Setting, is_missing: bool) -> Result<()> {
+        let in_force = self.cluster.active()?.1.effective_topic_config(PAYMENTS);
+        let (key, different) = (setting.key.name, setting.different.to_owned());
+        let before = match is_missing {
+            true => self.cluster.node(self.victim).properties.remove(key),
+            false => self
+                .cluster
+                .node(self.victim)
+                .properties
+                .insert(key, different),
+        };
+        ensure!(
+            before.is_some_and(|it| it != setting.different),
+            "not-applied: the file is unchanged"
+        );
+        self.restart().await?;
+        self.lab.operator.make_leader(self.victim).await?;
+        sleep(CLEANUP).await;
+        self.check_service().await?;
+        let now = self.cluster.active()?.1.effective_topic_config(PAYMENTS);
+        ensure!(now == in_force, "value-stays: one file has changed {key}");
+        if is_missing && setting.is_default() {
+            return Ok(());
+        }
+        self.report.named = self.wait_until_named(&[self.victim]).await?;
+        Ok(())
+    }
+}
+
+/// The steps that the faults share.
+impl Story<'_> {
+    async fn restart(&self) -> Result<()> {
+        self.cluster.stop(self.victim).await?;
+        self.cluster.start(&[self.victim]);
+        self.lab.operator.wait_until_in_sync().await
+    }
+
+    async fn start_victim_first(&self) {
+        if matches!(self.victim, Machine::Broker(_)) {
+            self.cluster.start(&CONTROLLERS.map(Machine::Controller));
+        }
+        self.cluster.start(&[self.victim]);
+        sleep(HEAD_START).await;
+        self.cluster.start(&MACHINES);
+    }
+
+    /// Checks that everything can be read, and that records and metadata can be written.
+    async fn check_service(&mut self) -> Result<()> {
+        let Lab {
+            operator, workload, ..
+        } = self.lab;
+        workload.read_back().await?;
+        operator
+            .create_topic("during-the-fault", &json!({}))
+            .await?;
+        // The first step may have begun before the fault.
+        workload.progress(2).await?;
+        self.report.slowest_write = workload.slowest_write.get();
+        Ok(())
+    }
+
+    /// Checks the promise during a fault that the cluster cannot repair.
+    async fn endure(&mut self, suspects: &[Machine]) -> Result<()> {
+        let (named, created) = tokio::join!(self.wait_until_named(suspects), async {
+            // Without a change to the metadata, the controllers would not use their disks.
+            self.lab
+                .operator
+                .create_topic("early-in-the-fault", &json!({}))
+                .await
+        });
+        created?;
+        sleep_until(self.began + LASTS).await;
+        self.check_service().await?;
+        self.report.named = named?;
+        // A finding that disappears while the fault lasts does not count.
+        self.wait_until_named(suspects).await.map(drop)
+    }
+
+    async fn wait_until_named(
+        &self,
+        suspects: &[Machine],
+    ) -> Result<Option<(Vec<String>, Duration)>> {
+        if exceptions::is_harmless(self.case) {
+            return Ok(None);
+        }
+        let codes = eventually(NAMED_WITHIN, async || {
+            sleep(Duration::from_secs(1)).await;
+            self.lab.operator.findings_about(suspects).await
+        })
+        .await?;
+        Ok(Some((codes, self.began.elapsed())))
+    }
+
+    /// Waits until the cluster is healthy, then reads and writes with the victim leading.
+    async fn lead_again(&mut self) -> Result<()> {
+        let Lab {
+            operator, workload, ..
+        } = self.lab;
+        if !exceptions::needs_operator(self.case) {
+            operator.wait_until_healthy(SETTLE).await?;
+        } else if let Err(error) = operator.wait_until_healthy(OPERATOR_DELAY).await {
+            tracing::info!("the operator steps in: {error:#}");
+            self.report.named = self.wait_until_named(&[self.victim]).await?;
+            workload.progress(2).await?;
+            self.replace_disk().await?;
+        }
+        operator.make_leader(self.victim).await?;
+        workload.progress(2).await?;
+        workload.read_back().await
+    }
+
+    /// Follows the runbook for a lost disk.
+    async fn replace_disk(&mut self) -> Result<()> {
+        self.report.needed_operator = true;
+        self.cluster.stop(self.victim).await?;
+        self.cluster
+            .node(self.victim)
+            .replace_disk(self.cluster.random.random());
+        self.cluster.node(self.victim).format()?;
+        self.cluster.start(&[self.victim]);
+        if let Machine::Controller(id) = self.victim {
+            let path = format!("/quorum/voters/{id}/replace");
+            self.lab
+                .operator
+                .post(&path, &json!({}))
+                .await
+                .context("recovers")?;
+        }
+        self.lab.operator.wait_until_healthy(SETTLE).await
+    }
+
+    /// Checks that all nodes have the same metadata and records, and that the fault did not spread.
+    async fn compare_nodes(&self) -> Result<()> {
+        self.lab.workload.stop().await?;
+        for machine in MACHINES.into_iter().filter(|it| *it != self.victim) {
+            if let Some(failure) = self.cluster.node(machine).failures.first() {
+                bail!("others-run: {machine} exited: {failure}");
+            }
+        }
+        eventually(SETTLE, async || {
+            self.lab.operator.check_in_sync()?;
+            let (_, image) = self.cluster.active()?;
+            for machine in MACHINES {
+                ensure!(
+                    self.cluster.applied(machine)?.1.digest() == image.digest(),
+                    "{machine} has other metadata"
+                );
+            }
+            let brokers = self.cluster.brokers();
+            replicas::ends(&image, &brokers).map_err(anyhow::Error::msg)?;
+            replicas::contents(&image, &brokers).map_err(anyhow::Error::msg)?;
+            Ok(())
+        })
+        .await
+        .context("repairs")
+    }
+}
