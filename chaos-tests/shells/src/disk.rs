@@ -5,14 +5,14 @@ use std::io;
 use kuorum_protocol::Timestamp;
 use kuorum_storage::{Dir, DirFile, Entry, SimDir};
 
-/// What is said to be durable and is not.
+/// Which syncs a disk reports as done without doing them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lie {
-    /// Entries of the log: as if they were acknowledged before they are flushed.
+    /// Syncs of the metadata log, as if entries were acknowledged before being flushed.
     LogIsSynced,
-    /// The vote: as if it were given before it is flushed.
+    /// Syncs of the Raft vote, as if it were granted before being flushed.
     VoteIsSynced,
-    /// Records on brokers: as if they were acknowledged before they are flushed.
+    /// Syncs of the brokers' segments, as if records were acknowledged before being flushed.
     RecordsAreSynced,
 }
 
@@ -23,12 +23,12 @@ pub(crate) struct Disk {
     lie: Option<Lie>,
 }
 
-/// A file on it.
+/// An open file of a [`Disk`].
 #[derive(Clone, Debug)]
 pub(crate) struct DiskFile {
     inner: <SimDir as Dir>::File,
-    /// Its syncs do nothing.
-    deaf: bool,
+    /// Whether its syncs are skipped.
+    skips_syncs: bool,
 }
 
 impl Disk {
@@ -39,18 +39,18 @@ impl Disk {
         }
     }
 
-    /// The simulated disk, to let the power go.
+    /// Returns the underlying disk, for injecting faults.
     pub(crate) fn simulated(&self) -> &SimDir {
         &self.inner
     }
 
     fn file(&self, name: &str, inner: <SimDir as Dir>::File) -> DiskFile {
-        let deaf = match self.lie {
+        let skips_syncs = match self.lie {
             None => false,
             Some(Lie::LogIsSynced | Lie::RecordsAreSynced) => name.ends_with(".log"),
             Some(Lie::VoteIsSynced) => name.starts_with("vote"),
         };
-        DiskFile { inner, deaf }
+        DiskFile { inner, skips_syncs }
     }
 }
 
@@ -140,7 +140,7 @@ impl DirFile for DiskFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.deaf {
+        if self.skips_syncs {
             return Ok(());
         }
         self.inner.sync_data()

@@ -19,15 +19,15 @@ pub(crate) enum Told {
     Created(String, TopicId),
     /// The topic exists, after an attempt to create it had no answer.
     Exists(String),
-    /// The topic was not created, whatever was tried.
+    /// Every attempt to create the topic was rejected.
     Refused(String),
-    /// Nobody said what became of the topic.
+    /// No attempt to create the topic got a definite response.
     Unknown(String),
     /// These producer ids belong to the client.
     Block(ProducerId, i32),
 }
 
-/// An answer, and between which moments what it speaks of happened.
+/// A response, and the interval in which its request took effect.
 #[derive(Clone, Debug)]
 struct Answer {
     told: Told,
@@ -50,7 +50,7 @@ kuorum_checks::tally! {
     balanced: "moves of the balancer",
 }
 
-/// Everything that is known of a run.
+/// The applied entries and the responses of a run.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     log: BTreeMap<i64, Arc<[MetadataRecord]>>,
@@ -59,7 +59,7 @@ pub(crate) struct History {
     offices: BTreeMap<ControllerEpoch, ControllerId>,
     told: Vec<Answer>,
     pub(crate) tally: Tally,
-    /// The first thing that may not be.
+    /// The first violated property.
     pub(crate) violation: Option<String>,
 }
 
@@ -68,7 +68,7 @@ impl History {
         self.violation.get_or_insert(what);
     }
 
-    /// Somebody has applied an entry, or was given one to apply.
+    /// Records an entry that a node has applied or received.
     pub(crate) fn applied(&mut self, who: &str, offset: i64, records: Arc<[MetadataRecord]>) {
         match self.log.get(&offset) {
             None => {
@@ -197,7 +197,7 @@ impl History {
                     answer.told, answer.answered
                 ));
             };
-            // What exists may have come about at any attempt before.
+            // Any earlier attempt may have created the topic.
             if !matches!(answer.told, Told::Exists(_)) {
                 acknowledged.push((offset, answer));
             }
@@ -244,7 +244,7 @@ mod tests {
         Told::Created(format!("t{number}"), TopicId(Uuid::from_u128(number)))
     }
 
-    /// Each check has a history it must refuse.
+    /// Every check is given a history that violates it.
     #[test]
     fn what_may_not_be_is_refused() {
         type Row = (&'static str, fn(&mut History));

@@ -21,9 +21,9 @@ pub(crate) enum WriteState {
     Waiting,
     /// Acknowledged at this offset.
     At(i64),
-    /// Nobody knows.
+    /// The write failed, but the record may be in the log.
     Unknown,
-    /// It is not in the log, whatever was tried.
+    /// The write failed, and the record is certainly not in the log.
     Absent,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Ledger {
     /// Where each consumer is.
     positions: BTreeMap<(String, PartitionKey), i64>,
     producer_ids: BTreeSet<ProducerId>,
-    /// The first thing that may not be.
+    /// The first violated property.
     pub(crate) violation: Option<String>,
 }
 
@@ -87,7 +87,7 @@ impl Ledger {
         }
     }
 
-    /// How many records were acknowledged, and of how many nobody knows.
+    /// Counts the acknowledged records, and those with an unknown outcome.
     pub(crate) fn counts(&self) -> (u64, u64) {
         let of = |wanted: fn(WriteState) -> bool| {
             let those = self.sent.values().filter(|sent| wanted(sent.state));
@@ -116,7 +116,7 @@ impl Ledger {
         self.reads.push(event);
     }
 
-    /// Where a consumer goes on reading.
+    /// Returns a consumer's position.
     pub(crate) fn position(&self, who: &str, place: &PartitionKey) -> i64 {
         let position = self.positions.get(&(who.to_owned(), place.clone()));
         position.copied().unwrap_or_default()
@@ -129,7 +129,7 @@ impl Ledger {
         }
     }
 
-    /// Compares what is known with what the logs hold.
+    /// Checks the acknowledgements and reads against the logs' contents.
     pub(crate) fn check(&mut self, logs: &BTreeMap<PartitionKey, Contents>) -> Result<(), String> {
         let mut events: Vec<Event> = self
             .sent
@@ -191,7 +191,7 @@ mod tests {
         ("t".to_owned(), 0)
     }
 
-    /// Each check has a run it must refuse.
+    /// Every check is given a run that violates it.
     #[test]
     fn what_may_not_be_is_refused() {
         type Row = (&'static str, fn(&mut Ledger, &mut Contents));

@@ -1,5 +1,4 @@
-//! `make sim-shells`: runs seeds of the shells under turmoil until all are done, and says how to
-//! see a failure again.
+//! `make sim-shells` and `make faults`: runs the simulations, and prints how to replay a failure.
 
 mod faults_command;
 
@@ -21,17 +20,16 @@ struct Arguments {
     /// How many seeds to run.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
-    /// The first of them.
+    /// The first seed.
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// One seed to run again, with what was done to the cluster and when; RUST_LOG=info adds what
-    /// the controllers say.
+    /// Replay one seed and print its faults. RUST_LOG=info adds the nodes' logs.
     #[arg(long)]
     seed: Option<u64>,
-    /// Seeds at once; as many as there are processors if left out.
+    /// How many seeds run at once. Defaults to the number of processors.
     #[arg(long)]
     threads: Option<usize>,
-    /// Only one of the two worlds.
+    /// Run only one of the two simulations.
     #[arg(long)]
     only: Option<World>,
 }

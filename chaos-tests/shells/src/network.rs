@@ -36,7 +36,7 @@ pub(crate) type Requests = SendRequest<Full<Bytes>>;
 
 /// Opens connections, and pools those for HTTP. Clones share the pool.
 #[derive(Clone, Debug)]
-pub(crate) struct Roads {
+pub(crate) struct SimNetwork {
     idle: Arc<Mutex<BTreeMap<String, Vec<Requests>>>>,
     firewall: Firewall,
     /// This host's name in the firewall's rules.
@@ -46,7 +46,7 @@ pub(crate) struct Roads {
     refusal_delay: Duration,
 }
 
-impl Default for Roads {
+impl Default for SimNetwork {
     /// For simulations that cut links with turmoil's partitions.
     fn default() -> Self {
         Self {
@@ -56,7 +56,7 @@ impl Default for Roads {
     }
 }
 
-impl Transport for Roads {
+impl Transport for SimNetwork {
     fn resolver(&self) -> &Resolver {
         &self.resolver
     }
@@ -65,9 +65,9 @@ impl Transport for Roads {
         &self,
         request: Request<Bytes>,
     ) -> BoxFuture<'static, Result<Response<Body>, client::Error>> {
-        let roads = self.clone();
+        let network = self.clone();
         async move {
-            roads
+            network
                 .stream(request)
                 .await
                 .map_err(|error| match error.downcast() {
@@ -80,7 +80,7 @@ impl Transport for Roads {
     }
 }
 
-impl Roads {
+impl SimNetwork {
     /// For a process on `host`, each of whose name lookups takes `lookup_time`.
     pub(crate) fn behind(firewall: &Firewall, host: &str, lookup_time: Duration) -> Self {
         Self {
@@ -138,27 +138,27 @@ impl Roads {
         Ok(Response::from_parts(head, body))
     }
 
-    /// An answer whose body comes as it comes. Its connection is kept for the next request once it
-    /// has ended.
+    /// Sends a request and streams the response. The connection returns to the pool when the body
+    /// ends.
     async fn stream(&self, request: Request<Bytes>) -> Result<Response<Body>, BoxError> {
         let (address, request) = addressed(request)?;
         let mut requests = self.connection(&address).await?;
         let (head, body) = requests.send_request(request).await?.into_parts();
         let rest = Some((self.clone(), address, requests, body));
         let body = stream::unfold(rest, async |rest| {
-            let (roads, address, requests, mut body) = rest?;
+            let (network, address, requests, mut body) = rest?;
             loop {
                 match body.frame().await {
                     Some(Ok(frame)) => {
                         if let Ok(bytes) = frame.into_data() {
-                            return Some((Ok(bytes), Some((roads, address, requests, body))));
+                            return Some((Ok(bytes), Some((network, address, requests, body))));
                         }
                     }
                     Some(Err(error)) => {
                         return Some((Err(client::Error::Body(error.into())), None));
                     }
                     None => {
-                        roads.keep(address, requests);
+                        network.keep(address, requests);
                         return None;
                     }
                 }
@@ -188,7 +188,7 @@ impl Roads {
         }
     }
 
-    /// An answer without end, on a connection of its own, which must be kept as long.
+    /// Requests an endless response on a new connection, which the caller must keep while it reads.
     pub(crate) async fn open(
         &self,
         request: Request<Vec<u8>>,
@@ -200,7 +200,7 @@ impl Roads {
     }
 }
 
-impl Dialing for Roads {
+impl Dialing for SimNetwork {
     fn dial<'a>(
         &'a self,
         address: &'a str,
@@ -218,7 +218,7 @@ impl Dialing for Roads {
     }
 }
 
-impl Network for Roads {
+impl Network for SimNetwork {
     type Listener = Socket;
 
     async fn listen(&self, address: &str) -> io::Result<Socket> {
@@ -227,7 +227,7 @@ impl Network for Roads {
     }
 }
 
-/// What goes into HTTP/1.1's first line and Host, and whom to call.
+/// Moves the URI's authority to the Host header, and returns it as the address to connect to.
 fn addressed(
     request: Request<impl Into<Bytes>>,
 ) -> Result<(String, Request<Full<Bytes>>), BoxError> {

@@ -11,15 +11,16 @@ use rand::{RngExt, SeedableRng};
 pub(crate) const CONTROLLERS: [ControllerId; 3] = [1, 2, 3];
 /// The brokers.
 pub(crate) const BROKERS: [i32; 3] = [1, 2, 3];
-/// The brokers of a run with the balancer. With only three, one that is out would be too many.
+/// The brokers of a run with the balancer, which would treat the loss of one in three as a mass
+/// outage.
 const BALANCED_BROKERS: [i32; 4] = [1, 2, 3, 4];
 /// The clients of the brokers.
 pub(crate) const CLIENTS: [u64; 2] = [1, 2];
 
-/// What is built.
+/// Which nodes are simulated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
-    /// Controllers, and outsiders that ask them for things as brokers do.
+    /// Controllers, and stand-in brokers without partitions.
     #[default]
     Controllers,
     /// Controllers, brokers, and clients of the brokers.
@@ -61,8 +62,8 @@ pub(crate) struct Topic {
     pub(crate) min_insync: i32,
 }
 
-/// Those that clients write to: what is acknowledged must last even where one replica may
-/// acknowledge alone.
+/// The topics that clients write to. Acknowledged records must survive even with
+/// `min.insync.replicas=1`.
 pub(crate) const TOPICS: [Topic; 3] = [
     Topic {
         name: "three-of-which-two",
@@ -92,51 +93,51 @@ pub(crate) struct Plan {
     /// The longest a message takes.
     pub(crate) latency: Duration,
     pub(crate) slowest_write: Duration,
-    /// How long there is trouble.
+    /// How long faults are injected.
     pub(crate) trouble: Duration,
     /// The longest pause between two faults.
     pub(crate) pause: Duration,
-    /// Whether the processes take their turns in another order each time.
+    /// Whether the hosts run in a random order in each step.
     pub(crate) shuffled: bool,
     pub(crate) quorum: QuorumConfig,
-    /// How long a replica may lag before it is not in sync any more.
+    /// The brokers' `replica.lag.time.max.ms`.
     pub(crate) replica_lag: Duration,
     /// How often brokers write their checkpoints.
     pub(crate) checkpoints: Duration,
-    /// How long producers wait for company.
+    /// The producers' `linger.ms`.
     pub(crate) linger: Duration,
-    /// How many requests a producer may have under way on one connection.
+    /// The producers' `max.in.flight.requests.per.connection`.
     pub(crate) in_flight: u32,
     /// Whether the balancer runs, in the mode `balance`.
     pub(crate) has_balancer: bool,
 }
 
-/// One thing that goes wrong, or is mended.
+/// A fault, or the end of one.
 #[derive(Clone, Debug)]
 pub(crate) enum Fault {
     /// Nothing passes between two hosts.
     Cut(String, String),
     /// Nothing passes from the first to the second.
     CutOneWay(String, String),
-    /// What is sent between two hosts arrives all at once, when the link is mended.
+    /// Messages between two hosts are held until the link is repaired.
     Hold(String, String),
     /// Nothing passes between a machine and the others of its kind.
     Isolate(Machine),
-    /// Everything is mended but the processes.
+    /// All links are repaired.
     Mend,
-    /// Messages take up to so long from now on.
+    /// Sets the maximum network latency.
     Slow(Duration),
-    /// The power goes: what was not synced may be lost.
+    /// A power cut, which may lose unsynced data.
     PowerCut(Machine, Duration),
-    /// The power goes after so many changes of the disk.
+    /// A power cut after this many more disk operations.
     PowerCutAfter(Machine, u64, Duration),
-    /// The process ends; its page cache does not.
+    /// The process is killed, and the page cache survives.
     Kill(Machine, Duration),
-    /// A broker goes down in good order.
+    /// A broker's controlled shutdown.
     Leave(i32, Duration),
-    /// A broker's disk cannot make something durable: a log directory fails.
+    /// A sync fails, which takes a log directory offline.
     BadSync(i32),
-    /// The power goes everywhere at once.
+    /// A power cut on all machines.
     PowerCutEverywhere(Duration),
     /// A wall clock jumps by so many milliseconds.
     MoveClock(Machine, i64),
@@ -165,8 +166,8 @@ impl Plan {
         let trouble = millis(&mut random, 8_000, 16_000);
         let pause = millis(&mut random, 300, 1_500);
         let shuffled = random.random_bool(0.5);
-        // Half of the runs make snapshots so often, and keep so few entries, that members and
-        // followers need them.
+        // Half of the runs keep so few entries that lagging controllers and brokers need a
+        // snapshot.
         let snapshots = random.random_bool(0.5).then(|| {
             (
                 random.random_range(8..60_u64),
@@ -295,7 +296,7 @@ impl Fault {
     fn of_all(random: &mut StdRng) -> Self {
         let broker = BROKERS[random.random_range(0..BROKERS.len())];
         let controller = CONTROLLERS[random.random_range(0..CONTROLLERS.len())];
-        // What befalls brokers matters most here; controllers have a world of their own.
+        // Prefer brokers, because the other simulation concentrates on controllers.
         let machine = match random.random_bool(0.75) {
             true => Machine::Broker(broker),
             false => Machine::Controller(controller),
@@ -313,7 +314,7 @@ impl Fault {
             (peer, host)
         };
         match random.random_range(0..100_u32) {
-            // Nobody is cut off from itself.
+            // A host has no link to itself.
             0..34 if from == to => Self::Mend,
             0..12 => Self::Cut(from, to),
             12..24 => Self::CutOneWay(from, to),

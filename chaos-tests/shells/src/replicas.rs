@@ -15,10 +15,10 @@ use crate::ledger::{Contents, PartitionKey};
 /// Bytes of a log that are read at once.
 const READ: usize = 1 << 20;
 
-/// The rooms of each broker that runs.
+/// The components of each running broker.
 pub(crate) type Brokers = BTreeMap<i32, Arc<BrokerServices>>;
 
-/// The end of every log that has come together, or what is still missing.
+/// Returns each partition's log end offset, or says which replicas have not converged.
 pub(crate) fn ends(
     image: &MetadataImage,
     brokers: &Brokers,
@@ -62,7 +62,7 @@ pub(crate) fn ends(
     Ok(ends)
 }
 
-/// What the logs hold, which is the same on every replica, or else why not.
+/// Returns each partition's records, or says where its replicas differ.
 pub(crate) fn contents(
     image: &MetadataImage,
     brokers: &Brokers,
@@ -103,7 +103,7 @@ pub(crate) fn contents(
     Ok(all)
 }
 
-/// All of a replica's log.
+/// Reads a replica's whole log.
 fn read(services: &BrokerServices, topic: TopicId, index: i32) -> Result<Bytes, String> {
     let hosted = services
         .replicas

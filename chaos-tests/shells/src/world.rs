@@ -32,53 +32,53 @@ use crate::plan::{
 };
 use crate::replicas::{self, Brokers};
 
-/// The world goes on in steps of this length.
+/// The length of one simulation step.
 const TICK: Duration = Duration::from_millis(2);
-/// How long founding the quorum and introducing the brokers may take.
-const COMES_UP: Duration = Duration::from_secs(30);
-/// How long after the last fault everything must work again and agree.
-const COMES_TOGETHER: Duration = Duration::from_secs(40);
-/// How far a wall clock goes wrong: a record may be an hour ahead of its broker
-/// (`message.timestamp.after.max.ms`), and is refused beyond that, as it should be.
+/// How long forming the quorum and registering the brokers may take.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the cluster may take to converge after the last fault.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(40);
+/// The largest clock skew. Brokers rightly reject a record that is more than an hour ahead
+/// (`message.timestamp.after.max.ms`).
 const CLOCK_DRIFT: Duration = Duration::from_secs(50 * 60);
-/// The turn of messages when all is well.
-const CALM: Duration = Duration::from_millis(10);
-/// How many steps lie between two looks at whether all agree.
-const LOOK: u32 = 10;
+/// The maximum network latency after the faults have ended.
+const NORMAL_LATENCY: Duration = Duration::from_millis(10);
+/// The number of steps between two checks for convergence.
+const STEPS_PER_CHECK: u32 = 10;
 
-/// How a run differs from the usual.
+/// The options of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// What is built.
+    /// Which nodes are simulated.
     pub kind: Kind,
-    /// What the disks say is durable and is not.
+    /// Which syncs the disks only pretend to do.
     pub lie: Option<Lie>,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     pub kind: Kind,
     pub seed: u64,
-    /// What the seed decided, for people.
+    /// A description of the configuration that the seed chose.
     pub plan: String,
-    /// What may not be, if there was something.
+    /// The first violated property, if any.
     pub violation: Option<String>,
     pub tally: Tally,
-    /// What was done, and when.
+    /// The injected faults and other steps, with their times.
     pub events: Vec<String>,
 }
 
-/// What outsiders and clients are to do.
+/// Instructions for the clients and the stand-in brokers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Orders {
-    /// Ask for things.
+    /// Whether they send requests continuously.
     pub(crate) busy: bool,
-    /// Raised when each of them is to have its way once more, however long it takes.
+    /// Incremented to make each of them retry one more request until it succeeds.
     pub(crate) probe: u64,
 }
 
-/// What processes and world share.
+/// The state that the simulated processes share with the driver.
 pub(crate) struct Cluster {
     pub(crate) plan: Plan,
     pub(crate) history: Mutex<History>,
@@ -92,11 +92,11 @@ struct Inner {
     orders: Orders,
     running: BTreeMap<ControllerId, Running>,
     brokers: BTreeMap<i32, broker::Running>,
-    /// Who has ended itself, and why.
+    /// The processes that exited by themselves, with the reason.
     ended: Vec<(Machine, Ended)>,
-    /// Who has gone down as it was told.
+    /// The brokers that have completed a controlled shutdown.
     left: Vec<Machine>,
-    /// By host.
+    /// The latest probe that each host has completed.
     probed: BTreeMap<String, u64>,
     followed: BTreeMap<i32, (i64, MetadataImage)>,
     numbers: u64,
@@ -140,7 +140,7 @@ impl Cluster {
         self.inner.lock().generations.get(&id).copied().unwrap_or(0)
     }
 
-    /// A seed for a process, another one each time.
+    /// Returns a new seed for each start of a process.
     pub(crate) fn number(&self, salt: u64) -> u64 {
         let mut inner = self.inner.lock();
         inner.numbers += 1;
@@ -168,7 +168,7 @@ impl Cluster {
         self.inner.lock().orders
     }
 
-    /// An asker has had its way.
+    /// Records that a host has completed a probe.
     pub(crate) fn probed(&self, host: String, probe: u64) {
         self.inner.lock().probed.insert(host, probe);
     }
@@ -180,7 +180,7 @@ impl Cluster {
             .insert(id, (offset, image.clone()));
     }
 
-    /// What is still missing before everybody agrees; nothing if they do.
+    /// Returns why the cluster has not converged yet, or `None` if it has.
     fn apart(&self) -> Option<String> {
         let inner = self.inner.lock();
         if inner.running.len() < CONTROLLERS.len() {
@@ -192,7 +192,7 @@ impl Cluster {
         }
         for host in self.askers() {
             if inner.probed.get(&host).copied().unwrap_or_default() < inner.orders.probe {
-                return Some(format!("{host} has not had its way"));
+                return Some(format!("{host} has not completed its probe"));
             }
         }
         let ends: Vec<i64> = inner
@@ -207,7 +207,7 @@ impl Cluster {
         let offices = offices.filter(|running| running.active.epoch().is_some());
         let offices = offices.count();
         if offices != 1 {
-            return Some(format!("{offices} controllers are in office"));
+            return Some(format!("{offices} controllers are active"));
         }
         for id in self.plan.brokers() {
             let reached = match self.plan.kind {
@@ -231,7 +231,7 @@ impl Cluster {
         }
     }
 
-    /// Who asks for things.
+    /// Returns the hosts that send requests.
     fn askers(&self) -> Vec<String> {
         match self.plan.kind {
             Kind::Controllers => BROKERS.iter().map(|id| broker_host(*id)).collect(),
@@ -239,7 +239,7 @@ impl Cluster {
         }
     }
 
-    /// The rooms of the brokers that run.
+    /// Returns the components of the running brokers.
     fn brokers(&self) -> Brokers {
         let inner = self.inner.lock();
         let running = inner.brokers.iter();
@@ -248,8 +248,7 @@ impl Cluster {
             .collect()
     }
 
-    /// What is still missing before every replica has every record, and every consumer has read
-    /// them.
+    /// Describes a replica or consumer that has not reached the log end, if there is one.
     fn records_apart(&self) -> Option<String> {
         let brokers = self.brokers();
         let image = brokers.values().next()?.metadata.image();
@@ -278,7 +277,7 @@ impl Cluster {
         None
     }
 
-    /// Compares the images of everybody, once they have applied the same entries.
+    /// Compares all nodes' metadata and logs. They must have applied the same entries.
     fn compare(&self) -> Result<(), String> {
         let history = self.history.lock();
         history.check()?;
@@ -358,9 +357,9 @@ pub fn run(seed: u64, options: Options) -> Outcome {
     }
 }
 
-/// What a link between two hosts suffers from.
+/// A fault of the link between two hosts.
 #[derive(Clone, Copy, Debug)]
-enum Ill {
+enum LinkFault {
     Cut,
     OneWay,
     Held,
@@ -370,14 +369,14 @@ struct World<'a> {
     cluster: Arc<Cluster>,
     sim: Sim<'a>,
     random: StdRng,
-    ill: BTreeMap<(String, String), Ill>,
+    link_faults: BTreeMap<(String, String), LinkFault>,
     /// When a machine that is down starts again.
     starts: BTreeMap<Machine, Duration>,
-    /// Whose power goes at some change of the disk, and how long it stays away.
+    /// The machines that will lose power during a disk operation, and their downtime.
     fuses: BTreeMap<Machine, Duration>,
-    /// Which brokers have been told to go down, and how long they stay so.
+    /// The brokers in controlled shutdown, and their downtime.
     leaving: BTreeMap<Machine, Duration>,
-    /// Which brokers lack a log directory until they are started again.
+    /// The brokers with a log directory that is offline until they restart.
     sick: BTreeSet<Machine>,
     events: &'a mut Vec<String>,
 }
@@ -428,7 +427,7 @@ impl<'a> World<'a> {
             cluster,
             sim,
             random,
-            ill: BTreeMap::new(),
+            link_faults: BTreeMap::new(),
             starts: BTreeMap::new(),
             fuses: BTreeMap::new(),
             leaving: BTreeMap::new(),
@@ -439,7 +438,7 @@ impl<'a> World<'a> {
 
     fn run(mut self) -> Result<(), String> {
         self.probe();
-        self.come_together("come up", COMES_UP)?;
+        self.converge("come up", STARTUP_TIMEOUT)?;
         self.cluster.inner.lock().orders.busy = true;
         let end = self.sim.elapsed() + self.cluster.plan.trouble;
         let mut next = self.sim.elapsed();
@@ -455,12 +454,12 @@ impl<'a> World<'a> {
         self.cluster.inner.lock().orders.busy = false;
         self.heal();
         self.probe();
-        self.come_together("come together", COMES_TOGETHER)?;
+        self.converge("converge", CONVERGENCE_TIMEOUT)?;
         self.cluster.compare()?;
-        // Whatever is agreed is durable.
+        // Everything that was committed must survive a power cut.
         self.suffer(Fault::PowerCutEverywhere(Duration::from_millis(100)));
         self.probe();
-        self.come_together("come together after a power cut", COMES_TOGETHER)?;
+        self.converge("converge after a power cut", CONVERGENCE_TIMEOUT)?;
         self.cluster.compare()
     }
 
@@ -470,14 +469,14 @@ impl<'a> World<'a> {
     }
 
     fn probe(&mut self) {
-        self.note("everybody is to have its way once");
+        self.note("every client must complete a probe");
         self.cluster.inner.lock().orders.probe += 1;
     }
 
-    fn come_together(&mut self, what: &str, limit: Duration) -> Result<(), String> {
+    fn converge(&mut self, what: &str, limit: Duration) -> Result<(), String> {
         let until = self.sim.elapsed() + limit;
         loop {
-            for _ in 0..LOOK {
+            for _ in 0..STEPS_PER_CHECK {
                 self.step()?;
             }
             let going = self.leaving.keys().chain(self.starts.keys()).next();
@@ -508,7 +507,7 @@ impl<'a> World<'a> {
                     self.crash(machine, true, down);
                 }
                 None if self.sick.contains(&machine) => {
-                    self.note(&format!("{} is sick: {why}", machine.host()));
+                    self.note(&format!("{} has a failed disk: {why}", machine.host()));
                     self.crash(machine, false, Duration::from_secs(1));
                 }
                 None if ended.can_restart => {
@@ -521,7 +520,7 @@ impl<'a> World<'a> {
                 }
             }
         }
-        // A broker lives on without its disk, so somebody must see that the machine is gone.
+        // A broker keeps running when its disk fails, so the driver ends it when the power is cut.
         let dark: Vec<(Machine, Duration)> = self
             .fuses
             .iter()
@@ -599,44 +598,44 @@ impl<'a> World<'a> {
 
     fn mend(&mut self, link: &(String, String)) {
         let (from, to) = (link.0.as_str(), link.1.as_str());
-        match self.ill.remove(link) {
+        match self.link_faults.remove(link) {
             None => {}
-            Some(Ill::Cut) => self.sim.repair(from, to),
-            Some(Ill::OneWay) => self.sim.repair_oneway(from, to),
-            Some(Ill::Held) => self.sim.release(from, to),
+            Some(LinkFault::Cut) => self.sim.repair(from, to),
+            Some(LinkFault::OneWay) => self.sim.repair_oneway(from, to),
+            Some(LinkFault::Held) => self.sim.release(from, to),
         }
     }
 
-    fn fall_ill(&mut self, from: String, to: String, ill: Ill) {
-        // One illness a link: turmoil does not mix them.
+    fn break_link(&mut self, from: String, to: String, fault: LinkFault) {
+        // turmoil supports only one fault per link at a time.
         let back = (to.clone(), from.clone());
         self.mend(&back);
         let link = (from, to);
         self.mend(&link);
         let (from, to) = (link.0.as_str(), link.1.as_str());
-        match ill {
-            Ill::Cut => self.sim.partition(from, to),
-            Ill::OneWay => self.sim.partition_oneway(from, to),
-            Ill::Held => self.sim.hold(from, to),
+        match fault {
+            LinkFault::Cut => self.sim.partition(from, to),
+            LinkFault::OneWay => self.sim.partition_oneway(from, to),
+            LinkFault::Held => self.sim.hold(from, to),
         }
         self.cluster.history.lock().tally.cuts += 1;
-        self.ill.insert(link, ill);
+        self.link_faults.insert(link, fault);
     }
 
     fn suffer(&mut self, fault: Fault) {
         self.note(&format!("{fault:?}"));
         match fault {
-            Fault::Cut(from, to) => self.fall_ill(from, to, Ill::Cut),
-            Fault::CutOneWay(from, to) => self.fall_ill(from, to, Ill::OneWay),
-            Fault::Hold(from, to) => self.fall_ill(from, to, Ill::Held),
+            Fault::Cut(from, to) => self.break_link(from, to, LinkFault::Cut),
+            Fault::CutOneWay(from, to) => self.break_link(from, to, LinkFault::OneWay),
+            Fault::Hold(from, to) => self.break_link(from, to, LinkFault::Held),
             Fault::Isolate(machine) => {
-                let is_kin = |other: &Machine| match machine {
+                let has_same_role = |other: &Machine| match machine {
                     Machine::Controller(_) => matches!(other, Machine::Controller(_)),
                     Machine::Broker(_) => matches!(other, Machine::Broker(_)),
                 };
                 for other in self.machines() {
-                    if other != machine && is_kin(&other) {
-                        self.fall_ill(machine.host(), other.host(), Ill::Cut);
+                    if other != machine && has_same_role(&other) {
+                        self.break_link(machine.host(), other.host(), LinkFault::Cut);
                     }
                 }
             }
@@ -659,8 +658,8 @@ impl<'a> World<'a> {
             }
             Fault::BadSync(id) => {
                 let machine = Machine::Broker(id);
-                // What a broker lacks when it registers counts as lost, by design; so it fails
-                // later.
+                // A directory that is offline at registration counts as lost by design, so fail the
+                // sync only afterwards.
                 let is_registered = {
                     let inner = self.cluster.inner.lock();
                     let running = inner.brokers.get(&id);
@@ -693,7 +692,7 @@ impl<'a> World<'a> {
     }
 
     fn mend_all(&mut self) {
-        let links: Vec<(String, String)> = self.ill.keys().cloned().collect();
+        let links: Vec<(String, String)> = self.link_faults.keys().cloned().collect();
         for link in links {
             self.mend(&link);
         }
@@ -702,7 +701,7 @@ impl<'a> World<'a> {
     fn heal(&mut self) {
         self.note("everything heals");
         self.mend_all();
-        self.sim.set_max_message_latency(CALM);
+        self.sim.set_max_message_latency(NORMAL_LATENCY);
         let fuses: Vec<Machine> = self.fuses.keys().copied().collect();
         for machine in fuses {
             self.crash(machine, true, Duration::ZERO);

@@ -1,5 +1,5 @@
-//! Some seeds of the shells under turmoil, and what shows that a failure would be seen.
-//! `make sim-shells SEEDS=n` runs as many as one likes.
+//! Runs a few seeds, and shows that the checks notice planted bugs. `make sim-shells SEEDS=n` runs
+//! more.
 
 use kuorum_shell_tests::{Kind, Lie, Options, Tally, run};
 
@@ -23,7 +23,7 @@ fn total(kind: Kind, seeds: u64) -> Tally {
     total
 }
 
-/// A run in which nothing happens finds nothing either.
+/// Also checks the counters, because a run that did nothing would pass too.
 #[test]
 fn nothing_is_found_in_controllers() {
     let total = total(Kind::Controllers, SEEDS);
@@ -71,8 +71,7 @@ fn mutation_of_the_balancer_is_caught() {
     }
 }
 
-/// A disk that says something is durable before it is: entries that were acknowledged are missed,
-/// and votes.
+/// With disks that skip syncs, the checks must notice lost entries, votes and records.
 #[test]
 fn what_is_acknowledged_before_it_is_flushed_is_missed() {
     for (kind, lie) in [

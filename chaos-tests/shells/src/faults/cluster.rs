@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::node::{self, Exit, Node, Process};
 use crate::firewall::Firewall;
-use crate::network::Roads;
+use crate::network::SimNetwork;
 use crate::plan::Machine;
 use crate::replicas::Brokers;
 
@@ -119,8 +119,8 @@ impl Cluster {
         clock
     }
 
-    pub(super) fn client_network(&self) -> Roads {
-        Roads::behind(&self.firewall, CLIENT_HOST, Duration::ZERO)
+    pub(super) fn client_network(&self) -> SimNetwork {
+        SimNetwork::behind(&self.firewall, CLIENT_HOST, Duration::ZERO)
     }
 
     pub(super) fn start(&self, machines: &[Machine]) {

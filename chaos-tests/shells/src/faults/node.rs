@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use super::settings;
 use crate::firewall::Firewall;
-use crate::network::Roads;
+use crate::network::SimNetwork;
 use crate::plan::Machine;
 use crate::world::broker::environment;
 
@@ -135,7 +135,7 @@ pub(super) async fn run(
     let (machine, stop) = (node.borrow().machine, CancellationToken::new());
     node.borrow_mut().is_started = true;
     node.borrow_mut().stop = stop.clone();
-    let network = Roads::behind(firewall, &machine.host(), node.borrow().lookup_time);
+    let network = SimNetwork::behind(firewall, &machine.host(), node.borrow().lookup_time);
     let result = match machine {
         Machine::Broker(_) => Box::pin(run_broker(node, clock, network, stop)).await,
         Machine::Controller(_) => Box::pin(run_controller(node, clock, network, stop)).await,
@@ -151,7 +151,7 @@ pub(super) async fn run(
 async fn run_broker(
     node: &RefCell<Node>,
     clock: Clock,
-    network: Roads,
+    network: SimNetwork,
     stop: CancellationToken,
 ) -> Result<()> {
     let config = BrokerConfig::load(&node.borrow().config()?)?;
@@ -190,14 +190,14 @@ async fn flush(node: &RefCell<Node>, disk: &AnyDir, mut flushes: Flushes) -> Res
 async fn run_controller(
     node: &RefCell<Node>,
     clock: Clock,
-    network: Roads,
+    network: SimNetwork,
     stop: CancellationToken,
 ) -> Result<()> {
     let config = ControllerConfig::load(&node.borrow().config()?)?;
     let environment = Environment {
         dir: AnyDir::new(node.borrow().data.clone()),
         network: Arc::new(network),
-        http_client: |network: &Roads, timeout, _| {
+        http_client: |network: &SimNetwork, timeout, _| {
             Client::with_transport(network.new_pool(timeout))
         },
         threads: Threads::SlowDisk {

@@ -23,7 +23,7 @@ use super::operator::SETTLE;
 use super::settings::Setting;
 use super::workload::PAYMENTS;
 use crate::firewall::Rule;
-use crate::network::Roads;
+use crate::network::SimNetwork;
 use crate::plan::{CONTROLLERS, Machine};
 use crate::replicas;
 use crate::world::broker::HTTP_PORT;
@@ -324,7 +324,7 @@ impl Story<'_> {
                 .flat_map(both)
                 .collect(),
         };
-        let network = Roads::behind(&self.cluster.firewall, &rules[0].from, Duration::ZERO);
+        let network = SimNetwork::behind(&self.cluster.firewall, &rules[0].from, Duration::ZERO);
         let address = format!("{}:{}", rules[0].to, rules[0].port.unwrap_or(HTTP_PORT));
         let connects = async || {
             network

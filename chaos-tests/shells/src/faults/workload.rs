@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use super::cluster::{Cluster, eventually};
 use super::records::{Read, Records, Write, value};
-use crate::network::Roads;
+use crate::network::SimNetwork;
 use crate::world::client::bootstrap;
 
 /// Written without transactions, with timestamps older than the default retention.
@@ -44,7 +44,7 @@ pub(super) struct Workload {
     pub(super) records: RefCell<Records>,
     /// The longest time that a write to [`PAYMENTS`] took.
     pub(super) slowest_write: Cell<Duration>,
-    network: Arc<Roads>,
+    network: Arc<SimNetwork>,
     clock: Clock,
     /// How many steps each application has completed.
     steps: RefCell<BTreeMap<&'static str, u64>>,

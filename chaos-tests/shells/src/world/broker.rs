@@ -21,7 +21,7 @@ use uuid::Uuid;
 use super::Cluster;
 use super::controller::CLUSTER;
 use crate::disk::Disk;
-use crate::network::{PORT, Roads};
+use crate::network::{PORT, SimNetwork};
 use crate::plan::{CONTROLLERS, Machine, broker_host, controller_host};
 
 /// Where clients connect.
@@ -31,16 +31,16 @@ pub(crate) const HTTP_PORT: u16 = 8080;
 /// The log directories of a broker, both on its one disk.
 const DIRECTORIES: [&str; 2] = ["one", "two"];
 
-/// What the world sees of a process that runs.
+/// The driver's handles to a running process.
 pub(crate) struct Running {
-    /// Gone when the process has closed its logs.
+    /// Weak, because a broker closes its logs only when nothing else refers to them.
     pub(crate) services: Weak<BrokerServices>,
     pub(crate) clock: Clock,
-    /// Makes it go down in good order.
+    /// Begins a controlled shutdown.
     pub(crate) leave: CancellationToken,
 }
 
-/// Gives a new disk its identity, before the process first runs.
+/// Formats a broker's log directories.
 pub(crate) fn format(disk: &Disk, id: i32) -> Result<(), LogDirsError> {
     for (dir, number) in DIRECTORIES.iter().zip(1..) {
         LogDirs::format(
@@ -57,7 +57,7 @@ fn directory_id(broker: i32, number: u128) -> DirectoryId {
     DirectoryId(Uuid::from_u128(1_000 * broker as u128 + number))
 }
 
-/// Runs until the host crashes. A process that ends, or would end itself, says so and stands still.
+/// Runs until the host crashes. Instead of exiting, the process reports to the driver and waits.
 pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
     let machine = Machine::Broker(id);
     let clock = Clock::seeded(cluster.number(100 + id as u64));
@@ -96,7 +96,7 @@ async fn start(cluster: &Arc<Cluster>, id: i32, clock: &Clock) -> Result<Broker,
         cluster.plan.slowest_write.as_millis() as u64,
     ));
     let disks = DIRECTORIES.map(|dir| AnyDir::new(disk.subdirectory(dir)));
-    let environment = environment(clock, disks.into(), flusher, Roads::default());
+    let environment = environment(clock, disks.into(), flusher, SimNetwork::default());
     Ok(Broker::start(values, environment).await?)
 }
 
@@ -105,14 +105,14 @@ pub(crate) fn environment(
     clock: &Clock,
     disks: Vec<AnyDir>,
     flusher: Flusher,
-    roads: Roads,
-) -> Environment<Roads> {
-    let http = Client::with_transport(roads.clone());
+    network: SimNetwork,
+) -> Environment<SimNetwork> {
+    let http = Client::with_transport(network.clone());
     Environment {
         clock: clock.clone(),
         disks,
         flusher,
-        network: Arc::new(roads),
+        network: Arc::new(network),
         heartbeat_runtime: ControlRuntime::current(http.clone()),
         metadata_runtime: ControlRuntime::current(http.clone()),
         certificates: Certificates::default(),
@@ -123,7 +123,7 @@ pub(crate) fn environment(
     }
 }
 
-/// Shorter times than the defaults, so that what they are for happens within a run.
+/// Returns the broker's properties, with timeouts short enough to expire within a run.
 fn properties(cluster: &Cluster, id: i32) -> String {
     let voters: Vec<String> = CONTROLLERS
         .iter()
@@ -148,7 +148,7 @@ fn properties(cluster: &Cluster, id: i32) -> String {
     )
 }
 
-/// Flushes what is dirty, each log after a while of its own.
+/// Flushes each dirty log after a random delay.
 async fn flush(mut flushes: Flushes, clock: Clock, slowest_millis: u64) {
     while let Some(due) = flushes.next().await {
         let clock = clock.clone();

@@ -20,21 +20,21 @@ use super::Cluster;
 use super::broker::CLIENT_PORT;
 use crate::history::Told;
 use crate::ledger::{PartitionKey, WriteState, value};
-use crate::network::Roads;
+use crate::network::SimNetwork;
 use crate::plan::{BROKERS, TOPICS, broker_host, client_host};
 
-/// How long what an administrator asks for may take.
-const ASKED: Duration = Duration::from_secs(5);
-/// How long a consumer waits for records before it looks around.
+/// The timeout of an admin request.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timeout of one poll.
 const POLL: Duration = Duration::from_millis(500);
-/// Records sent together at most.
+/// The largest number of records in one burst.
 const BURST: u64 = 5;
 
 struct Client {
     cluster: Arc<Cluster>,
     name: String,
     clock: Clock,
-    roads: Arc<Roads>,
+    network: Arc<SimNetwork>,
     brokers: Brokers,
 }
 
@@ -48,20 +48,20 @@ pub(crate) fn places() -> impl Iterator<Item = PartitionKey> {
 /// Runs for ever.
 pub(crate) async fn run(cluster: Arc<Cluster>, id: u64) -> turmoil::Result {
     let clock = Clock::seeded(cluster.number(400 + id));
-    let roads = Arc::new(Roads::default());
+    let network = Arc::new(SimNetwork::default());
     let settings = producer_settings(&cluster, id)?;
     let producer = Producer::over(
-        roads.clone(),
+        network.clone(),
         clock.clone(),
         settings.clone(),
         Box::new(DefaultPartitioner),
     )?;
     let client = Arc::new(Client {
-        brokers: Brokers::over(roads.clone(), settings.client, false, clock.clone()),
+        brokers: Brokers::over(network.clone(), settings.client, false, clock.clone()),
         name: client_host(id),
         cluster,
         clock,
-        roads,
+        network,
     });
     client.make_topics().await;
     tokio::spawn(Arc::clone(&client).read());
@@ -103,7 +103,7 @@ impl Client {
         self.clock.sleep(Duration::from_millis(millis)).await;
     }
 
-    /// Makes the topics that everybody uses, unless somebody else does.
+    /// Creates the shared topics, unless another client already has.
     async fn make_topics(&self) {
         for topic in TOPICS {
             loop {
@@ -131,16 +131,16 @@ impl Client {
         }
     }
 
-    /// Asks brokers to create a topic until one has an answer; none if there is none in time.
+    /// Sends CreateTopics until a broker responds. Returns `None` on a timeout.
     async fn create(&self, topic: CreatableTopic) -> Option<(ErrorCode, TopicId)> {
         let request = CreateTopicsRequest {
             topics: vec![topic],
-            timeout_ms: ASKED.as_millis() as i32,
+            timeout_ms: ADMIN_TIMEOUT.as_millis() as i32,
             validate_only: false,
         };
         let answer = self
             .brokers
-            .ask_any(&request, Instant::now() + ASKED, |_| None)
+            .ask_any(&request, Instant::now() + ADMIN_TIMEOUT, |_| None)
             .await;
         let result = answer.ok()?.topics.pop()?;
         Some((ErrorCode::from(result.error_code), TopicId(result.topic_id)))
@@ -174,7 +174,7 @@ impl Client {
         }
     }
 
-    /// Sends a few records, whose outcome is noted when it comes.
+    /// Sends a few records without waiting for their acknowledgements.
     async fn burst(
         self: &Arc<Self>,
         producer: &Producer,
@@ -229,7 +229,7 @@ impl Client {
         outcome.is_ok()
     }
 
-    /// A record for every partition; whether all were acknowledged.
+    /// Sends a record to every partition, and returns whether all were acknowledged.
     async fn probe(&self, producer: &Producer, places: &[PartitionKey], number: &mut u64) -> bool {
         let mut deliveries = Vec::new();
         for place in places {
@@ -246,7 +246,7 @@ impl Client {
         all
     }
 
-    /// Creates a topic nobody else creates, through whatever broker answers.
+    /// Creates a topic with a unique name, through any broker.
     async fn make_one(self: Arc<Self>, number: u64) {
         let name = format!("{}-{number}", self.name);
         let asked = now();
@@ -258,7 +258,7 @@ impl Client {
                 ..CreatableTopic::default()
             })
             .await;
-        // A broker asks again for itself, so a refusal may come after a success.
+        // A broker retries a forwarded request, so an error does not prove that it had no effect.
         let told = match answer {
             Some((ErrorCode::None, id)) => Told::Created(name, id),
             Some((ErrorCode::TopicAlreadyExists, _)) => Told::Exists(name),
@@ -267,7 +267,7 @@ impl Client {
         self.cluster.history.lock().told(told, asked, now());
     }
 
-    /// Asks for a producer id as if it were a producer of its own.
+    /// Requests a producer id, as a new producer does.
     async fn take_identity(self: Arc<Self>) {
         let request = InitProducerIdRequest {
             transaction_timeout_ms: 60_000,
@@ -276,7 +276,7 @@ impl Client {
         let refuse = |code: i16| (code != 0).then(|| ErrorCode::from(code).name().to_owned());
         let answer = self
             .brokers
-            .ask_any(&request, Instant::now() + ASKED, |answer| {
+            .ask_any(&request, Instant::now() + ADMIN_TIMEOUT, |answer| {
                 refuse(answer.error_code)
             })
             .await;
@@ -310,7 +310,7 @@ impl Client {
             .and_then(|settings| settings.with("request.timeout.ms", "2000"))
             .and_then(|settings| settings.with("socket.connection.setup.timeout.ms", "1000"))
             .expect("the settings are well formed");
-        let mut consumer = Consumer::over(self.roads.clone(), self.clock.clone(), settings);
+        let mut consumer = Consumer::over(self.network.clone(), self.clock.clone(), settings);
         let places: Vec<_> = {
             let ledger = self.cluster.ledger.lock();
             let at = |place: &PartitionKey| StartAt::Offset(ledger.position(&self.name, place));
@@ -330,7 +330,7 @@ impl Client {
                 let mut ledger = self.cluster.ledger.lock();
                 ledger.seen(&self.name, &place, record.offset, &value);
             }
-            // Now and then another one takes over.
+            // Occasionally continue with a new consumer.
             if self.clock.random_below(40) == 0 {
                 return Ok(());
             }
@@ -338,7 +338,7 @@ impl Client {
     }
 }
 
-/// The world's time.
+/// Returns the simulated time.
 fn now() -> Duration {
     turmoil::sim_elapsed().expect("a client runs in the simulation")
 }

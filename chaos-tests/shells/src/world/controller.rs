@@ -23,12 +23,12 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::Cluster;
-use crate::network::{PORT, Roads, Socket};
+use crate::network::{PORT, SimNetwork, Socket};
 use crate::plan::{CONTROLLERS, Machine, controller_host};
 
-/// Names the cluster in every request.
+/// The cluster id.
 pub(crate) const CLUSTER: &str = "under-turmoil";
-/// Connections a controller takes, far more than there are.
+/// A connection limit that no run reaches.
 const CONNECTIONS: usize = 4_096;
 /// Shorter than in production, so that brokers that are cut off are fenced within a run.
 const TIMINGS: Timings = Timings {
@@ -37,14 +37,14 @@ const TIMINGS: Timings = Timings {
     replica_wait: Duration::from_secs(2),
 };
 
-/// What the world sees of a process that runs.
+/// The driver's handles to a running process.
 pub(crate) struct Running {
     pub(crate) quorum: Quorum,
     pub(crate) active: Active,
     pub(crate) clock: Clock,
 }
 
-/// Runs until the host crashes. A process that would end itself says why, and stands still.
+/// Runs until the host crashes. Instead of exiting, the process reports to the driver and waits.
 pub(crate) async fn run(cluster: Arc<Cluster>, id: ControllerId) -> turmoil::Result {
     let supervisor = Supervisor::new();
     let ended = match start(&cluster, id, &supervisor).await {
@@ -81,7 +81,7 @@ async fn start(
         data,
         identity,
         cluster.plan.quorum.clone(),
-        Client::with_transport(Roads::default()),
+        Client::with_transport(SimNetwork::default()),
         clock.clone(),
         supervisor.clone(),
         Threads::Borrowed {
@@ -103,7 +103,7 @@ async fn start(
         clock: clock.clone(),
         going_down: going_down.clone(),
     };
-    // Nobody passes on admin requests here: what they ask for, brokers may ask for as well.
+    // This simulation has no admin API, so there are no forwarded requests to serve.
     let router = rpc::router(rpc, Router::new());
     tokio::spawn(http::serve(
         Socket::bind(PORT).await?,
@@ -118,7 +118,8 @@ async fn start(
     let heartbeat = QuorumConfig::default().heartbeat_interval;
     tokio::spawn(ticker::run(active.clone(), clock.clone(), heartbeat, None));
     if cluster.plan.has_balancer {
-        let brokers = BrokerClient::new(Client::with_transport(Roads::default()), clock.clone());
+        let brokers =
+            BrokerClient::new(Client::with_transport(SimNetwork::default()), clock.clone());
         tokio::spawn(balancer::run(active.clone(), brokers, clock.clone()));
     }
     tokio::spawn(watch_log(
@@ -126,7 +127,7 @@ async fn start(
         id,
         Arc::clone(quorum.published()),
     ));
-    tokio::spawn(watch_office(Arc::clone(cluster), id, active.clone()));
+    tokio::spawn(watch_epochs(Arc::clone(cluster), id, active.clone()));
     cluster.started(
         id,
         Running {
@@ -162,7 +163,7 @@ fn voters() -> BTreeMap<ControllerId, String> {
         .collect()
 }
 
-/// Notes every entry that is applied here.
+/// Records every entry that this controller applies.
 async fn watch_log(cluster: Arc<Cluster>, id: ControllerId, published: Arc<Published>) {
     let who = controller_host(id);
     let mut applied = published.watch();
@@ -170,7 +171,7 @@ async fn watch_log(cluster: Arc<Cluster>, id: ControllerId, published: Arc<Publi
     loop {
         applied.mark_unchanged();
         match published.next(next, usize::MAX) {
-            // What the snapshot holds has been applied by another before.
+            // Another controller has already recorded the entries that the snapshot covers.
             Next::Image(_, end) => {
                 cluster.history.lock().tally.snapshots += 1;
                 next = end;
@@ -189,8 +190,8 @@ async fn watch_log(cluster: Arc<Cluster>, id: ControllerId, published: Arc<Publi
     }
 }
 
-/// Notes under which epochs this controller is in office.
-async fn watch_office(cluster: Arc<Cluster>, id: ControllerId, active: Active) {
+/// Records the epochs in which this controller is active.
+async fn watch_epochs(cluster: Arc<Cluster>, id: ControllerId, active: Active) {
     let mut office = active.watch();
     loop {
         let held = *office.borrow_and_update();

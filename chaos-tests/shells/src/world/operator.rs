@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 
 use super::Cluster;
 use super::controller::{CLUSTER, directory_id};
-use crate::network::{PORT, Roads};
+use crate::network::{PORT, SimNetwork};
 use crate::plan::{CONTROLLERS, Machine, controller_host};
 
 pub(crate) const HOST: &str = "operator";
@@ -35,7 +35,7 @@ struct Operator {
 pub(crate) async fn run(cluster: Arc<Cluster>) -> turmoil::Result {
     let operator = Operator {
         clock: Clock::seeded(cluster.number(900)),
-        client: Client::with_transport(Roads::default()),
+        client: Client::with_transport(SimNetwork::default()),
         cluster,
     };
     loop {

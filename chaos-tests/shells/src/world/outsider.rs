@@ -31,19 +31,19 @@ use uuid::Uuid;
 use super::Cluster;
 use super::controller::CLUSTER;
 use crate::history::Told;
-use crate::network::{PORT, Roads};
+use crate::network::{PORT, SimNetwork};
 use crate::plan::{CONTROLLERS, broker_host, controller_host};
 
 /// How long one request may take.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// How long a stream may be silent: the controllers say something every second.
+/// The idle timeout of a stream. Controllers send a keep-alive every second.
 const SILENCE: Duration = Duration::from_secs(3);
-/// How many attempts a topic is worth while there is trouble.
+/// How often creating a topic is attempted while faults are injected.
 const ATTEMPTS: u32 = 12;
 
 /// Why a request has no result.
 enum Failed {
-    /// Nobody knows what became of it.
+    /// It may or may not have taken effect.
     Unknown,
     /// It was refused, and has changed nothing.
     Refused(RpcError),
@@ -52,14 +52,14 @@ enum Failed {
 struct Outsider {
     cluster: Arc<Cluster>,
     id: i32,
-    roads: Roads,
+    network: SimNetwork,
     clock: Clock,
     incarnation: IncarnationId,
-    /// Whom it takes for the active controller.
+    /// The controller that it believes to be active.
     active: AtomicU64,
     /// −1 until it is registered.
     epoch: AtomicI64,
-    /// How far its image has come.
+    /// The offset up to which it has applied the metadata log.
     offset: AtomicI64,
 }
 
@@ -71,7 +71,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, id: i32) -> turmoil::Result {
         clock: Clock::seeded(cluster.number(100 + id as u64)),
         cluster,
         id,
-        roads: Roads::default(),
+        network: SimNetwork::default(),
         active: AtomicU64::new(1),
         epoch: AtomicI64::new(-1),
         offset: AtomicI64::new(-1),
@@ -108,7 +108,7 @@ impl Outsider {
             .expect("every part is well formed")
     }
 
-    /// Asks whoever is taken for the active controller, and learns from the answer who it is.
+    /// Sends a request to the presumed active controller, and updates that guess from the response.
     async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         path: &str,
@@ -118,7 +118,7 @@ impl Outsider {
         let next = to % CONTROLLERS.len() as u64 + 1;
         let body = serde_json::to_vec(question).expect("a request is plain data");
         let request = self.request("POST", to, path, body);
-        let response = tokio::time::timeout(DEADLINE, self.roads.exchange(request)).await;
+        let response = tokio::time::timeout(DEADLINE, self.network.exchange(request)).await;
         let reply: Option<Reply<A>> = match response {
             Ok(Ok(answer)) => serde_json::from_slice(answer.body()).ok(),
             Ok(Err(_)) | Err(_) => None,
@@ -126,7 +126,7 @@ impl Outsider {
         match reply {
             Some(Reply::Ok(answer)) => Ok(answer),
             Some(Reply::Err(error)) => match ErrorCode::from(error.code) {
-                // It may have lost office while the proposal was on its way.
+                // The controller may have resigned after proposing the change.
                 ErrorCode::NotController => {
                     let active = error.active_controller.unwrap_or(next);
                     self.active.store(active, Ordering::Relaxed);
@@ -142,7 +142,7 @@ impl Outsider {
         }
     }
 
-    /// Registers, and is heard from again and again.
+    /// Registers, then keeps sending heartbeats.
     async fn stay_known(self: Arc<Self>) {
         loop {
             self.pause(600).await;
@@ -188,8 +188,8 @@ impl Outsider {
             };
             let reply: Result<HeartbeatReply, Failed> = self.call(PATH_HEARTBEAT, &request).await;
             if let Err(Failed::Refused(error)) = reply {
-                // It was registered, and nobody else uses its number: who denies that has
-                // forgotten.
+                // No other broker uses this id, so a controller that rejects it has lost the
+                // registration.
                 self.violated("heartbeat", &error);
             }
         }
@@ -221,7 +221,7 @@ impl Outsider {
 
     /// Reads a stream until it ends or is silent.
     async fn read(&self, request: Request<Vec<u8>>, mut take: impl FnMut(&[u8])) {
-        let opened = tokio::time::timeout(DEADLINE, self.roads.open(request)).await;
+        let opened = tokio::time::timeout(DEADLINE, self.network.open(request)).await;
         let Ok(Ok((answer, _connection))) = opened else {
             return;
         };
@@ -321,7 +321,7 @@ impl Outsider {
             Ok(AllocateProducerIdsReply { first, count }) => {
                 self.tell(Told::Block(first, count), asked);
             }
-            // A block whose answer was lost belongs to nobody.
+            // A block of producer ids whose response was lost is never used.
             Err(Failed::Unknown) => {}
             Err(Failed::Refused(error)) => self.violated("request for producer ids", &error),
         }
@@ -331,7 +331,7 @@ impl Outsider {
         self.cluster.history.lock().told(told, asked, now());
     }
 
-    /// Creates a topic nobody else creates. Returns whether it exists now.
+    /// Creates a topic with a unique name. Returns whether it exists now.
     async fn create(&self, number: u64, copies: i16, attempts: Option<u32>) -> bool {
         let name = format!("{}-{number}", broker_host(self.id));
         let command = Command::CreateTopics(CreateTopics {
@@ -386,7 +386,7 @@ impl Outsider {
     }
 }
 
-/// The world's time.
+/// Returns the simulated time.
 fn now() -> Duration {
     turmoil::sim_elapsed().expect("a broker runs in the simulation")
 }
