@@ -1,7 +1,7 @@
 //! Three controllers and three brokers, each on a simulated machine with a service manager that
 //! restarts it when it exits.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -38,6 +38,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub(super) struct Cluster {
     pub(super) firewall: Firewall,
+    /// Asks the simulation to change the one-way latency between all nodes.
+    pub(super) new_latency: Cell<Option<Duration>>,
     /// The source of all seeded choices.
     pub(super) random: Clock,
     /// How far the wall clocks are ahead of the simulation's time.
@@ -56,6 +58,7 @@ impl Cluster {
         let nodes = MACHINES.map(|it| (it, RefCell::new(Node::new(it, random.random()))));
         let cluster = Rc::new(Self {
             firewall: Firewall::default(),
+            new_latency: Cell::default(),
             random,
             wall_offset,
             nodes: nodes.into(),
@@ -88,6 +91,13 @@ impl Cluster {
         });
         let run = move || {
             while !sim.step().map_err(|error| anyhow!("{error}"))? {
+                if let Some(latency) = cluster.new_latency.take() {
+                    for (index, one) in MACHINES.iter().enumerate() {
+                        for other in &MACHINES[..index] {
+                            sim.set_link_latency(one.host(), other.host(), latency);
+                        }
+                    }
+                }
                 for (machine, node) in &cluster.nodes {
                     let Some(exit) = node.borrow_mut().exit.take() else {
                         continue;

@@ -4,6 +4,8 @@
 mod case;
 mod cluster;
 mod exceptions;
+#[cfg(test)]
+mod failover_tests;
 mod files;
 mod lab;
 mod node;

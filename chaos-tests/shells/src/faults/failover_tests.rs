@@ -1,0 +1,118 @@
+//! How soon a whole cluster has new leaders, and whom it fences on the way.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use tokio::time::{Instant, sleep};
+
+use super::case::Role;
+use super::cluster::{CLIENT_HOST, Cluster, MACHINES};
+use super::lab::{BASELINE_AGE, Lab};
+use super::workload::PAYMENTS;
+use crate::firewall::Rule;
+use crate::plan::Machine;
+
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    /// The leader and the active controller go silent together.
+    Machine,
+    /// The leader cannot reach the active controller.
+    Link,
+    /// Nobody can connect to the active controller.
+    Port,
+}
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+#[test]
+fn a_failover_is_quick_and_fences_no_live_broker() {
+    let baseline = Cluster::simulate(1, Duration::ZERO, Lab::build_baseline).unwrap();
+    let baseline = std::rc::Rc::new(baseline);
+    // Each row has the milliseconds of a sync, of a lookup and between nodes, and the limit.
+    let rows = [
+        (Loss::Machine, 0, 0, 1, 3_000),
+        (Loss::Machine, 0, 300, 1, 3_500),
+        (Loss::Machine, 0, 5_000, 1, 3_500),
+        (Loss::Machine, 150, 0, 100, 8_000),
+        (Loss::Link, 0, 0, 1, 3_500),
+        (Loss::Port, 0, 0, 1, 5_000),
+    ];
+    let mut failures = Vec::new();
+    for (row @ (loss, sync, lookup, latency, limit), seed) in rows.into_iter().zip(2..) {
+        let baseline = baseline.clone();
+        let took = Cluster::simulate(seed, BASELINE_AGE, async move |cluster| {
+            for machine in MACHINES {
+                let mut node = cluster.node(machine);
+                (node.sync_time, node.lookup_time) = (ms(sync), ms(lookup));
+            }
+            cluster.new_latency.set(Some(ms(latency)));
+            fail_over(&Lab::resume(cluster, &baseline).await?, loss).await
+        });
+        println!("{row:?}: {took:?}");
+        if !took.is_ok_and(|took| took <= ms(limit)) {
+            failures.push(row);
+        }
+    }
+    assert!(failures.is_empty(), "{failures:?}");
+}
+
+/// Returns the time until every broker that clients can reach knows who has taken over.
+async fn fail_over(lab: &Lab, loss: Loss) -> Result<Duration> {
+    let (leader, active) = (lab.machine(Role::Leader)?, lab.machine(Role::Active)?);
+    let (_, before) = lab.cluster.active()?;
+    let mut rules = Vec::new();
+    let hosts = || {
+        MACHINES
+            .iter()
+            .map(|it| it.host())
+            .chain([CLIENT_HOST.to_owned()])
+    };
+    for (from, to) in hosts().flat_map(|from| hosts().map(move |to| (from.clone(), to))) {
+        let is_dropped = match loss {
+            Loss::Machine => [leader, active]
+                .iter()
+                .any(|it| it.host() == from || it.host() == to),
+            Loss::Link => from == leader.host() && to == active.host(),
+            Loss::Port => to == active.host(),
+        };
+        rules.extend(is_dropped.then_some(Rule {
+            from,
+            to,
+            port: None,
+        }));
+    }
+    lab.cluster.firewall.set(rules);
+    let (start, mut took, mut fenced) = (Instant::now(), None, BTreeSet::new());
+    while start.elapsed() < took.map_or(ms(20_000), |took| took + ms(3_000)) {
+        sleep(ms(20)).await;
+        let mut all_know = true;
+        for (id, broker) in lab.cluster.brokers() {
+            let image = broker.metadata.image();
+            fenced.extend(
+                image
+                    .brokers()
+                    .filter(|it| it.fenced)
+                    .map(|it| Machine::Broker(it.id.0)),
+            );
+            let has_successor = image.partitions().any(|(topic, _, partition)| {
+                topic.name == PAYMENTS
+                    && partition
+                        .leader
+                        .is_some_and(|it| Machine::Broker(it.0) != leader)
+            });
+            all_know &= match loss {
+                Loss::Machine => has_successor || Machine::Broker(id) == leader,
+                Loss::Link => has_successor,
+                Loss::Port => image.controller_epoch() > before.controller_epoch(),
+            };
+        }
+        took = took.or(all_know.then(|| start.elapsed()));
+    }
+    fenced.retain(|it| *it != leader || matches!(loss, Loss::Port));
+    ensure!(fenced.is_empty(), "live brokers were fenced: {fenced:?}");
+    lab.workload.progress(2).await?;
+    Ok(took.unwrap_or(Duration::MAX))
+}
