@@ -26,13 +26,13 @@ use crate::random::Random;
 use hosted::EffectQueue;
 pub(super) use hosted::{Hosted, Replica};
 
-/// Whose log directories they are.
+/// The cluster id.
 const CLUSTER: &str = "simulated";
 
 /// A parked produce: a key into [`Process::parked`].
 pub(super) type Token = u64;
 
-/// A machine: its disk and, at times, a process.
+/// A machine with its disk and, while it is up, its broker process.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) id: BrokerId,
@@ -42,36 +42,35 @@ pub(super) struct Node {
     pub(super) process: Option<Process>,
     paused_until: Duration,
     pub(super) feed_stopped_until: Duration,
-    /// What the disk held of each replica when the last process ended.
+    /// Each replica's state on disk when the last process ended.
     pub(super) remains: BTreeMap<PartitionNumber, ReplicaState>,
-    /// Replicas that lost what they were counted on for, until the controllers know.
+    /// Replicas that have lost acknowledged data without the controllers knowing yet.
     pub(super) lost: BTreeSet<PartitionNumber>,
-    /// Replicas whose data were taken away from the process of that registration.
+    /// For each replica that lost data, the broker epoch in which it still had the data.
     pub(super) taken_from: BTreeMap<PartitionNumber, BrokerEpoch>,
-    /// The disk said no: it needs a power cycle before it is used again.
+    /// Whether the disk has failed, and needs a power cycle before its next use.
     disk_failed: bool,
     /// Whether the disk was ever replaced with a snapshot of itself.
     pub(super) is_restored: bool,
-    /// How far its wall clock is off, in milliseconds.
+    /// The skew of its wall clock, in milliseconds.
     pub(super) wall_offset: i64,
     /// What its heartbeats report about its replicas and links.
     pub(super) condition: Condition,
 }
 
-/// One run of a broker's process.
+/// One incarnation of a broker.
 #[derive(Debug)]
 pub(super) struct Process {
     incarnation: IncarnationId,
     broker_epoch: Option<BrokerEpoch>,
     image: MetadataImage,
-    /// Whether it has once seen all that there was in the metadata log.
+    /// Whether it has ever caught up with the metadata log.
     caught_up: bool,
-    /// What has changed since the replicas were told; `None` before the first time.
+    /// Metadata changes not yet applied to the replicas. `None` until the first image is applied.
     news: Option<MetadataDelta>,
     pub(super) replicas: ReplicaSet<EffectQueue>,
     opened: Opened,
-    /// Replicas of which it found nothing although there had been something, or that never had
-    /// anything, until they are in sync.
+    /// Replicas that started with an empty log and have not been in sync since.
     began_empty: BTreeSet<PartitionNumber>,
     parked: BTreeMap<Token, Parked>,
     next_token: Token,
@@ -79,29 +78,29 @@ pub(super) struct Process {
     leaving: Option<Leaving>,
 }
 
-/// A process that was told to end, and asks the controllers for leave.
+/// The state of a controlled shutdown.
 #[derive(Clone, Copy, Debug)]
 struct Leaving {
     since: Duration,
-    /// When its successor starts, counted from its end.
+    /// The delay between its exit and the restart.
     restart: Duration,
-    /// Heartbeats that were not answered, one after the other.
+    /// The number of consecutive unanswered heartbeats.
     unheard: u32,
 }
 
-/// How long a process waits for leave.
+/// How long a broker waits for its controlled shutdown to be approved.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
-/// So many heartbeats without an answer, and it does not wait for one.
+/// After this many unanswered heartbeats, a broker shuts down without approval.
 const UNHEARD_MOST: u32 = 15;
 
-/// A produce that waits.
+/// A produce request whose response is delayed.
 #[derive(Debug)]
 struct Parked {
     client: usize,
     attempt: u64,
     values: Vec<u64>,
     producer: Option<u64>,
-    /// What is said when the wait is over; a refusal waits for the controllers.
+    /// The response to send. An error is held until the controllers confirm the leadership.
     outcome: Result<Appended, ErrorCode>,
 }
 
@@ -142,7 +141,7 @@ impl Node {
         self.process.is_some()
     }
 
-    /// How long the process will stand still yet.
+    /// Returns the remaining time of the process's pause.
     pub(super) fn pause_left(&self, elapsed: Duration) -> Option<Duration> {
         self.paused_until
             .checked_sub(elapsed)
@@ -161,7 +160,7 @@ impl Node {
         all
     }
 
-    /// The partitions of those.
+    /// The partitions that its process hosts.
     pub(super) fn hosted(&self) -> Vec<PartitionNumber> {
         let replicas = self.replicas();
         replicas.iter().map(|hosted| hosted.number).collect()
@@ -172,19 +171,19 @@ impl Node {
         self.process.as_ref()?.replicas.get(key)
     }
 
-    /// The controllers know what this process said of its replicas.
+    /// Records that the registration has told the controllers of any lost data.
     pub(super) fn registered(&mut self) {
         self.lost.clear();
     }
 
-    /// It is in sync.
+    /// Records that the replica is in sync.
     pub(super) fn caught_up(&mut self, partition: PartitionNumber) {
         if let Some(process) = &mut self.process {
             process.began_empty.remove(&partition);
         }
     }
 
-    /// Whether its process found nothing of that partition, and it was not in sync since.
+    /// Whether the replica started with an empty log and has not been in sync since.
     pub(super) fn began_empty(&self, partition: PartitionNumber) -> bool {
         let process = self.process.as_ref();
         process.is_some_and(|process| process.began_empty.contains(&partition))

@@ -38,7 +38,7 @@ const QUORUM: QuorumId = QuorumId(uuid::Uuid::from_u128(1));
 /// Two entries remove a voter, one adds the learner, and two promote it.
 const ENTRIES_OF_A_REPLACEMENT: usize = 5;
 
-/// The quorum, seen from outside.
+/// The controller quorum as brokers see it.
 #[derive(Debug)]
 pub(super) struct Controller {
     log: Vec<RecordBatch>,
@@ -48,13 +48,13 @@ pub(super) struct Controller {
     /// The cluster-wide settings in every controller's file.
     file: BTreeMap<String, String>,
     standings: Standings,
-    /// Who is in office; `None` between two.
+    /// The active controller's id, or `None` during a failover.
     active: Option<u64>,
     next_id: u64,
     sessions: BTreeMap<BrokerId, (u64, SessionId)>,
-    /// The last one in office, as long as he believes that he still is.
+    /// The previous controller, while it believes that it is still active.
     former: Option<Former>,
-    /// Batches in the log that did not count.
+    /// The number of batches that were ignored because a deposed controller wrote them.
     pub(super) skipped: u64,
 }
 
@@ -108,7 +108,7 @@ impl Controller {
         controller
     }
 
-    /// How things are decided.
+    /// Returns the committed metadata.
     pub(super) fn image(&self) -> &MetadataImage {
         &self.image
     }
@@ -123,12 +123,12 @@ impl Controller {
         (from..self.end()).map(|offset| (offset, &self.log[offset as usize]))
     }
 
-    /// Whether somebody is in office.
+    /// Whether there is an active controller.
     pub(super) fn is_active(&self) -> bool {
         self.active.is_some()
     }
 
-    /// Nobody decides for a while; except that the one who did may not know that he no longer does.
+    /// Deposes the active controller. Unless it `knows`, it keeps making decisions.
     pub(super) fn leave_office(&mut self, knows: bool) {
         if self.active.take().is_some() && !knows {
             self.former = Some(Former {
@@ -138,18 +138,18 @@ impl Controller {
         }
     }
 
-    /// Whether somebody still believes to be in office who is not.
+    /// Whether a deposed controller believes that it is still active.
     pub(super) fn has_former(&self) -> bool {
         self.former.is_some()
     }
 
-    /// He has learnt it.
+    /// Stops the deposed controller.
     pub(super) fn former_learns(&mut self) {
         self.former = None;
     }
 
-    /// The one who believes to be in office decides about an ISR. What he proposes goes into the
-    /// log, and he is answered for by nobody: he learns from the log that it did not count.
+    /// Lets the deposed controller handle AlterPartition. Its batch reaches the log but must be
+    /// ignored, and the leader gets no response.
     pub(super) fn former_alters(&mut self, request: &AlterPartitionRequest) {
         let Some(former) = &self.former else {
             return;
@@ -159,7 +159,7 @@ impl Controller {
         }
     }
 
-    /// He hears nothing from the brokers any more, and fences them one by one.
+    /// Ticks the deposed controller, which gets no heartbeats and so tries to fence the brokers.
     pub(super) fn former_ticks(&mut self, now: Now) {
         let Some(former) = &self.former else {
             return;
@@ -185,12 +185,12 @@ impl Controller {
         self.former = None;
     }
 
-    /// Another controller takes office: it knows what is recorded, and nobody's heartbeats.
+    /// Activates another controller, which has the metadata log but no heartbeat state.
     pub(super) fn take_office(&mut self, now: Now) {
         let mut id = 1 + self.next_id % 3;
         if self.next_id.is_multiple_of(4) {
-            // A newly added controller takes office. To brokers, a change of the voters is a run of
-            // entries without records.
+            // A newly added controller becomes active. Brokers see a change of voters as a series
+            // of empty entries.
             id = self.next_id;
             for _ in 0..ENTRIES_OF_A_REPLACEMENT {
                 self.append(RecordBatch {
@@ -246,12 +246,12 @@ impl Controller {
         Ok(self.commit(decision))
     }
 
-    /// A process will close its connection on purpose.
+    /// Records that a broker is about to close its connection deliberately.
     pub(super) fn goodbye(&mut self, broker: BrokerId, broker_epoch: BrokerEpoch) {
         self.soft.goodbye(broker, broker_epoch);
     }
 
-    /// The connection of a process has ended.
+    /// Records that a broker's connection has closed.
     pub(super) fn connection_lost(&mut self, broker: BrokerId, run: u64, now: Now) {
         if let Some((_, session)) = self.sessions.get(&broker).filter(|known| known.0 == run) {
             self.soft.session_closed(broker, *session, now);
@@ -259,7 +259,7 @@ impl Controller {
         }
     }
 
-    /// A broker says in which directory replicas lie.
+    /// Handles AssignReplicasToDirs.
     pub(super) fn assign_directories(&mut self, request: &AssignDirectoriesRequest) {
         if self.active.is_some()
             && let Ok(decision) = brokers::assign_directories(&self.image, &self.soft, request)
@@ -268,7 +268,7 @@ impl Controller {
         }
     }
 
-    /// A leader asks for another ISR.
+    /// Handles AlterPartition.
     pub(super) fn alter(&mut self, request: &AlterPartitionRequest) -> IsrReply {
         if self.active.is_none() {
             return IsrReply::from_error(ErrorCode::NotController as i16);
@@ -285,7 +285,7 @@ impl Controller {
         }
     }
 
-    /// Whom the controller in office misses.
+    /// Returns the brokers that the active controller should probe.
     pub(super) fn missing(&self) -> Vec<(BrokerId, BrokerEpoch)> {
         match self.active {
             Some(_) => self.soft.missing(&self.image),
@@ -293,12 +293,12 @@ impl Controller {
         }
     }
 
-    /// The host of a missing broker says that nobody listens there.
+    /// Records that a probe's connection was refused.
     pub(super) fn refused(&mut self, broker: BrokerId, epoch: BrokerEpoch, now: Now) {
         self.soft.refused(broker, epoch, now);
     }
 
-    /// Time has passed.
+    /// Commits the decisions that are due, such as fencing expired brokers.
     pub(super) fn tick(&mut self, now: Now) {
         if self.active.is_none() {
             return;
@@ -334,7 +334,7 @@ impl Controller {
         }
     }
 
-    /// Reports from all brokers, also from those that have died since. Space is never short.
+    /// Builds disk usage reports for all brokers, even dead ones. No disk is ever full.
     fn usage(&self) -> Usage {
         let mut usage = Usage::default();
         for broker in self.image.brokers() {
@@ -353,7 +353,7 @@ impl Controller {
         usage
     }
 
-    /// Creates the topics, all with the same placement; whether that went well.
+    /// Creates the topics with identical replica assignments, and returns whether it succeeded.
     pub(super) fn create_topics(&mut self, plan: &Plan, random: &mut Random, now: Now) -> bool {
         let durability = match plan.durability {
             Durability::Flushed => "flushed",
@@ -363,7 +363,7 @@ impl Controller {
         for topic in &plan.topics {
             while placement.len() < topic.partitions {
                 let mut brokers: Vec<BrokerId> = (1..=plan.brokers as i32).map(BrokerId).collect();
-                // The first of a story's partitions lies on the brokers in their order.
+                // Scripted runs keep the brokers in order, so that broker 1 leads.
                 if !plan.rough.is_zero() {
                     for place in (1..brokers.len()).rev() {
                         brokers.swap(place, random.below(place + 1));
@@ -401,7 +401,7 @@ impl Controller {
         }
     }
 
-    /// Changes a topic's policy while it is in use.
+    /// Sets a topic's `unclean.leader.election.enable`.
     pub(super) fn set_unclean(
         &mut self,
         topic: &str,
@@ -426,7 +426,7 @@ impl Controller {
         let _ = self.command(&command, random, now);
     }
 
-    /// Takes leadership from a broker and keeps it away, or lets it lead again.
+    /// Drains or undrains a broker.
     pub(super) fn drain(&mut self, broker: BrokerId, draining: bool) {
         if self.active.is_some() {
             let decision = brokers::drain(&self.image, &self.soft, broker, draining);
@@ -434,7 +434,7 @@ impl Controller {
         }
     }
 
-    /// Elects by hand leaders that may lack records, wherever `topic` has none.
+    /// Requests an unclean election for each leaderless partition of `topic`.
     pub(super) fn elect_uncleanly(&mut self, topic: &str, random: &mut Random, now: Now) {
         if self.active.is_none() {
             return;
@@ -452,7 +452,8 @@ impl Controller {
         let _ = self.command(&command, random, now);
     }
 
-    /// Moves the replicas of a partition, or takes a move back; whether that was granted.
+    /// Starts a reassignment, or cancels it if `replicas` is `None`. Returns whether it was
+    /// accepted.
     pub(super) fn reassign(
         &mut self,
         topic: &str,
@@ -478,7 +479,7 @@ impl Controller {
         }
     }
 
-    /// Gives every partition back to the first of its assignment.
+    /// Runs a preferred leader election for all partitions.
     pub(super) fn elect_preferred(&mut self, random: &mut Random, now: Now) {
         if self.active.is_some() {
             let command = Command::ElectLeaders(ElectLeaders {
@@ -489,7 +490,7 @@ impl Controller {
         }
     }
 
-    /// Commits what `rule` decides. Returns `None` if nobody is in office, or it refuses.
+    /// Commits what `rule` decides. Returns `None` if no controller is active or the rule refuses.
     pub(super) fn decide_by<R>(
         &mut self,
         rule: impl FnOnce(&MetadataImage, &mut control::Random) -> Result<Decision<R>, Refusal>,

@@ -8,12 +8,12 @@ use crate::random::Random;
 use kuorum_metadata::mirror::SwitchKind;
 use kuorum_replication::Durability;
 
-/// What one run is like.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
     pub brokers: usize,
-    /// Each with its own policy; all with the same placement.
+    /// The topics have their own settings, but identical replica assignments.
     pub topics: Vec<Topic>,
     pub replication_factor: usize,
     pub durability: Durability,
@@ -22,13 +22,13 @@ pub struct Plan {
     pub session_timeout: Duration,
     /// `leader.election.replica.wait.ms`.
     pub replica_wait: Duration,
-    /// Producers for each partition; the first is idempotent, the others by turns.
+    /// The number of producers per partition. Every other one is idempotent, including the first.
     pub producers: usize,
-    /// How many of a hundred acknowledgements a producer takes a long rest after.
+    /// The percentage of acknowledgements after which a producer takes a long pause.
     pub rests: usize,
-    /// How long a producer tries before it gives up what it sent.
+    /// The producers' `delivery.timeout.ms`.
     pub delivery_timeout: Duration,
-    /// How long the cluster is hurt.
+    /// The length of the fault phase.
     pub rough: Duration,
     pub faults: Faults,
     pub network: Network,
@@ -47,11 +47,11 @@ pub struct MirrorPlan {
     pub deletions: bool,
     pub unclean_elections: bool,
     pub recreation: bool,
-    /// If not, the leaders must notice a recreation by themselves.
+    /// Whether the controller detects a recreated source topic. Otherwise the leaders must.
     pub controller_sees_recreation: bool,
     pub outages: bool,
     pub switch: SwitchKind,
-    /// From the start of the faults. If they end sooner, the switch follows the healing.
+    /// The time from the start of the faults to the switch. If they end sooner, it follows healing.
     pub switch_after: Duration,
 }
 
@@ -65,15 +65,15 @@ pub struct Topic {
     pub unclean: bool,
 }
 
-/// The topic that loses nothing.
+/// The topic that never allows unclean elections.
 pub(super) const TRANSFERS: &str = "bank-transfers";
-/// The topic that would rather be there than be complete.
+/// The topic that may allow unclean elections.
 pub(super) const TELEMETRY: &str = "telemetry-logs";
 
-/// Which faults there are, each as a weight; 0 for none.
+/// The relative frequency of each kind of fault. A weight of 0 disables it.
 #[derive(Clone, Copy, Debug)]
 pub struct Faults {
-    /// Average time between two.
+    /// The average time between faults.
     pub every: Duration,
     pub kill: usize,
     pub power_cut: usize,
@@ -90,13 +90,13 @@ pub struct Faults {
     pub shut_down: usize,
     /// A wall clock jumps; the monotonic one does not.
     pub clock: usize,
-    /// The policy of `telemetry-logs` is changed.
+    /// `unclean.leader.election.enable` of `telemetry-logs` changes.
     pub policy: usize,
-    /// Leadership is taken from a broker, or it may lead again.
+    /// A broker is drained or undrained.
     pub drain: usize,
-    /// An unclean election of `telemetry-logs` by hand.
+    /// An operator requests an unclean election for `telemetry-logs`.
     pub unclean_election: usize,
-    /// Replicas are moved to other brokers, and moves are taken back.
+    /// A reassignment is started or cancelled.
     pub reassign: usize,
     /// A broker's decommission begins or is cancelled.
     pub decommission: usize,
@@ -104,16 +104,16 @@ pub struct Faults {
     pub damage: usize,
 }
 
-/// How messages travel while the cluster is hurt.
+/// The network's behaviour during the fault phase.
 #[derive(Clone, Copy, Debug)]
 pub struct Network {
-    /// Per thousand.
+    /// Lost messages per thousand.
     pub lost: usize,
-    /// Per thousand.
+    /// Duplicated messages per thousand.
     pub twice: usize,
-    /// Per thousand.
+    /// Delayed messages per thousand.
     pub late: usize,
-    /// The longest a late one takes.
+    /// The maximum delay.
     pub latest: Duration,
 }
 
@@ -152,10 +152,11 @@ impl Plan {
             ],
         );
         let flushed = durability == Durability::Flushed;
-        // A leader that is let go on alone may lose with its power what only its page cache had.
+        // With `min.insync.replicas=1`, a power cut may lose records that were only in the leader's
+        // page cache.
         let survives_a_cut = flushed || min_isr > 1;
         let calm_network = pick(random, &[true, false, false]);
-        // Swarm testing: each run leaves most faults out, so that those it has get far.
+        // Swarm testing: each run omits many kinds of fault, so the rest are explored more deeply.
         let mut maybe = |weight: usize| if random.below(2) == 0 { weight } else { 0 };
         let faults = Faults {
             every: Duration::from_millis(900),
@@ -230,13 +231,14 @@ impl Plan {
         };
         if random.below(2) == 0 {
             plan.faults.reassign = 4;
-            // A move needs somewhere to go.
+            // A reassignment needs a spare broker.
             plan.brokers = plan.brokers.max(plan.replication_factor + 1);
         }
         plan
     }
 
-    /// The plan of a seed with spare brokers, and a balancer that waits less than many outages last.
+    /// The plan of a seed with spare brokers, and a balancer whose delay is shorter than many
+    /// outages.
     #[must_use]
     pub fn with_balancer(seed: u64) -> Self {
         let random = &mut Random::new(seed ^ 0x6261_6c61_6e63);
@@ -325,8 +327,7 @@ impl Plan {
         plan
     }
 
-    /// A plan for a story: three brokers, nothing that goes wrong by itself, and nobody who writes
-    /// unasked.
+    /// The plan for a scripted run: three brokers, with no random faults or background writes.
     #[must_use]
     pub fn calm(seed: u64, topics: &[Topic]) -> Self {
         Self {

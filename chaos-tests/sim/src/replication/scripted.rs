@@ -15,10 +15,10 @@ use super::{Trace, World};
 use crate::Options;
 use crate::checkers::{Logged, PartitionNumber};
 
-/// Longer than any story.
+/// Longer than any scripted run.
 const NEVER: Duration = Duration::from_secs(1_000_000);
 
-/// A cluster in the middle of its story.
+/// A simulated cluster that a test controls.
 #[derive(Debug)]
 pub struct ScriptedRun {
     world: World,
@@ -26,7 +26,7 @@ pub struct ScriptedRun {
 }
 
 impl ScriptedRun {
-    /// A cluster that has just come up, with its topics.
+    /// Starts a cluster and creates its topics.
     #[must_use]
     pub fn begin(plan: Plan) -> Self {
         let trace = Trace::default();
@@ -39,16 +39,15 @@ impl ScriptedRun {
         Self { world, trace }
     }
 
-    /// Lets things happen.
+    /// Runs the cluster for `span`.
     pub fn wait(&mut self, span: Duration) {
         self.world.run_for(span);
     }
 
-    /// One batch of so many records, acks=all. The offset of the first, or why it was not
-    /// acknowledged in time.
+    /// Produces one batch with acks=all, and returns its base offset.
     ///
     /// # Errors
-    /// The last answer, or `RequestTimedOut` if there was none.
+    /// The last error, or `RequestTimedOut` if there was no response.
     pub fn produce(
         &mut self,
         partition: PartitionNumber,
@@ -66,36 +65,35 @@ impl ScriptedRun {
                 .run_until(left, |world| world.is_answered(client));
             match self.world.last_answer(client) {
                 None => return Err(ErrorCode::RequestTimedOut),
-                // What it knew of its sequence is gone with an unclean election: the same as
-                // another producer.
+                // An unclean election lost the producer's state. Retry with its new producer id.
                 Some(Err(ErrorCode::OutOfOrderSequenceNumber)) if !left.is_zero() => {}
                 Some(answer) => return answer,
             }
         }
     }
 
-    /// The producer of a partition sends what comes next to that broker.
+    /// Makes the partition's producer send its next request to `broker`.
     pub fn mislead(&mut self, partition: PartitionNumber, broker: i32) {
         if let Some(client) = self.world.producer_of(partition) {
             self.world.mislead(client, BrokerId(broker));
         }
     }
 
-    /// It and the controllers do not hear each other from now on.
+    /// Cuts the links between a broker and the controllers.
     pub fn cut_off_from_controllers(&mut self, broker: i32) {
         let broker = Peer::Broker(BrokerId(broker));
         self.world.network.cut(broker, Peer::Controller);
         self.world.network.cut(Peer::Controller, broker);
     }
 
-    /// Neither hears the other from now on.
+    /// Cuts the links between two brokers.
     pub fn part(&mut self, one: i32, other: i32) {
         let (one, other) = (Peer::Broker(BrokerId(one)), Peer::Broker(BrokerId(other)));
         self.world.network.cut(one, other);
         self.world.network.cut(other, one);
     }
 
-    /// Every link is whole again.
+    /// Restores all links.
     pub fn mend(&mut self) {
         self.world.network.mend_all();
     }
@@ -105,12 +103,12 @@ impl ScriptedRun {
         self.world.end_process(BrokerId(broker), false, NEVER);
     }
 
-    /// The power goes, and with it what was not flushed.
+    /// Cuts a broker's power, which loses unflushed data.
     pub fn cut_power(&mut self, broker: i32) {
         self.world.end_process(BrokerId(broker), true, NEVER);
     }
 
-    /// The data of a broker that is down are gone.
+    /// Deletes the data of a broker that is down.
     pub fn take_data(&mut self, broker: i32) {
         assert!(!self.is_up(broker), "broker {broker} is still up");
         self.world.lose_data(BrokerId(broker), None);
@@ -132,12 +130,12 @@ impl ScriptedRun {
         node.is_restored = true;
     }
 
-    /// SIGTERM; the process ends when it is let go.
+    /// SIGTERM: starts a controlled shutdown.
     pub fn shut_down(&mut self, broker: i32) {
         self.world.ask_to_leave(BrokerId(broker), NEVER);
     }
 
-    /// Whether a process runs there.
+    /// Whether the broker is running.
     #[must_use]
     pub fn is_up(&self, broker: i32) -> bool {
         self.world.nodes[&BrokerId(broker)].is_up()
@@ -150,7 +148,7 @@ impl ScriptedRun {
         }
     }
 
-    /// DeleteRecords at the leader: where its log begins then.
+    /// Runs DeleteRecords on the leader, and returns the new log start offset.
     pub fn delete_records(&mut self, partition: PartitionNumber, before: i64) -> Option<Offset> {
         let leader = self.decided(partition).leader?;
         self.world
@@ -162,35 +160,35 @@ impl ScriptedRun {
         self.world.set_policy(topic, allowed);
     }
 
-    /// Elects by hand leaders that may lack records, where `topic` has none.
+    /// Requests an unclean election for each leaderless partition of `topic`.
     pub fn elect_uncleanly(&mut self, topic: &str) {
         self.world.elect_uncleanly_by_hand(topic);
     }
 
-    /// Moves a partition to other brokers; whether that was granted.
+    /// Starts a reassignment, and returns whether it was accepted.
     pub fn reassign(&mut self, partition: PartitionNumber, replicas: &[i32]) -> bool {
         let replicas = replicas.iter().copied().map(BrokerId).collect();
         self.world.reassign(partition, Some(replicas))
     }
 
-    /// Takes a move back; whether that was granted.
+    /// Cancels a reassignment, and returns whether that was accepted.
     pub fn cancel(&mut self, partition: PartitionNumber) -> bool {
         self.world.reassign(partition, None)
     }
 
-    /// Nobody decides from now on.
+    /// Deposes the active controller.
     pub fn depose(&mut self) {
         self.world.controller.leave_office(true);
     }
 
-    /// Another controller takes office.
+    /// Activates another controller.
     pub fn take_office(&mut self) {
         let now = self.world.now();
         self.world
             .decided(|controller, _| controller.take_office(now));
     }
 
-    /// What is set aside: broker, first offset and end of each item.
+    /// Returns the broker, first offset and end offset of each salvaged item.
     pub fn salvaged(&mut self, partition: PartitionNumber) -> Vec<(i32, i64, i64)> {
         let state = self.world.state(true);
         let items = state.partitions[partition].salvaged.iter();
@@ -199,7 +197,7 @@ impl ScriptedRun {
             .collect()
     }
 
-    /// The brokers that have a log of it, dead ones left out.
+    /// Returns the running brokers that host the partition.
     #[must_use]
     pub fn holders(&self, partition: PartitionNumber) -> Vec<i32> {
         let nodes = self.world.nodes.values();
@@ -209,7 +207,7 @@ impl ScriptedRun {
             .collect()
     }
 
-    /// How the controllers have decided it.
+    /// Returns the partition in the controllers' metadata.
     #[must_use]
     pub fn decided(&self, partition: PartitionNumber) -> PartitionImage {
         let (topic, index) = self.world.partitions[partition];
@@ -220,13 +218,13 @@ impl ScriptedRun {
             .expect("the partitions of a story are never deleted")
     }
 
-    /// The number of the broker that leads, as decided.
+    /// Returns the leader's id in the controllers' metadata.
     #[must_use]
     pub fn leader(&self, partition: PartitionNumber) -> Option<i32> {
         self.decided(partition).leader.map(|leader| leader.0)
     }
 
-    /// Where each broker's log ends, dead ones as their disks have it.
+    /// Returns each replica's broker and log end offset, including brokers that are down.
     pub fn log_ends(&mut self, partition: PartitionNumber) -> Vec<(i32, i64)> {
         let state = self.world.state(false);
         let mut ends: Vec<(i32, i64)> = state.partitions[partition]
@@ -248,7 +246,7 @@ impl ScriptedRun {
             .map_or_else(Vec::new, |replica| replica.records.clone())
     }
 
-    /// Where the epoch of the present leader begins, as that leader has it.
+    /// Returns the leader's current epoch and its start offset.
     pub fn epoch_start(&mut self, partition: PartitionNumber) -> Option<(LeaderEpoch, Offset)> {
         let leader = self.decided(partition).leader?;
         let hosted = self.world.hosted(leader, partition)?;
@@ -257,7 +255,7 @@ impl ScriptedRun {
         Some((leader.leader_epoch(), leader.epoch_start()))
     }
 
-    /// What was cut off so far: partition, broker, and from where to where.
+    /// Returns every truncation so far, with its partition and broker.
     #[must_use]
     pub fn cut_off(&self) -> Vec<(PartitionNumber, i32, Truncation)> {
         let cuts = self.world.cut_off.iter();
@@ -265,7 +263,7 @@ impl ScriptedRun {
             .collect()
     }
 
-    /// Starts whoever is down, mends every link, and waits until everything has come together.
+    /// Starts all brokers, restores all links and waits for convergence.
     pub fn heal(&mut self) {
         self.mend();
         let brokers: Vec<i32> = self.world.nodes.keys().map(|broker| broker.0).collect();
@@ -275,16 +273,16 @@ impl ScriptedRun {
         self.settle();
     }
 
-    /// Waits until everything has come together.
+    /// Waits until the cluster has converged.
     pub fn settle(&mut self) {
         self.world
             .await_convergence("the story did not come to rest");
     }
 
-    /// The last look at every record, and the end.
+    /// Ends the run with the final checks.
     ///
     /// # Errors
-    /// What a checker found, with the last events.
+    /// The first violation, with the last events.
     pub fn end(mut self) -> Result<Tally, String> {
         self.world.run_for(Duration::from_secs(3));
         self.world.look_at_rest();

@@ -13,7 +13,7 @@ use super::plan::Plan;
 use super::records;
 use crate::checkers::{Leading, Ledger, PartitionNumber, PartitionState, ReplicaState, State};
 
-/// Everything, with the records of every replica if asked for.
+/// Builds a snapshot, optionally with every replica's records.
 pub(super) fn state_of<'a>(
     plan: &Plan,
     controller: &Controller,
@@ -43,7 +43,7 @@ pub(super) fn state_of<'a>(
                 .values()
                 .filter(|_| with_records)
                 .flat_map(|node| {
-                    // What cannot be read is missing, and that is noticed.
+                    // A checker reports the records of unreadable items as missing.
                     records::salvaged(node.id, &node.disk, *topic, *index).unwrap_or_default()
                 })
                 .collect();
@@ -62,7 +62,7 @@ pub(super) fn state_of<'a>(
     State { partitions }
 }
 
-/// One replica, living or not; `None` if the broker never had it.
+/// Returns a replica's state, even if its broker is down. `None` if the broker never hosted it.
 fn replica(
     plan: &Plan,
     node: &Node,
@@ -121,8 +121,8 @@ fn living(broker: BrokerId, hosted: &Replica, durability: Durability) -> Replica
     }
 }
 
-/// What will be left of the replicas of a process that is about to end, and of whose logs only what
-/// is flushed counts if the power goes.
+/// Returns the state that a dying process's replicas leave on disk. After a power cut, only flushed
+/// records count.
 pub(super) fn remains(node: &Node, power_cut: bool) -> BTreeMap<PartitionNumber, ReplicaState> {
     let replicas = node.replicas().into_iter();
     let left = replicas.map(|hosted| {
@@ -140,8 +140,8 @@ pub(super) fn remains(node: &Node, power_cut: bool) -> BTreeMap<PartitionNumber,
 }
 
 impl World {
-    /// How many replicas have everything below `end`, as durably as it counts. One whose disk was
-    /// taken away counts for a leader who does not know yet: it had it when it said so.
+    /// Counts the replicas that durably hold all records below `end`. A replica that lost its disk
+    /// counts until the leader learns of it, because its last fetch offset was true when sent.
     pub(super) fn holders(
         &mut self,
         leader: BrokerId,
@@ -161,8 +161,7 @@ impl World {
         let state = self.state(false);
         let partition = &state.partitions[number];
         let is_replica = |broker: &BrokerId| partition.decided.replicas.contains(broker);
-        // Whom a move has just taken away still counts for a leader who does not know it: it had
-        // what it said.
+        // A replica that a reassignment just removed counts until the leader learns of that.
         let left = counted
             .iter()
             .filter(|broker| **broker != leader && !is_replica(broker))
@@ -192,7 +191,7 @@ impl World {
             + left
     }
 
-    /// How much of what was ever visible a replica holds, as durably as it counts.
+    /// Returns the end of the committed records that a replica durably holds.
     pub(super) fn held_by(&mut self, number: PartitionNumber, broker: BrokerId) -> Offset {
         let state = self.state(false);
         let partition = &state.partitions[number];

@@ -9,7 +9,7 @@ use kuorum_sim::groups::{self, orders};
 use kuorum_sim::replication::{run, run_with_balancer, run_with_damage, run_with_mirror};
 use kuorum_sim::{Options, transactions};
 
-/// A rule, how many seeds it may take, and the properties that may be the first to notice.
+/// A mutation, the number of seeds to try, and the checkers that may detect it.
 type Row = (Mutation, u64, &'static [&'static str]);
 
 const ROWS: &[Row] = &[
@@ -173,7 +173,7 @@ const ROWS: &[Row] = &[
     (Mutation::CutWithoutSalvage, 100, &["given-up-is-salvaged"]),
 ];
 
-/// Rules of the balancer, which the runs with it must notice.
+/// Mutations that runs with the balancer must detect.
 const OF_BALANCER: &[Row] = &[
     (
         Mutation::BalancerDoesNotWait,
@@ -202,7 +202,7 @@ const OF_BALANCER: &[Row] = &[
     ),
 ];
 
-/// Rules of mirrors, which the runs with one must notice.
+/// Mutations that runs with a mirror must detect.
 const OF_MIRRORS: &[Row] = &[
     (Mutation::MirrorSkipsEpochCheck, 200, &["one-history"]),
     (
@@ -241,7 +241,7 @@ const OF_MIRRORS: &[Row] = &[
     ),
 ];
 
-/// Rules of consumer groups, which the world of groups must notice.
+/// Mutations that the consumer group world must detect.
 const OF_GROUPS: &[Row] = &[
     (
         Mutation::AnswerOutlivesCoordinator,
@@ -272,22 +272,21 @@ const OF_GROUPS: &[Row] = &[
     ),
 ];
 
-/// Rules of transactions, which their world must notice.
+/// Mutations that the transaction world must detect.
 const OF_TRANSACTIONS: &[Row] = &[
     (Mutation::OutcomesAreToldOnce, 20, &["nothing-stays-open"]),
     (Mutation::LateProducersGoOn, 60, &["all-or-nothing"]),
     (Mutation::LateEndsCount, 60, &["all-or-nothing"]),
 ];
 
-/// Rules that something else guards as well: nothing may be noticed. That the high watermark waits
-/// for an empty ELR shows only when min.insync.replicas is changed under way, which the metadata's
-/// own property test does.
+/// Mutations of redundant rules, which must cause no violation. `HighWatermarkIgnoresElr` matters
+/// only if `min.insync.replicas` changes during a run, which the metadata's property test covers.
 const SPARE: &[Mutation] = &[
     Mutation::NoTruncatingPhase,
     Mutation::HighWatermarkIgnoresElr,
 ];
 
-/// Rules that too few seeds need: a test in `scripted.rs` fails without them.
+/// Mutations that seeds rarely expose. A test in `scripted.rs` detects each.
 const TOLD: &[Mutation] = &[
     Mutation::CutStopsAtLogStart,
     Mutation::DeletedWithoutSalvage,
@@ -313,7 +312,7 @@ fn without(rule: Mutation) -> Options {
 fn every_rule_is_missed() {
     let mut unnoticed = Vec::new();
     for (rule, seeds, guards) in ROWS {
-        // What another property notices first counts as well, once the right one has had its turn.
+        // Skip the seeds in which an unlisted checker fails first.
         let noticed = (1..=*seeds).find_map(|seed| {
             let violation = run(seed, without(*rule)).violation?;
             guards
@@ -413,8 +412,7 @@ fn every_rule_has_a_row() {
     assert_eq!(rows, all);
 }
 
-/// A property that is one of several which may notice need not be the one: then a history shows
-/// that it refuses.
+/// Every checker must be the only one listed for some mutation, or have a history that it rejects.
 #[test]
 fn every_property_is_seen_to_refuse() {
     let sure = ROWS

@@ -28,7 +28,7 @@ fn telemetry(min_isr: usize, unclean: bool) -> Topic {
     }
 }
 
-/// The plan of a story on two brokers.
+/// The plan of a scripted run on two brokers.
 fn pair(seed: u64, topics: &[Topic]) -> Plan {
     Plan {
         brokers: 2,
@@ -43,14 +43,13 @@ fn told(story: ScriptedRun) {
     }
 }
 
-/// Three brokers, log ends 100, 100 and 80; broker 3 was last caught up 45 seconds ago, broker 2 a
-/// second ago; then the two that are in sync are gone.
+/// Sets up three replicas with log end offsets 100, 100 and 80, and then kills the two in the ISR.
 fn crisis(topic: Topic) -> ScriptedRun {
     let mut story = ScriptedRun::begin(Plan::calm(1, &[topic]));
     assert_eq!(story.produce(0, 80, SECOND), Ok(Offset(0)));
     story.settle();
     story.part(3, 1);
-    // Acknowledged when broker 3 has left the ISR, which is looked at every 15 seconds.
+    // The write is acknowledged once broker 3 leaves the ISR, which is checked every 15 seconds.
     assert_eq!(story.produce(0, 20, MINUTE), Ok(Offset(80)));
     story.wait(SECOND);
     assert_eq!(story.log_ends(0), [(1, 100), (2, 100), (3, 80)]);
@@ -172,7 +171,7 @@ fn each_topic_has_its_own_policy() {
     }
 }
 
-/// An unclean election by hand needs no policy, and touches no partition that has a leader.
+/// A manual unclean election ignores the topic's setting, and skips partitions that have a leader.
 #[test]
 fn an_unclean_election_by_hand() {
     let topics = [transfers(1), telemetry(1, false)];
@@ -219,8 +218,8 @@ fn three_alternating_unclean_elections_converge() {
     }
 }
 
-/// The last one in sync dies and loses what it had not flushed. Those who were in sync while enough
-/// were have all that was acknowledged: one of them leads (KIP-966).
+/// The last ISR member dies and loses its unflushed data. The ELR members have all acknowledged
+/// records, so one of them is elected (KIP-966).
 #[test]
 fn the_last_replica_standing() {
     let mut story = ScriptedRun::begin(Plan::calm(21, &[transfers(2)]));
@@ -246,8 +245,8 @@ fn the_last_replica_standing() {
     told(story);
 }
 
-/// The power goes everywhere at once. Whoever comes back first, nothing acknowledged is lost, and
-/// all orders lead to the same log.
+/// All brokers lose power at once. Every restart order gives the same log, with no acknowledged
+/// record lost.
 #[test]
 fn the_order_of_return_does_not_matter() {
     let orders = [
@@ -268,7 +267,7 @@ fn the_order_of_return_does_not_matter() {
             story.cut_power(broker);
         }
         story.wait(15 * SECOND);
-        // They were fenced one after the other, and whoever was first is no longer in sync.
+        // The brokers were fenced one by one, so the first may be in neither the ISR nor the ELR.
         let decided = story.decided(0);
         let complete = |broker: &i32| {
             let broker = BrokerId(*broker);
@@ -293,8 +292,8 @@ fn the_order_of_return_does_not_matter() {
     assert!(logs.windows(2).all(|pair| pair[0] == pair[1]));
 }
 
-/// The power goes, and the disk of the only one in sync is replaced. Led by that one, the others
-/// would cut all they have.
+/// After a power cut, the only ISR member gets an empty disk. If it were elected, the other
+/// replicas would truncate their whole logs.
 #[test]
 fn a_replaced_disk_does_not_lead_the_rest() {
     let mut story = ScriptedRun::begin(Plan::calm(25, &[telemetry(1, true)]));
@@ -318,17 +317,17 @@ fn a_replaced_disk_does_not_lead_the_rest() {
     told(story);
 }
 
-/// Nobody took its disk, and the power took all that its page cache had.
+/// A replica is empty because a power cut lost its page cache, although its disk is intact.
 #[test]
 fn an_emptied_page_cache_does_not_lead_the_rest() {
-    // What a power cut leaves of a page cache is the seed's affair.
+    // The seed decides how much of the page cache survives a power cut.
     let emptied = |seed| {
         let plan = Plan {
             durability: Durability::PageCache,
             ..Plan::calm(seed, &[telemetry(1, true)])
         };
         let mut story = ScriptedRun::begin(plan);
-        // A new log is made to last, with all that is in it.
+        // Wait for the new log's initial flush, which would otherwise include the records.
         story.wait(SECOND);
         assert_eq!(story.produce(0, 50, SECOND), Ok(Offset(0)));
         story.settle();
@@ -353,8 +352,8 @@ fn an_emptied_page_cache_does_not_lead_the_rest() {
     told(story);
 }
 
-/// What was deleted at the old leader's request may lie beyond all that an unclean leader has. A
-/// follower that comes back to it shares nothing with it, and must have all that it has.
+/// DeleteRecords moves the old leader's log start offset beyond the unclean leader's log end
+/// offset. The old leader then shares no record with the new one, and must fetch the whole log.
 #[test]
 fn a_follower_whose_log_begins_beyond_its_leaders_end() {
     let mut story = ScriptedRun::begin(pair(23, &[telemetry(1, true)]));
@@ -384,8 +383,8 @@ fn a_follower_whose_log_begins_beyond_its_leaders_end() {
     told(story);
 }
 
-/// A replica that was cut back below its checkpointed high watermark, caught up, and was killed
-/// before the next checkpoint has lost nothing: no number of SIGKILLs needs an unclean election.
+/// A replica truncates below its checkpointed high watermark, catches up, and is killed before the
+/// next checkpoint. It has lost nothing, so it must not need an unclean election.
 #[test]
 fn killed_between_a_cut_and_the_next_checkpoint() {
     for seed in 1..=8 {
@@ -421,8 +420,8 @@ fn killed_between_a_cut_and_the_next_checkpoint() {
     }
 }
 
-/// The old leader is moved away while it is down, so that it deletes its log when it comes back.
-/// What the unclean election has given up is nowhere else.
+/// The old leader's replica is reassigned while it is down. It must salvage its log before deleting
+/// it, because it has the only copy of the records lost in the unclean election.
 #[test]
 fn a_replica_that_was_moved_away_sets_aside_what_it_alone_has() {
     let plan = Plan {
@@ -478,7 +477,7 @@ fn replicas_move_although_a_broker_and_a_controller_die() {
     told(story);
 }
 
-/// A move that waits for a dead broker is taken back.
+/// A reassignment that waits for a dead broker is cancelled.
 #[test]
 fn a_move_is_taken_back() {
     let plan = Plan {
@@ -500,8 +499,7 @@ fn a_move_is_taken_back() {
     told(story);
 }
 
-/// Only the broker that was added has all there is. Going back would lose records, so the move goes
-/// on.
+/// Only an adding replica has all committed records, so cancelling the reassignment is rejected.
 #[test]
 fn a_move_is_not_taken_back_at_a_loss() {
     let plan = Plan {
@@ -524,8 +522,7 @@ fn a_move_is_not_taken_back_at_a_loss() {
     told(story);
 }
 
-/// The leader of both partitions is told to shut down; it is let go soon, and back in sync only
-/// when it is back.
+/// The leader of both partitions shuts down. It promptly hands over and leaves both ISRs.
 #[test]
 fn a_leader_that_shuts_down_hands_over() {
     let mut story = ScriptedRun::begin(Plan::calm(11, &[transfers(2), telemetry(2, false)]));
@@ -545,8 +542,7 @@ fn a_leader_that_shuts_down_hands_over() {
     told(story);
 }
 
-/// The only one in sync is told to shut down while another is coming back: it waits for that one,
-/// lets it in, and hands over.
+/// The only ISR member shuts down. It waits for a follower to join the ISR, and then hands over.
 #[test]
 fn the_only_one_in_sync_hands_over_to_the_one_that_catches_up() {
     let mut story = ScriptedRun::begin(Plan::calm(12, &[transfers(1)]));
@@ -569,9 +565,8 @@ fn the_only_one_in_sync_hands_over_to_the_one_that_catches_up() {
     told(story);
 }
 
-/// A leader that was replaced and does not know it lacks what its successor has acknowledged. A
-/// producer whose next batch comes to it is not told that its sequence does not fit: believing
-/// that, it would number the batch anew.
+/// A zombie leader lacks the batches that its successor acknowledged. It must not answer the next
+/// batch with a sequence error, or the producer would resend it under a new sequence number.
 #[test]
 fn a_deposed_leader_says_nothing_of_sequences() {
     let mut story = ScriptedRun::begin(Plan::calm(21, &[transfers(1)]));
@@ -591,8 +586,8 @@ fn a_deposed_leader_says_nothing_of_sequences() {
     told(story);
 }
 
-/// Each of these stories ends badly without its rule; *cut at the high watermark*, as Kafka did
-/// before 0.11, among them.
+/// Each script fails under its mutation. One of these truncates to the high watermark, as Kafka did
+/// before 0.11.
 #[cfg(feature = "mutations")]
 #[test]
 fn each_script_fails_without_its_rule() {

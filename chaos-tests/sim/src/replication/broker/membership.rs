@@ -22,7 +22,7 @@ impl World {
             return;
         }
         if !process.caught_up {
-            // What it has to tell depends on what the cluster counts on.
+            // The broker needs the metadata to know which logs it should have, so retry later.
             let again = Duration::from_millis(2);
             return self.plan_in(again, WorldEvent::Register { broker, run });
         }
@@ -114,8 +114,7 @@ impl World {
     }
 }
 
-/// Whether a process leads partitions, and none of them has another replica in service that might
-/// take over.
+/// Whether the broker leads some partitions, and none of them has another active replica.
 fn leads_in_vain(me: BrokerId, process: &Process) -> bool {
     let image = &process.image;
     let mut led = image

@@ -26,8 +26,7 @@ impl World {
         });
     }
 
-    /// Starts a process on `broker`'s machine: it opens what lies on the disk and introduces
-    /// itself.
+    /// Starts a broker process, which opens its logs and registers.
     pub(in crate::replication) fn start_process(&mut self, broker: BrokerId) {
         let incarnation = IncarnationId(self.random.uuid());
         let defaults = Defaults {
@@ -105,7 +104,7 @@ impl World {
         }
     }
 
-    /// Notes what a process has found of what the one before had.
+    /// Compares the logs that a new process found with those that the previous one left.
     fn compare_with_remains(&mut self, broker: BrokerId) {
         for (number, key) in self.partitions.clone().into_iter().enumerate() {
             let node = self.node(broker);
@@ -130,7 +129,7 @@ impl World {
         }
     }
 
-    /// Ends a process. With the power cut, what is not flushed goes with it.
+    /// Kills a process. A power cut also loses unflushed data.
     pub(in crate::replication) fn end_process(
         &mut self,
         broker: BrokerId,
@@ -147,7 +146,7 @@ impl World {
         let process = node.process.take();
         let from_memory = power_cut && durability == Durability::PageCache;
         if from_memory {
-            // What it was counted on for was in the page cache.
+            // Acknowledged records may have been only in the page cache.
             node.lost.extend(remains.keys());
             let epoch = process.and_then(|process| process.broker_epoch);
             let taken = remains.keys().copied();
@@ -172,7 +171,7 @@ impl World {
             format!("broker {broker} {how}")
         });
         self.delay_last_words(broker);
-        // A killed process's sockets are closed for it; of a machine without power nobody hears.
+        // The kernel closes a killed process's sockets, but a power cut usually goes unnoticed.
         if !power_cut || self.random.below(4) == 0 {
             let delay = self.between(500, 20_000);
             self.plan_in(delay, WorldEvent::ConnectionLost { broker, run });
@@ -180,8 +179,7 @@ impl World {
         self.plan_in(restart, WorldEvent::Restart { broker, run });
     }
 
-    /// SIGTERM: the process asks for leave and goes on until it is given, or until its patience is
-    /// at an end.
+    /// SIGTERM: starts a controlled shutdown. The broker keeps serving until approval or a timeout.
     pub(in crate::replication) fn ask_to_leave(&mut self, broker: BrokerId, restart: Duration) {
         let since = self.queue.elapsed();
         let Some(process) = &mut self.node(broker).process else {
@@ -198,8 +196,7 @@ impl World {
         self.note(|| format!("broker {broker} is told to shut down"));
     }
 
-    /// The end of a process that was told to end: it closes its logs in an orderly way and says
-    /// goodbye.
+    /// Completes a shutdown: closes the logs cleanly and notifies the controller.
     pub(super) fn leave(&mut self, broker: BrokerId) {
         let heard = !self.network.is_cut(Peer::Broker(broker), Peer::Controller);
         let hands = self.hands(broker);
@@ -229,8 +226,8 @@ impl World {
         self.plan_in(leaving.restart, WorldEvent::Restart { broker, run });
     }
 
-    /// What a process has sent outlives it, and now and then arrives when its successor is long
-    /// there.
+    /// Sometimes delays a dead process's messages in flight, so that they can arrive after its
+    /// restart.
     pub(super) fn delay_last_words(&mut self, broker: BrokerId) {
         if !self.rough || self.random.below(2) == 0 {
             return;
@@ -249,10 +246,10 @@ impl World {
         self.end_process(broker, true, restart);
     }
 
-    /// The data of all replicas of a machine are gone; the directory is still the same.
+    /// Kills a broker and deletes all its replicas' data. The log directory keeps its id.
     pub(in crate::replication) fn wipe(&mut self, broker: BrokerId) {
         let restart = self.between(5_000, 800_000);
-        // The worst moment: what it had is on its way to the leader.
+        // Fetch first, so that the leader receives offsets that the replica no longer has.
         for partition in self.nodes[&broker].hosted() {
             self.fetch_now(broker, partition);
         }
@@ -262,7 +259,7 @@ impl World {
         self.lose_data(broker, epoch);
     }
 
-    /// The same of a machine that is down; `epoch` is what its last process was registered under.
+    /// Deletes the replicas' data of a broker that is down. `epoch` is its last broker epoch.
     pub(in crate::replication) fn lose_data(
         &mut self,
         broker: BrokerId,
@@ -285,7 +282,7 @@ impl World {
         self.note(|| format!("broker {broker} loses its data"));
     }
 
-    /// Nothing holds this machine back any more.
+    /// Ends a broker's pause and metadata delay, and restarts it if it is down.
     pub(in crate::replication) fn mend_node(&mut self, broker: BrokerId) {
         let node = self.node(broker);
         node.paused_until = Duration::ZERO;
