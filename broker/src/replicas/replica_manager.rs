@@ -178,9 +178,9 @@ impl ReplicaManager {
     }
 
     /// Writes the offset checkpoint files of the log directories. Blocks. See
-    /// [`ReplicaSet::checkpoint`].
+    /// [`ReplicaSet::checkpoint_if_room`].
     pub fn checkpoint(&self) {
-        self.set.checkpoint(&self.hosts);
+        self.set.checkpoint_if_room(&self.hosts);
     }
 
     /// How many replicas this broker holds.

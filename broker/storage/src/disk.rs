@@ -13,4 +13,5 @@ mod reclaim;
 pub(crate) mod rewrite;
 pub(crate) mod sim_dir;
 pub(crate) mod space;
+pub(crate) mod space_wait;
 mod spare;

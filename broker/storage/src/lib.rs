@@ -46,6 +46,7 @@ pub use disk::health::DirHealth;
 pub use disk::open_files::OpenFiles;
 pub use disk::sim_dir::SimDir;
 pub use disk::space::{Space, SpaceGauge, SpaceLevel};
+pub use disk::space_wait::SpaceWaitGuard;
 pub use error::{AppendError, LogError, ReadError, StorageFailure};
 pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
 pub use log::read_plan::{ReadPlan, UnvalidatedRead};

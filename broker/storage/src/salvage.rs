@@ -27,6 +27,7 @@ use thiserror::Error;
 use crate::checkpoint::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::checkpoint::{TEMPORARY, write_atomically};
 use crate::disk::dir::{Dir, DirFile};
+use crate::disk::space::check_room_to_copy;
 use crate::segment::scan::{Scan, Step};
 use crate::segment::{LOG, Segment, SegmentError, file_name};
 
@@ -498,6 +499,7 @@ fn copy<D: Dir>(
     let mut scan = Scan::new(&*segment.log, begin.position, segment.size);
     let (mut bytes, mut until, mut chunk) = (0, first, Vec::new());
     let save = |chunk: &[u8], end: u64| {
+        check_room_to_copy(dir)?;
         file.write_at(chunk, end - chunk.len() as u64)?;
         file.sync_data()
     };

@@ -25,6 +25,7 @@ use kuorum_protocol::{Offset, Timestamp};
 
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
+use crate::disk::space::check_room_to_copy;
 use crate::error::is_removed;
 use crate::segment::offset_index::{IndexEntry, OffsetIndex};
 use crate::segment::scan::{BatchHeader, Scan, Step};
@@ -77,15 +78,17 @@ pub(crate) fn parse_name(name: &str) -> Option<(Offset, &str)> {
 }
 
 /// Durably copies the bytes at `positions` of one file to position `at` of another.
-pub(crate) fn copy_bytes<F: DirFile>(
-    from: &F,
+pub(crate) fn copy_bytes<D: Dir>(
+    dir: &D,
+    from: &D::File,
     positions: Range<u64>,
-    to: &F,
+    to: &D::File,
     at: u64,
 ) -> io::Result<()> {
     let size = positions.end - positions.start;
     for done in (0..size).step_by(COPY_CHUNK) {
         let wanted = COPY_CHUNK.min((size - done) as usize);
+        check_room_to_copy(dir)?;
         to.write_at(&from.read_up_to(wanted, positions.start + done)?, at + done)?;
         // Sync as the copy grows, because one sync of a whole segment could take so long that the
         // disk counts as hung.
@@ -543,7 +546,7 @@ impl<D: Dir> Segment<D> {
         // Recovery removes leftover files with this suffix.
         let temporary = format!("{name}.cut{CLEANED}");
         let copy = dir.create_file(&temporary);
-        let copied = copy.and_then(|copy| copy_bytes(&*self.log, 0..self.size, &copy, 0));
+        let copied = copy.and_then(|copy| copy_bytes(dir, &*self.log, 0..self.size, &copy, 0));
         if let Err(cause) = copied {
             let _ = dir.remove(&temporary);
             if cause.kind() != io::ErrorKind::StorageFull {

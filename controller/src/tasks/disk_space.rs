@@ -12,6 +12,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until dropped.
 pub(crate) async fn run(dir: AnyDir, quorum: Quorum, clock: Clock) {
+    let _waiting = dir.wait_when_full();
     loop {
         let measured = dir.clone();
         let space = tokio::task::spawn_blocking(move || measured.check_space(None)).await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_protocol::{DirectoryId, Offset, PartitionIndex};
-use kuorum_storage::{LogError, RecoveryPoint};
+use kuorum_storage::{Dir, LogError, RecoveryPoint, SpaceLevel};
 use tracing::warn;
 
 use super::{ReplicaSet, Shell};
@@ -48,6 +48,19 @@ impl<S: Shell> ReplicaSet<S> {
     /// controllers know which logs were found damaged at startup (`LogDirs::settle`), because a new
     /// checkpoint would erase the evidence.
     pub fn checkpoint(&self, shell: &S) {
+        self.checkpoint_except(shell, &[]);
+    }
+
+    /// Like [`Self::checkpoint`], for a checkpoint that can be left out. It skips the disks that
+    /// have no space, where a waiting write would stop reads too.
+    pub fn checkpoint_if_room(&self, shell: &S) {
+        let roots = self.log_dirs.roots();
+        let exhausted = roots.filter(|(_, dir)| dir.space_level() == SpaceLevel::Exhausted);
+        let skipped: Vec<_> = exhausted.map(|(directory, _)| directory).collect();
+        self.checkpoint_except(shell, &skipped);
+    }
+
+    fn checkpoint_except(&self, shell: &S, skipped: &[DirectoryId]) {
         if !self.log_dirs.is_settled() {
             return;
         }
@@ -58,6 +71,7 @@ impl<S: Shell> ReplicaSet<S> {
         // left by their former replicas are cleared.
         let working = self.log_dirs.directories().into_iter();
         let working = working.filter(|(directory, works)| *works && !self.hangs(*directory));
+        let working = working.filter(|(directory, _)| !skipped.contains(directory));
         let mut directories: BTreeMap<DirectoryId, Checkpoints<S::Hosted>> = working
             .map(|(directory, _)| (directory, Checkpoints::default()))
             .collect();

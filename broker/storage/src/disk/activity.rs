@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::space::SpaceGauge;
+use super::space_wait::SpaceWait;
 
 /// The maximum number of concurrent disk operations that are tracked. Further ones go untracked,
 /// because the oldest are enough to detect a hung disk.
@@ -26,6 +27,7 @@ pub struct DiskActivity {
     completed_syncs: AtomicU64,
     is_hung: AtomicBool,
     space: SpaceGauge,
+    pub(super) space_wait: SpaceWait,
     /// The total duration and the number of the flushes since `take_flush_time`.
     flushes: Mutex<(Duration, u32)>,
 }
@@ -38,6 +40,7 @@ impl Default for DiskActivity {
             completed_syncs: AtomicU64::new(0),
             is_hung: AtomicBool::new(false),
             space: SpaceGauge::default(),
+            space_wait: SpaceWait::default(),
             flushes: Mutex::default(),
         }
     }
@@ -76,7 +79,7 @@ impl DiskActivity {
 
     /// Runs and tracks an operation that needs disk space, and that is safe to repeat.
     pub(crate) fn track_write<R>(&self, write: impl Fn() -> io::Result<R>) -> io::Result<R> {
-        self.track(|| super::spare::retry(write))
+        self.track(|| self.space_wait.run(write))
     }
 
     /// Runs and tracks a sync. Its completion shows that the disk itself responds.

@@ -15,6 +15,7 @@ use kuorum_protocol::Timestamp;
 use crate::disk::activity::DiskActivity;
 use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::disk::space::{Space, SpaceLevel};
+use crate::disk::space_wait::SpaceWaitGuard;
 use crate::disk::spare;
 
 /// A type-erased directory. It shares its disk's `DiskActivity` with its subdirectories.
@@ -161,9 +162,15 @@ impl AnyDir {
         let space = Dir::space(self)?;
         self.activity.space().measured(space, reserve);
         if let Some(path) = self.as_path() {
-            spare::hold(path, space);
+            spare::adjust(path, space);
         }
         Ok(space)
+    }
+
+    /// Makes writes wait while the disk is full. Returns `None` for a simulated directory.
+    pub fn wait_when_full(&self) -> Option<SpaceWaitGuard> {
+        let dir = super::dir::RealDir::new(self.as_path()?);
+        Some(self.activity.space_wait.enable(dir))
     }
 
     fn opened(&self, inner: Box<dyn DirFile>) -> AnyFile {

@@ -3,7 +3,10 @@
 //! Invariant: bytes count as used from the moment they are written, so a fast writer cannot use up
 //! the reserve between two measurements.
 
+use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::disk::dir::Dir;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -31,6 +34,15 @@ impl Space {
 /// Returns the part of a reserve that no partition may use.
 pub(super) fn floor(reserve: u64) -> u64 {
     (reserve / 4).min(MAX_FLOOR)
+}
+
+/// Fails if a copy that can be abandoned must stop. If it filled the disk, it would wait for space
+/// that only its own removal can free.
+pub(crate) fn check_room_to_copy(dir: &impl Dir) -> io::Result<()> {
+    match dir.space_level() {
+        SpaceLevel::Exhausted => Err(io::ErrorKind::StorageFull.into()),
+        _ => Ok(()),
+    }
 }
 
 /// What may still be written to a disk.
@@ -118,7 +130,7 @@ impl SpaceGauge {
 mod tests {
     use super::SpaceLevel::{Ample, Exhausted, Full, Low};
     use super::*;
-    use crate::{AnyDir, Dir, DirFile, SimDir};
+    use crate::{AnyDir, DirFile, SimDir};
 
     fn mib(total: u64, available: u64) -> Space {
         Space {

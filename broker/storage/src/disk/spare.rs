@@ -1,10 +1,9 @@
 //! Disk space that is held back in case another program fills the disk.
 //!
-//! The process holds one unnamed file on each file system. A write that finds no space closes these
-//! files and is tried again, so the node has time to notice the full disk instead of failing.
+//! The process holds one unnamed file on each file system. Closing it makes room for the writes in
+//! progress, for commits and for the metadata log.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -17,12 +16,15 @@ use super::space::{Space, floor};
 /// The file of each device, or `None` if its file system cannot provide one.
 static FILES: Mutex<BTreeMap<u64, Option<OwnedFd>>> = Mutex::new(BTreeMap::new());
 
-/// Holds spare space on the file system of `directory`, if it has enough and none is held yet.
-pub(super) fn hold(directory: &Path, space: Space) {
+/// Holds spare space on the file system of `directory`, or frees it if the disk needs it.
+pub(super) fn adjust(directory: &Path, space: Space) {
     let reserve = space.default_reserve();
     let Ok(device) = directory.metadata().map(|it| it.dev()) else {
         return;
     };
+    if space.available_bytes < floor(reserve) {
+        FILES.lock().remove(&device);
+    }
     if space.available_bytes < 2 * reserve || FILES.lock().contains_key(&device) {
         return;
     }
@@ -34,14 +36,7 @@ pub(super) fn hold(directory: &Path, space: Space) {
     FILES.lock().insert(device, file.ok());
 }
 
-/// Runs `write`, and once more with the spare space if the disk is full. Never use this for a
-/// sync, whose second attempt would succeed without writing anything.
-pub(super) fn retry<R>(write: impl Fn() -> io::Result<R>) -> io::Result<R> {
-    match write() {
-        Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-            FILES.lock().clear();
-            write()
-        }
-        result => result,
-    }
+/// Frees the spare space of every disk. Those with room hold it again at their next measurement.
+pub(super) fn release() {
+    FILES.lock().clear();
 }

@@ -337,7 +337,13 @@ impl<D: Dir> Recoverer<'_, D> {
     /// Saves a copy of bytes that are about to be truncated.
     fn quarantine_bytes(&self, segment: &Segment<D>, at: Offset, used: u64) -> io::Result<()> {
         let copy = self.dir.create_file(&file_name(at, DAMAGED))?;
-        copy_bytes(&*segment.log, segment.size..segment.size + used, &copy, 0)
+        copy_bytes(
+            self.dir,
+            &*segment.log,
+            segment.size..segment.size + used,
+            &copy,
+            0,
+        )
     }
 
     /// Removes the given segments from the log, newest first. Those with a valid batch are renamed

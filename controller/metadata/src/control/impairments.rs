@@ -5,6 +5,7 @@
 //! newly active controller learns it again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kuorum_protocol::{BrokerId, DirectoryId, Monotonic, PartitionIndex, TopicId};
 
@@ -20,6 +21,9 @@ const SLOW_SYNC_MS: u64 = 100;
 const SLOW_FACTOR: u64 = 5;
 /// The threshold when no other broker has synced recently.
 const SLOW_SYNC_ALONE_MS: u64 = 1_000;
+
+/// How long the report of a fenced broker counts. It may say why the broker asked to be fenced.
+const FENCED_REPORT_AGE: Duration = Duration::from_secs(2);
 
 /// Why a replica should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +52,7 @@ impl Impairment {
 #[derive(Clone, Debug, Default)]
 pub struct Impairments {
     conditions: BTreeMap<BrokerId, Condition>,
+    heard_at: BTreeMap<BrokerId, Monotonic>,
     links: Links,
     /// The brokers that may have an impaired replica.
     affected: BTreeSet<BrokerId>,
@@ -62,8 +67,12 @@ impl Impairments {
         let is_same = before.is_some_and(|before| {
             before.damaged == condition.damaged && full(&before).eq(full(condition))
         });
+        self.heard_at.insert(sender, now);
+        self.heard_at.retain(|id, at| {
+            now.since(*at) < FENCED_REPORT_AGE || image.broker(*id).is_some_and(|it| !it.fenced)
+        });
         self.conditions
-            .retain(|id, _| *id == sender || image.broker(*id).is_some_and(|it| !it.fenced));
+            .retain(|id, _| self.heard_at.contains_key(id));
         let is_active = |id| image.is_active(id);
         if self
             .links

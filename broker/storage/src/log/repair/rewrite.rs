@@ -245,6 +245,7 @@ impl<'a, R: Replica> Rewrite<'a, R> {
             let name = file_name(lost.start, &file_name(lost.end, DAMAGED));
             let file = plan.dir.create_file(&name)?;
             copy_bytes(
+                &plan.dir,
                 &*plan.source.log,
                 hole.start.position..hole.end.position,
                 &file,
@@ -326,7 +327,13 @@ impl<'a, R: Replica> Rewrite<'a, R> {
         let size = if is_whole { hole.size() } else { 0 };
         self.output.write_run()?;
         let (segment, from) = (&mut self.output.segment, hole.start.position);
-        copy_bytes(file, from..from + size, &*segment.log, segment.size)?;
+        copy_bytes(
+            &self.plan.dir,
+            file,
+            from..from + size,
+            &*segment.log,
+            segment.size,
+        )?;
         segment.skip_to(Boundary::new(end, segment.size + size));
         self.next = end;
         Ok(())
