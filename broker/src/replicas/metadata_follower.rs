@@ -219,6 +219,7 @@ impl MetadataFollower {
         tokio::pin!(second_thought);
         let mut registered = self.membership.subscribe();
         let mut buffer = BytesMut::new();
+        let mut silent_at = Instant::now() + IDLE_TIMEOUT;
         loop {
             tokio::select! {
                 () = stop.cancelled() => return FeedEnd::Stopping,
@@ -237,13 +238,14 @@ impl MetadataFollower {
                     }
                     self.publish(progress).await;
                 }
-                chunk = tokio::time::timeout(IDLE_TIMEOUT, stream.next()) => {
+                chunk = tokio::time::timeout_at(silent_at, stream.next()) => {
                     let chunk = match chunk {
                         Err(_) => return FeedEnd::Failed("silent".to_owned()),
                         Ok(None) => return FeedEnd::Failed("closed".to_owned()),
                         Ok(Some(Err(error))) => return FeedEnd::Failed(error.to_string()),
                         Ok(Some(Ok(chunk))) => chunk,
                     };
+                    silent_at = Instant::now() + IDLE_TIMEOUT;
                     buffer.extend_from_slice(&chunk);
                     // If the new chunk has no newline, no line is complete yet. Skip the parsing,
                     // which would otherwise search the whole buffer again for each chunk of a long
@@ -259,6 +261,8 @@ impl MetadataFollower {
                     }
                     self.publish(progress).await;
                     self.save_voters(progress).await;
+                    // Time spent applying the metadata does not count as silence.
+                    silent_at = Instant::now() + IDLE_TIMEOUT;
                 }
             }
         }
