@@ -1,416 +1,1128 @@
-// The fields of the admin API's responses that the page reads. /api/v1/openapi.json describes them.
+// Generated from /api/v1/openapi.json. Do not edit, but run:
+// KUORUM_UPDATE=1 cargo test -p kuorum-controller --lib page_types
 
+// prettier-ignore
 declare namespace Api {
-  type Known = number | null
-
-  interface Gaps {
-    unreachable_brokers?: number[]
-    missing_partitions?: number[]
-    filtered?: boolean
-  }
-  interface List<T> extends Gaps {
-    items: T[]
-    next_page_token?: string | null
-  }
-
-  interface Session {
+  type Acl = {
+    host?: string
+    operation: string
+    pattern_type?: string
+    permission?: string
     principal: string
-    mechanism: string
-    authorizer: string
-    csrf_token: string | null
-    read_only?: boolean
+    resource_name: string
+    resource_type: string
   }
-
-  interface Reason {
-    code: string
+  type AclChanges = {
+    dry_run: boolean
+    items: Array<Acl>
+  }
+  type AclCheck = {
+    host?: string | null
+    operation: string
+    principal?: string | null
+    resource_name: string
+    resource_type: string
+  }
+  type AclDecision = {
+    acl?: null | Acl
+    allowed: boolean
+    enforced: boolean
+    host: string
+    principal: string
+    reason: string
+  }
+  type AclFilter = {
+    host?: string | null
+    operation?: string | null
+    pattern_type?: string | null
+    permission?: string | null
+    principal?: string | null
+    resource_name?: string | null
+    resource_type?: string | null
+  }
+  type Actor = {
+    address: string
+    principal: string
+  }
+  type AddPartitions = {
+    confirm?: string | null
     count: number
-    sample: string[]
-    cause: string
-    cure: string
+    dry_run?: boolean
   }
-  interface Health {
-    healthy: boolean
-    reasons: Reason[]
-    notes: { code: string; count: number; sample: string[]; meaning: string }[]
+  type AddPartitionsReport = {
+    dry_run: boolean
+    keys_moved: number
+    partitions_after: number
+    partitions_before: number
+    topic: string
   }
-
-  interface Broker {
+  type AddVoter = {
+    address: string
+    dry_run?: boolean
     id: number
-    state: string
-    silent_ms?: number
-    draining: boolean
-    decommissioning?: boolean
-    rack: string | null
-    listeners: { name: string; host: string; port: number; security_protocol: string }[]
-    version: string
-    leaders: number
+  }
+  type Annotation = {
+    at_ms?: number | null
+    broker?: number | null
+    controller?: number | null
+    text: string
+    topic?: string | null
+  }
+  type AssignedTopic = {
+    partitions: Array<number>
+    topic: string
+  }
+  type AuditEntry = {
+    address?: string | null
+    count: number
+    event: string
+    listener?: string | null
+    mechanism?: string | null
+    node: string
+    operation?: string | null
+    outcome: string
+    principal?: string | null
+    reason?: string | null
+    request?: string | null
+    resource_name?: string | null
+    resource_type?: string | null
+    time_ms: number
+  }
+  type AuditReport = {
+    items: Array<AuditEntry>
+    unreachable_brokers: Array<number>
+    unreachable_controllers: Array<number>
+  }
+  type Balancer = {
+    blockers: Array<BalancerBlocker>
+    brokers: Array<BalancerBroker>
+    filtered?: boolean
+    mode: BalancerMode
+    moves: Array<BalancerMove>
+    queued: number
+    replace_after_ms: number
+    throttle: number
+  }
+  type BalancerBlocker = {
+    broker?: number | null
+    code: string
+    message: string
+    partitions: number
+    sample: Array<string>
+  }
+  type BalancerBroker = {
+    available_bytes?: number | null
+    id: number
+    out_ms?: number | null
     replicas: number
+    state: string
+    used_bytes?: number | null
+  }
+  type BalancerMode = "off" | "heal" | "balance"
+  type BalancerMove = {
+    adding: Array<number>
+    bytes_remaining?: number | null
+    goal: string
+    partition: number
+    removing: Array<number>
+    replicas: Array<number>
+    size_bytes?: number | null
+    state: string
+    topic: string
+  }
+  type Broker = {
+    broker_epoch: number
+    decommissioning?: boolean
+    directories: Array<string>
+    draining?: boolean
+    http: string
+    id: number
     in_sync: number
+    incarnation_id: string
+    leaders: number
+    listeners: Array<ListenerAddress>
+    rack?: string | null
+    replica_limit?: number | null
+    replicas: number
+    silent_ms?: number | null
+    state: BrokerState
+    version: string
   }
-  interface Voter {
+  type BrokerRates = RateSeries & {
     id: number
-    role: string
-    reachable?: boolean
-    address: string
-    lag: Known
   }
-  interface Quorum {
-    cluster_id: string
-    leader: Known
-    controller_epoch: number
-    voters: Voter[]
-  }
-  interface Scrub {
-    progress: number | null
-    last_pass_ms: number | null
-  }
-
-  interface StopCheck {
+  type BrokerSize = {
+    bytes: number
     id: number
-    roles: string[]
-    safe: boolean
-    caught_up: boolean
-    obstacles: Reason[]
+    replicas: number
   }
-  interface Client {
-    broker: number
-    listener: string
-    address: string
-    principal: string
-    client_id: string
-    software: string | null
-    connections: number
-    since_ms: number
+  type BrokerState = "active" | "draining" | "fenced" | "shutting_down"
+  type CheckMirror = {
+    acls?: boolean
+    groups?: Array<string> | null
+    source: MirrorSource
+    topics?: Array<string> | null
   }
-
-  interface MatrixTopic {
+  type ConfigEntry = {
+    default?: string | null
+    doc?: string
+    fallback?: string | null
     name: string
-    internal: boolean
-    partitions: number[]
-    leaders: Known[]
-    leader_epochs: number[]
-    replicas: number[][]
-    isr: number[][]
+    read_only: boolean
+    source: ConfigSource
+    value?: string | null
   }
-  interface Matrix extends Gaps {
-    counts: Record<string, number>
-    brokers: number[]
-    offline_brokers: number[]
-    topics: MatrixTopic[]
+  type ConfigPatch = {
+    dry_run?: boolean
+    set?: { [key: string]: string }
+    unset?: Array<string>
   }
-
-  interface Rates {
-    from_ms: number
-    step_ms: number
-    records_in: Known[]
-    bytes_in: Known[]
-    bytes_out: Known[]
+  type ConfigReport = {
+    items: Array<ConfigEntry>
+    next_page_token?: string | null
+    retention?: null | RetentionPreview
   }
-  interface Sizes extends Gaps {
-    topics: { name: string; bytes: number; log_bytes: number; brokers: { id: number; bytes: number }[] }[]
-    brokers: { id: number; bytes: number }[]
+  type ConfigSource = "topic" | "group" | "broker" | "cluster_default" | "broker_file" | "controller_file" | "default"
+  type ConnectedClient = {
+    address: string
+    broker: number
+    client_id?: string | null
+    connections: number
+    listener: string
+    principal: string
+    since_ms: number
+    software?: string | null
   }
-
-  interface Event {
-    id: number
+  type ConnectedClients = {
+    items: Array<ConnectedClient>
+    omitted: number
+    unreachable_brokers: Array<number>
+  }
+  type CreateAcls = {
+    acls: Array<Acl>
+    dry_run?: boolean
+  }
+  type CreateMirror = {
+    acls?: boolean
+    groups?: Array<string>
+    name: string
+    own_retention?: boolean
+    source: MirrorSource
+    throttle?: number
+    topics: Array<string>
+  }
+  type CreateSession = {
+    password?: null | Password
+    token?: null | Password
+    username?: string | null
+  }
+  type CreateTopic = {
+    configs?: { [key: string]: string }
+    dry_run?: boolean
+    name: string
+    partitions?: number | null
+    replication_factor?: number | null
+  }
+  type Decommission = {
+    blockers: Array<BalancerBlocker>
+    broker: number
+    bytes: number
+    filtered?: boolean
+    moves: Array<BalancerMove>
+    replicas: number
+    state: DecommissionState
+    stopped: boolean
+  }
+  type DecommissionState = "none" | "moving" | "done"
+  type DeleteAcls = {
+    dry_run?: boolean
+    filters: Array<AclFilter>
+  }
+  type DifferenceKind = "missing" | "different" | "extra" | "source_gone" | "not_yet_copied" | "deleted_at_source" | "deleted_on_mirror" | "compacted_at_source" | "compacted_on_mirror"
+  type ElectionOutcome = {
+    elected: boolean
+    error?: string | null
+    leader?: number | null
+    leader_epoch?: number | null
+    loss?: null | Loss
+    message?: string | null
+    partition: number
+    topic: string
+  }
+  type ElectionReport = {
+    items: Array<ElectionOutcome>
+  }
+  type ElectionRequest = {
+    confirm?: string | null
+    partitions?: Array<TopicPartition> | null
+    type: ElectionType
+  }
+  type ElectionType = "preferred" | "unclean"
+  type Epoch = {
+    cause?: string | null
+    end_offset?: number | null
+    epoch: number
+    event_id?: number | null
+    leader?: number | null
+    since_ms?: number | null
+    start_offset?: number | null
+    unclean?: boolean | null
+  }
+  type EpochPage = {
+    items: Array<Epoch>
+    next_page_token?: string | null
+    unreachable_brokers: Array<number>
+  }
+  type Event = {
+    actor?: null | Actor
     at_ms: number
-    type: string
-    topic: string | null
-    partition: Known
-    broker: Known
+    broker?: number | null
     cause: string
+    details: { [key: string]: any }
+    id: number
     message: string
     metadata_offset: number
-    details: Record<string, any>
-    actor?: { principal: string }
+    partition?: number | null
+    topic?: string | null
+    topic_id?: string | null
+    type: string
   }
-  interface Events extends List<Event> {
+  type EventPage = {
     dropped_through: number
+    filtered?: boolean
+    items: Array<Event>
+    next_page_token?: string | null
   }
-  interface Failover {
-    id: number
+  type Failover = {
     broker: number
     cause: string
+    detected_ms: number
+    elected_ms?: number | null
+    first_write_ms?: number | null
+    id: number
+    in_sync_ms?: number | null
+    last_write_ms?: number | null
+    partition_count: number
+    partitions: Array<FailoverPartition>
+    pause_ms?: number | null
     planned: boolean
     unclean: boolean
-    partition_count: number
-    stopped_partitions: number
-    last_write_ms: Known
-    detected_ms: number
-    elected_ms: Known
-    first_write_ms: Known
-    in_sync_ms: Known
-    pause_ms: Known
   }
-  interface UncleanElection {
-    id: number
-    at_ms: number
+  type FailoverPartition = {
+    elected_ms?: number | null
+    first_write_ms?: number | null
+    in_sync_ms?: number | null
+    last_write_ms?: number | null
+    leader?: number | null
+    leader_epoch: number
+    partition: number
     topic: string
-    partition: number
-    leader: number
-    leader_epoch: number
-    cause: string
-    lost_replicas: number[]
-    awaited_replicas: number[]
-    salvage: string[]
-    salvage_failed: boolean
-    diverged_offset: Known
-    lost_end_offset: Known
-    lost_epoch: Known
-    lost_records: Known
+    unclean: boolean
   }
-
-  interface Topic {
+  type Feature = {
+    level: number
+    max_level: number
     name: string
-    partitions: number
-    replication_factor: number
-    internal: boolean
-    mirror?: string | null
-    survives?: string
-    leaderless: number
-    under_replicated: number
-    under_min_isr: number
-    reassigning: number
   }
-  interface Replica {
-    broker: number
+  type FeatureUpgrade = {
+    dry_run?: boolean
+    levels: { [key: string]: number }
+  }
+  type Features = {
+    features: Array<Feature>
+  }
+  type FieldError = {
+    detail: string
+    pointer: string
+  }
+  type FindingSeverity = "blocker" | "warning" | "unchecked"
+  type Group = {
+    coordinator?: number | null
+    generation: number
+    lag?: number | null
+    lag_estimated?: boolean
+    lag_ms?: number | null
+    last_commit_ms?: number | null
+    members: number
+    name: string
+    protocol_type: string
+    rebalances: number
     state: string
-    leo: Known
-    lag: Known
-    caught_up_ms_ago: Known
-  }
-  interface Partition extends Gaps {
-    partition: number
-    leader: Known
-    leader_epoch: number
-    replicas: number[]
-    isr: number[]
-    unclean_heir?: number
-    log_start_offset: Known
-    high_watermark: Known
-    last_stable_offset: Known
-    replica_states: Replica[]
-  }
-  interface Epoch {
-    epoch: number
-    leader: Known
-    start_offset: Known
-    end_offset: Known
-    since_ms: Known
-    cause: string | null
-    unclean: boolean | null
-  }
-  interface Truncation {
-    partition: number
-    log_start_offset: Known
-    new_log_start_offset: Known
-    error: string | null
-  }
-  interface Config {
-    name: string
-    value: string | null
-    source: string
-    read_only: boolean
-    doc: string
-  }
-
-  interface RetentionPreview {
-    topics: number
-    records: number
-    bytes: number
-    total_bytes: number
+    stuck?: string | null
+    type?: string | null
     unknown_partitions: number
-    compacted_topics: number
   }
-
-  interface Data {
+  type GroupDetail = Group & {
+    filtered?: boolean
+    member_details: Array<GroupMember>
+    partitions: Array<GroupPartition>
+    protocol: string
+    unreachable_brokers: Array<number>
+  }
+  type GroupLags = {
+    filtered?: boolean
+    items: Array<Group>
+    missing_partitions: Array<number>
+    total: number
+    unreachable_brokers: Array<number>
+  }
+  type GroupMember = {
+    assignment?: Array<AssignedTopic> | null
+    client_host: string
+    client_id: string
+    instance_id?: string | null
+    member_id: string
+    type?: string | null
+  }
+  type GroupPage = {
+    filtered?: boolean
+    items: Array<Group>
+    missing_partitions: Array<number>
+    next_page_token?: string | null
+    unreachable_brokers: Array<number>
+  }
+  type GroupPartition = {
+    committed_at_ms?: number | null
+    committed_offset?: number | null
+    end_offset?: number | null
+    lag?: number | null
+    lag_estimated?: boolean
+    lag_ms?: number | null
+    log_start_offset?: number | null
+    member_id?: string | null
+    metadata?: string | null
+    offset_lag?: number | null
+    partition: number
+    past_end?: boolean
+    topic: string
+    unsubscribed?: boolean
+  }
+  type HangingTransaction = {
+    cause: string
+    cure: string
+    idle_ms: number
+    partition: number
+    producer_epoch: number
+    producer_id: number
+    start_offset: number
+    topic: string
+    transactional_id?: string | null
+  }
+  type HangingTransactions = {
+    filtered?: boolean
+    items: Array<HangingTransaction>
+    missing_partitions: Array<number>
+    unreachable_brokers: Array<number>
+  }
+  type Health = {
+    filtered?: boolean
+    healthy: boolean
+    notes?: Array<HealthNote>
+    reasons: Array<HealthReason>
+  }
+  type HealthNote = {
+    code: string
+    count: number
+    meaning: string
+    sample: Array<string>
+  }
+  type HealthReason = {
+    cause: string
+    code: string
+    count: number
+    cure: string
+    sample: Array<string>
+  }
+  type Index = {
+    name: string
+    openapi: string
+    page: string
+    resources: Array<string>
+    version: string
+  }
+  type KafkaError = {
+    code: number
+    name: string
+  }
+  type ListenerAddress = {
+    host: string
+    name: string
+    port: number
+    security_protocol: string
+  }
+  type Loss = {
+    acknowledged?: number | null
+    elected_end_offset?: number | null
+    known_end_offset?: number | null
+    known_high_watermark?: number | null
+    known_ms_ago?: number | null
+    records?: number | null
+    summary: string
+  }
+  type MatrixTopic = {
+    internal: boolean
+    isr: Array<Array<number>>
+    leader_epochs: Array<number>
+    leaders: Array<number | null>
+    min_insync_replicas: number
+    name: string
+    partitions: Array<number>
+    reassigning: Array<number>
+    replicas: Array<Array<number>>
+  }
+  type Mirror = {
+    acls: boolean
+    addresses: Array<string>
+    created_at_ms: number
+    groups: Array<string>
+    lag_ms?: number | null
+    lag_records?: number | null
+    name: string
+    offsets_copied_at_ms?: number | null
+    own_retention: boolean
+    partition_count: number
+    problems: Array<MirrorProblem>
+    source_cluster_id: string
+    source_reached_at_ms?: number | null
+    state: MirrorState
+    stopped_partitions: number
+    throttle: number
+    topic_count: number
+    topics: Array<string>
+  }
+  type MirrorAbort = {
+    first_offset: number
+    producer_id: number
+  }
+  type MirrorCheck = {
+    findings: Array<MirrorFinding>
+    groups: number
+    partitions: number
+    ready: boolean
+    source_brokers: number
+    source_cluster_id: string
+    topics: number
+  }
+  type MirrorDetail = Mirror & {
+    filtered?: boolean
+    mirrored_topics: Array<MirroredTopic>
+  }
+  type MirrorFinding = {
+    code: string
+    count: number
+    message: string
+    names: Array<string>
+    severity: FindingSeverity
+  }
+  type MirrorPatch = {
+    acls?: boolean | null
+    addresses?: Array<string> | null
+    groups?: Array<string> | null
+    own_retention?: boolean | null
+    properties?: { [key: string]: Password } | null
+    throttle?: number | null
+    topics?: Array<string> | null
+  }
+  type MirrorProblem = {
+    code: string
+    message: string
+    partition?: number | null
+    topic?: string | null
+  }
+  type MirrorSource = {
+    addresses: Array<string>
+    properties?: { [key: string]: Password }
+  }
+  type MirrorState = "following" | "paused" | "stopped" | "opening" | "promoted" | "failed_over"
+  type MirrorSwitchReport = {
+    blockers: Array<MirrorProblem>
+    complete: boolean
+    dry_run: boolean
+    filtered?: boolean
+    mirror: string
+    topics: Array<MirroredTopic>
+  }
+  type MirrorVerification = {
+    cluster_id: string
+    next_page_token?: string | null
+    partitions: Array<PartitionVerification>
+    source_cluster_id: string
+  }
+  type MirroredPartition = {
+    aborted_transactions: Array<MirrorAbort>
+    end_offset?: number | null
+    lag_ms?: number | null
+    lag_records?: number | null
+    last_mirrored_offset?: number | null
+    partition: number
+    source_end_offset?: number | null
+    state: MirrorState
+    stop_reason?: string | null
+  }
+  type MirroredTopic = {
+    name: string
+    partitions: Array<MirroredPartition>
+    state: MirrorState
+    switched_at_ms?: number | null
+  }
+  type Mirrors = {
+    items: Array<Mirror>
+  }
+  type NodeRole = "broker" | "controller"
+  type OffsetReset = {
+    committed_offset?: number | null
+    lag?: number | null
+    new_offset?: number | null
+    partition: number
+    remark?: string | null
+    topic: string
+  }
+  type OffsetsReset = {
+    dry_run: boolean
+    group: string
+    items: Array<OffsetReset>
+  }
+  type Partition = {
+    adding_replicas?: Array<number>
+    dirty_bytes?: number | null
+    dirty_ratio?: number | null
+    elr: Array<number>
+    high_watermark?: number | null
+    isr: Array<number>
+    known_ms_ago?: number | null
+    last_known_elr?: Array<number>
+    last_stable_offset?: number | null
+    leader?: number | null
+    leader_epoch: number
+    log_end_offset?: number | null
+    log_start_offset?: number | null
+    osr: Array<number>
+    partition: number
+    partition_epoch: number
+    removing_replicas?: Array<number>
+    replica_states: Array<Replica>
+    replicas: Array<number>
+    stale: boolean
+    topic: string
+    unclean_heir?: number | null
+    unfilled?: Array<number>
+  }
+  type PartitionAssignment = {
+    partition: number
+    replicas: Array<number>
+    topic: string
+  }
+  type PartitionCounts = {
+    at_min_isr: number
+    not_preferred: number
+    offline: number
+    reassigning: number
+    total: number
+    under_min_isr: number
+    under_replicated: number
+  }
+  type PartitionDetail = Partition & {
+    unreachable_brokers: Array<number>
+  }
+  type PartitionMatrix = {
+    brokers: Array<number>
+    counts: PartitionCounts
+    filtered?: boolean
+    offline_brokers: Array<number>
+    topics: Array<MatrixTopic>
+  }
+  type PartitionPage = {
+    items: Array<Partition>
+    next_page_token?: string | null
+    unreachable_brokers: Array<number>
+  }
+  type PartitionProducer = {
+    coordinator_epoch?: number | null
+    idle_ms: number
+    last_sequence?: number | null
+    last_timestamp_ms: number
+    producer_epoch: number
+    producer_id: number
+    transaction_start_offset?: number | null
+  }
+  type PartitionTruncated = {
+    error?: string | null
+    log_start_offset?: number | null
+    new_log_start_offset?: number | null
+    partition: number
+  }
+  type PartitionVerification = {
+    differences: Array<RecordDifference>
+    end_offset: number
+    identical: boolean
+    mirror_checksum: string
+    mirror_records: number
+    partition: number
+    source_checksum: string
+    source_records: number
+    start_offset: number
+    topic: string
+  }
+  type PartitionVerified = {
+    checked_until: number
+    next_page_token?: string | null
+    partition: number
+    problems: Array<ReplicaProblem>
+    replicas: Array<number>
+    unchecked_records: number
+  }
+  type Password = string
+  type PlannedReassignment = {
+    adding: Array<number>
+    before: Array<number>
+    partition: number
+    removing: Array<number>
+    replicas: Array<number>
+    topic: string
+    under_way?: boolean
+  }
+  type Problem = {
+    code: string
+    detail: string
+    errors?: Array<FieldError>
+    instance: string
+    kafka_error?: null | KafkaError
+    leader?: number | null
+    request_id?: string
+    retriable: boolean
+    retry_after_ms?: number | null
+    status: number
+    title: string
+    type: string
+  }
+  type Quorum = {
+    changing?: boolean
+    cluster_id: string
+    controller_epoch: number
+    high_watermark: number
+    leader?: number | null
+    learners?: Array<QuorumVoter>
+    log_end_offset: number
+    log_start_offset: number
+    quorum_acked_ms_ago?: number | null
+    term: number
+    voters: Array<QuorumVoter>
+  }
+  type QuorumRole = "leader" | "follower" | "learner"
+  type QuorumVoter = {
+    address: string
+    directory_id: string
+    id: number
+    lag?: number | null
+    log_end_offset?: number | null
+    reachable?: boolean | null
+    role: QuorumRole
+  }
+  type Quota = {
+    entity: { [key: string]: string | null }
+    values: { [key: string]: number }
+  }
+  type QuotaPatch = {
+    dry_run?: boolean
+    entity: { [key: string]: string | null }
+    set?: { [key: string]: number }
+    unset?: Array<string>
+  }
+  type RateSeries = {
+    bytes_in: Array<number | null>
+    bytes_out: Array<number | null>
+    failed_writes: Array<number | null>
+    records_in: Array<number | null>
+  }
+  type Rates = RateSeries & {
+    brokers: Array<BrokerRates>
+    from_ms: number
+    now_ms: number
+    step_ms: number
+  }
+  type Reassignment = {
+    adding: Array<number>
+    isr: Array<number>
+    leader?: number | null
+    original: Array<number>
+    partition: number
+    progress: Array<ReassignmentProgress>
+    removing: Array<number>
+    replicas: Array<number>
+    size_bytes?: number | null
+    target: Array<number>
+    topic: string
+  }
+  type ReassignmentPage = {
+    filtered?: boolean
+    items: Array<Reassignment>
+    next_page_token?: string | null
+    throttle?: number | null
+    unreachable_brokers: Array<number>
+  }
+  type ReassignmentProgress = {
+    broker: number
+    bytes_remaining?: number | null
+    in_sync: boolean
+    lag?: number | null
+    log_end_offset?: number | null
+  }
+  type ReassignmentReport = {
+    dry_run: boolean
+    items: Array<PlannedReassignment>
+    throttle?: number | null
+  }
+  type ReassignmentRequest = {
+    allow_replication_factor_change?: boolean
+    brokers?: Array<number> | null
+    dry_run?: boolean
+    partitions?: Array<PartitionAssignment> | null
+    replication_factor?: number | null
+    throttle?: number | null
+    topics?: Array<string> | null
+  }
+  type RecordData = {
+    hex?: string | null
     size: number
-    text?: string
-    hex?: string
+    text?: string | null
     truncated?: boolean
   }
-  interface LogRecord {
+  type RecordDifference = {
+    first_offset: number
+    kind: DifferenceKind
+    last_offset: number
+    records?: number | null
+  }
+  type RecordHeader = {
+    name: string
+    value?: null | RecordData
+  }
+  type RecordTransaction = "open" | "committed" | "aborted"
+  type RecoveryBroker = {
+    id: number
+    logs: number
+    missing?: string | null
+    strays: number
+  }
+  type RecoveryPartition = {
+    differences: Array<string>
+    end_offset?: number | null
+    leader?: number | null
     partition: number
+    replicas: Array<number>
+  }
+  type RecoveryPlan = {
+    as_of?: number | null
+    blockers: Array<string>
+    brokers: Array<RecoveryBroker>
+    finished: boolean
+    id: string
+    leader_epoch: number
+    next_producer_id: number
+    source: string
+    topics: Array<RecoveryTopic>
+    warnings: Array<string>
+  }
+  type RecoveryRequest = {
+    confirm?: string | null
+    topic_ids?: Array<string>
+    without_brokers?: Array<number>
+  }
+  type RecoveryTopic = {
+    action: string
+    differences: Array<string>
+    name: string
+    partitions: Array<RecoveryPartition>
+    settings: { [key: string]: string }
+    topic_id: string
+  }
+  type RemoveVoter = {
+    dry_run?: boolean
+  }
+  type ReplaceVoter = {
+    address?: string | null
+    dry_run?: boolean
+  }
+  type ReplaySalvage = {
+    target?: string | null
+  }
+  type ReplayState = "running" | "stopped" | "done"
+  type Replica = {
+    broker: number
+    caught_up_ms_ago?: number | null
+    lag?: number | null
+    last_fetch_ms_ago?: number | null
+    leo?: number | null
+    state: ReplicaState
+  }
+  type ReplicaProblem = {
+    broker: number
+    kind: ReplicaProblemKind
+    offset: number
+  }
+  type ReplicaProblemKind = "damaged" | "different" | "unreadable" | "behind"
+  type ReplicaState = "leader" | "in_sync" | "out_of_sync" | "offline"
+  type ReplicaTruncation = {
+    at_ms: number
+    broker: number
+    from: number
+    records: number
+    to: number
+  }
+  type ResetOffsets = {
+    dry_run?: boolean
+    to: ResetTo
+    topics?: Array<ResetTopic> | null
+    value?: number | null
+  }
+  type ResetTo = "earliest" | "latest" | "offset" | "timestamp" | "shift"
+  type ResetTopic = {
+    partitions?: Array<number> | null
+    topic: string
+  }
+  type RetentionPreview = {
+    bytes: number
+    compacted_topics: number
+    records: number
+    topics: number
+    total_bytes: number
+    unknown_partitions: number
+  }
+  type SalvageDeleted = {
+    deleted_from: Array<number>
+    id: string
+    unreachable_brokers: Array<number>
+  }
+  type SalvageDetail = SalvageItem & {
+    unreachable_brokers: Array<number>
+  }
+  type SalvageEpoch = {
+    epoch: number
+    start_offset: number
+  }
+  type SalvageHeader = {
+    name: string
+    value?: string | null
+    value_hex?: string | null
+  }
+  type SalvageItem = {
+    brokers?: Array<number>
+    bytes: number
+    cause?: number | null
+    complete: boolean
+    created_at: number
+    damage?: string | null
+    end_offset: number
+    epochs: Array<SalvageEpoch>
+    first_offset: number
+    first_timestamp?: number | null
+    id: string
+    last_timestamp?: number | null
+    partition: number
+    reason: string
+    records: number
+    replays?: Array<SalvageReplay>
+    skipped_transactions?: number
+    topic: string
+    topic_id: string
+    unclean_epoch: number
+  }
+  type SalvagePage = {
+    filtered?: boolean
+    items: Array<SalvageItem>
+    next_page_token?: string | null
+    unreachable_brokers: Array<number>
+  }
+  type SalvageRecord = {
+    headers?: Array<SalvageHeader>
+    index: number
+    key?: string | null
+    key_hex?: string | null
+    leader_epoch: number
     offset: number
     timestamp: number
-    leader_epoch: number
-    transaction?: string | null
-    key: Data | null
-    value: Data | null
-    headers: { name: string; value: Data | null }[]
-    header_count: number
+    value?: string | null
+    value_hex?: string | null
   }
-
-  interface Records extends List<LogRecord> {
+  type SalvageRecords = {
+    items: Array<SalvageRecord>
+    next_page_token?: string | null
+  }
+  type SalvageReplay = {
+    finished_at?: number | null
+    id: string
+    partition: number
+    producer_id: number
+    replayed: number
+    state: ReplayState
+    target: string
+  }
+  type Scrub = {
+    last_pass_ms?: number | null
+    progress?: number | null
+  }
+  type Session = {
+    authorizer: string
+    csrf_token?: string | null
+    mechanism: string
+    principal: string
+    read_only?: boolean
+    super_user: boolean
+  }
+  type SetPassword = {
+    iterations?: number | null
+    mechanism?: string | null
+    password: Password
+  }
+  type Sizes = {
+    brokers: Array<BrokerSize>
+    filtered?: boolean
+    topics: Array<TopicSize>
+    unreachable_brokers: Array<number>
+  }
+  type StopCheck = {
+    active_controller: boolean
+    broker_epoch?: number | null
+    caught_up: boolean
+    controller_started_at_ms?: number | null
+    host: string
+    id: number
+    obstacles: Array<HealthReason>
+    roles: Array<NodeRole>
+    safe: boolean
+  }
+  type StopChecks = {
+    items: Array<StopCheck>
+  }
+  type SwitchMirror = {
+    confirm?: string | null
+    dry_run?: boolean
+    topics?: Array<string> | null
+  }
+  type Topic = {
+    fewest_replicas?: number | null
+    internal: boolean
+    leaderless: number
+    mirror?: string | null
+    most_replicas?: number | null
+    name: string
+    partitions: number
+    reassigning?: number
+    replication_factor: number
+    survives?: string | null
+    topic_id: string
+    under_min_isr: number
+    under_replicated: number
+  }
+  type TopicPartition = {
+    partition: number
+    topic: string
+  }
+  type TopicRecord = {
+    header_count: number
+    headers: Array<RecordHeader>
+    key?: null | RecordData
+    leader_epoch: number
+    offset: number
+    partition: number
+    producer_id?: number | null
+    timestamp: number
+    transaction?: null | RecordTransaction
+    value?: null | RecordData
+  }
+  type TopicRecords = {
+    items: Array<TopicRecord>
+    missing_partitions: Array<number>
+    next_page_token?: string | null
     scanned_records: number
     skipped_batches: number
   }
-
-  interface Group {
+  type TopicSize = {
+    brokers: Array<BrokerSize>
+    bytes: number
+    log_bytes: number
     name: string
-    state: string
-    type: string | null
-    coordinator: Known
-    members: number
-    generation: number
-    lag: Known
-    lag_estimated: boolean
-    lag_ms: Known
-    unknown_partitions: number
-    last_commit_ms: Known
-    stuck: string | null
   }
-  interface GroupDetail extends Group, Gaps {
-    member_details: {
-      member_id: string
-      instance_id: string | null
-      client_id: string
-      client_host: string
-      assignment: { topic: string; partitions: number[] }[] | null
-    }[]
-    partitions: {
-      topic: string
-      partition: number
-      committed_offset: Known
-      end_offset: Known
-      lag: Known
-      lag_ms: Known
-      past_end: boolean
-      member_id: string | null
-    }[]
-  }
-  interface OffsetReset {
+  type TopicTruncated = {
+    dry_run: boolean
+    items: Array<PartitionTruncated>
     topic: string
-    partition: number
-    committed_offset: Known
-    new_offset: Known
-    lag: Known
-    remark: string | null
   }
-
-  interface Transaction {
+  type Transaction = {
+    coordinator?: number | null
     id: string
-    state: string
-    producer_id: number
-    timeout_ms: number
-    open_ms: Known
+    open_ms?: number | null
     partitions: number
+    producer_epoch: number
+    producer_id: number
+    started_at_ms?: number | null
+    state: string
+    timeout_ms: number
     updated_at_ms: number
   }
-  interface HangingTransaction {
+  type TransactionDetail = Transaction & {
+    filtered?: boolean
+    topics: Array<TransactionTopic>
+  }
+  type TransactionPage = {
+    filtered?: boolean
+    items: Array<Transaction>
+    missing_partitions: Array<number>
+    next_page_token?: string | null
+    unreachable_brokers: Array<number>
+  }
+  type TransactionTopic = {
+    partitions: Array<number>
     topic: string
-    partition: number
-    start_offset: number
-    idle_ms: number
-    transactional_id: string | null
+  }
+  type TruncateTopic = {
+    before_offset?: number | null
+    before_timestamp?: number | null
+    confirm?: string | null
+    dry_run?: boolean
+    partition?: number | null
+  }
+  type UncleanElection = {
+    at_ms: number
+    awaited_replicas: Array<number>
     cause: string
-  }
-
-  interface SalvageItem extends Gaps {
-    id: string
-    topic: string
-    partition: number
-    first_offset: number
-    end_offset: number
-    records: number
-    bytes: number
-    complete: boolean
-    damage: string | null
-    cause: Known
-    reason: string
-    created_at: number
-    first_timestamp: Known
-    last_timestamp: Known
-    brokers: number[]
-    replays: { target: string; state: string; replayed: number; finished_at: Known }[]
-  }
-  interface SalvageRecord {
-    offset: number
+    diverged_offset?: number | null
+    id: number
+    leader: number
     leader_epoch: number
-    timestamp: number
-    key: string | null
-    key_hex?: string
-    value: string | null
-    value_hex?: string
-    headers: { name: string; value: string | null; value_hex?: string }[]
-  }
-
-  interface User {
-    name: string
-    credentials: { mechanism: string }[]
-  }
-  interface Acl {
-    principal: string
-    resource_type: string
-    resource_name: string
-    pattern_type: string
-    operation: string
-    permission: string
-    host: string
-  }
-
-  interface Move {
+    lost_end_offset?: number | null
+    lost_epoch?: number | null
+    lost_records?: number | null
+    lost_replicas: Array<number>
+    partition: number
+    salvage: Array<string>
+    salvage_failed: boolean
     topic: string
-    partition: number
-    goal: string
-    state: string
-    adding: number[]
-    removing: number[]
-    size_bytes: Known
-    bytes_remaining: Known
+    truncations: Array<ReplicaTruncation>
   }
-  interface Balancer extends Gaps {
-    mode: string
-    replace_after_ms: number
-    throttle: Known
-    queued: number
-    moves: Move[]
-    blockers: { code: string; message: string }[]
-    brokers: { id: number; state: string; out_ms: Known; replicas: number; used_bytes: Known; available_bytes: Known }[]
-  }
-
-  interface MirrorProblem {
-    code: string
-    message: string
-  }
-  interface Mirror {
+  type User = {
+    credentials: Array<UserCredential>
     name: string
-    state: string
-    addresses: string[]
-    source_cluster_id: string
-    topics: string[]
-    groups: string[]
-    acls: boolean
-    own_retention: boolean
-    throttle: number
-    topic_count: number
-    partition_count: number
-    lag_records: Known
-    lag_ms: Known
-    source_reached_at_ms: Known
-    offsets_copied_at_ms: Known
-    problems: MirrorProblem[]
   }
-  interface MirroredPartition {
-    partition: number
-    state: string
-    last_mirrored_offset: Known
-    lag_records: Known
-    lag_ms: Known
-    stop_reason: string | null
-    aborted_transactions: { producer_id: number; first_offset: number }[]
+  type UserCredential = {
+    iterations: number
+    mechanism: string
   }
-  interface MirroredTopic {
-    name: string
-    switched_at_ms: Known
-    partitions: MirroredPartition[]
+  type VerifyMirror = {
+    page_token?: string | null
+    topics?: Array<string> | null
   }
-  interface MirrorDetail extends Mirror, Gaps {
-    mirrored_topics: MirroredTopic[]
+  type VerifyPartition = {
+    page_token?: string | null
   }
-  interface MirrorSwitch {
-    complete: boolean
-    blockers: MirrorProblem[]
-    topics: MirroredTopic[]
+  type VoterChangeReport = {
+    catching_up: boolean
+    dry_run: boolean
+    tolerated_failures: number
+    voters: Array<number>
+  }
+  type VoterPatch = {
+    address: string
+    dry_run?: boolean
   }
 }

@@ -24,10 +24,10 @@ export function drawDivergence(election, width) {
     CUT + BAR + 24,
     box('isr-full', 0, SHARED, fork, BAR),
     text('ink', 8, SHARED + 17, 'Shared'),
-    diverged !== null && text('', 0, SHARED + BAR + 16, `below ${number(diverged)}`),
+    diverged != null && text('', 0, SHARED + BAR + 16, `below ${number(diverged)}`),
     curve(KEPT),
     curve(CUT),
-    text('', branch, KEPT - 8, diverged === null ? 'Kept' : `Kept, from offset ${number(diverged)}`),
+    text('', branch, KEPT - 8, diverged == null ? 'Kept' : `Kept, from offset ${number(diverged)}`),
     box(nodeColour(election.leader), branch, KEPT, room, BAR),
     text('inner', branch + 8, KEPT + 17, `broker ${election.leader} · epoch ${election.leader_epoch}`),
     text(lost ? 'alarm' : '', branch, CUT - 8, lost ? `Cut off: ${counted(lost, 'record')}` : unknown),
@@ -36,8 +36,8 @@ export function drawDivergence(election, width) {
       'ink halo strong',
       branch + 8,
       CUT + 17,
-      fitted(holders + (lostEpoch === null ? '' : ` · epoch ${lostEpoch}`), room),
+      fitted(holders + (lostEpoch == null ? '' : ` · epoch ${lostEpoch}`), room),
     ),
-    lostEnd !== null && text('', branch, CUT + BAR + 16, `offsets ${number(diverged)} to ${number(lostEnd - 1)}`),
+    lostEnd != null && text('', branch, CUT + BAR + 16, `offsets ${number(diverged)} to ${number(lostEnd - 1)}`),
   )
 }

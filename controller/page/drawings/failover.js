@@ -11,7 +11,7 @@ const LONGEST_CATCH_UP = 1.6
 /** @param {Api.Failover} failover @param {number} width */
 export function drawFailover(failover, width) {
   const start = Math.min(failover.last_write_ms ?? Infinity, failover.detected_ms)
-  /** @type {[string, number | null, string][]} */
+  /** @type {[string, Api.Known, string][]} */
   const steps = [
     ['Detected', failover.detected_ms, ''],
     ['Elected', failover.elected_ms, 'not measured, or no leader yet'],
@@ -22,7 +22,7 @@ export function drawFailover(failover, width) {
   const serving = Math.max(1, ...times.slice(0, -1))
   const longest = Math.min(Math.max(serving, ...times), serving * LONGEST_CATCH_UP)
   const x = (/** @type {number} */ ms) => LEFT + Math.min(1, ms / longest) * (width - LEFT - VALUE_WIDTH)
-  const origin = failover.last_write_ms === null ? 'the decision' : 'the last write'
+  const origin = failover.last_write_ms == null ? 'the decision' : 'the last write'
   return canvas(
     `Steps of the failover from broker ${failover.broker}`,
     width,
@@ -37,7 +37,7 @@ export function drawFailover(failover, width) {
         'g',
         { 'data-step': name },
         text('ink', 0, y + 13, name),
-        at === null
+        at == null
           ? text('', LEFT + 8, y + 13, otherwise)
           : [
               box(index === steps.length - 1 ? 'isr-full' : 'leader', left, y, right - left, 18),

@@ -16,7 +16,7 @@ const SYMBOLS = {
   offline: h('path.offline', { d: 'M-5.5-5.5l11 11m0-11l-11 11' }),
 }
 
-/** @param {Api.Matrix} matrix @param {Api.MatrixTopic} topic @param {number} index @param {number} broker */
+/** @param {Api.PartitionMatrix} matrix @param {Api.MatrixTopic} topic @param {number} index @param {number} broker */
 function stateOf(matrix, topic, index, broker) {
   if (topic.leaders[index] === broker) return 'leader'
   if (matrix.offline_brokers.includes(broker)) return 'offline'
@@ -49,7 +49,7 @@ function bandsOf(topics, width) {
   return bands
 }
 
-/** @param {Api.Matrix} matrix @param {Block} block */
+/** @param {Api.PartitionMatrix} matrix @param {Block} block */
 function drawBlock(matrix, { topic, first, count, x, width }) {
   const href = `#/topics/${topic.name}`
   const columns = topic.partitions.slice(first, first + count).map((partition, column) => {
@@ -85,7 +85,7 @@ function drawBlock(matrix, { topic, first, count, x, width }) {
   return h('g', h('a', { href }, text('ink strong', x + 3, 14, fitted(topic.name, width))), columns)
 }
 
-/** @param {Api.Matrix} matrix @param {number} width */
+/** @param {Api.PartitionMatrix} matrix @param {number} width */
 function layOut(matrix, width) {
   /** @type {[Child, string][]} */
   const symbols = Object.entries(SYMBOLS).map(([state, symbol]) => [symbol, state])
@@ -99,7 +99,7 @@ function layOut(matrix, width) {
 
 /**
  * Draws only the bands in sight, and describes each of them only once, so that thousands of partitions scroll smoothly.
- * @param {Api.Matrix} matrix
+ * @param {Api.PartitionMatrix} matrix
  * @returns {import('../parts/figure.js').Draw}
  */
 export function matrixDrawing(matrix) {

@@ -37,7 +37,7 @@ export class EventLog {
       this.events = this.events.concat(newer.items)
     }
     if (this.lacks(from)) {
-      /** @type {Api.Events} */
+      /** @type {Api.EventPage} */
       const page = await get('/events', { order: 'desc', page_token: this.#token })
       this.events = page.items.reverse().concat(this.events)
       this.#token = page.next_page_token

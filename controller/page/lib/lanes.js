@@ -54,7 +54,7 @@ const CONDITION_AFTER = {
   broker_unregistered: null,
 }
 
-/** @param {Api.Event[]} events @param {Period} known @param {Api.Matrix} matrix @returns {Lane[]} */
+/** @param {Api.Event[]} events @param {Period} known @param {Api.PartitionMatrix} matrix @returns {Lane[]} */
 export function brokerLanes(events, known, matrix) {
   const { broker_unfenced: up, broker_fenced: down } = CONDITION_AFTER
   const byBroker = Map.groupBy(
@@ -164,7 +164,7 @@ function partitionLane({ name, partition, events, now, index }, life) {
  * Internal topics appear only if `topic` names one.
  * @param {Api.Event[]} events
  * @param {Period} known
- * @param {Api.Matrix} matrix
+ * @param {Api.PartitionMatrix} matrix
  * @param {Period & {topic: string, limit: number}} choice
  */
 export function partitionLanes(events, known, matrix, choice) {
@@ -179,7 +179,7 @@ export function partitionLanes(events, known, matrix, choice) {
   }
   for (const event of events) {
     const { topic: name, partition } = event
-    if (name === null || partition === null || !isWanted(name)) continue
+    if (name == null || partition == null || !isWanted(name)) continue
     const candidate = candidates.get(`${name} ${partition}`) ?? { name, partition, events: [], index: -1 }
     candidate.events.push(event)
     candidates.set(`${name} ${partition}`, candidate)

@@ -51,7 +51,7 @@ export function lagRecords({ lag, lag_estimated, unknown_partitions }) {
   return bound + number(lag)
 }
 
-/** @param {{lag: Api.Known, lag_ms: Api.Known}} position */
+/** @param {{lag?: Api.Known, lag_ms?: Api.Known}} position */
 export const lagTime = ({ lag, lag_ms }) => (lag === 0 ? '0 s' : duration(lag_ms))
 
 /** @param {Api.Group[]} groups @returns {import('./table.js').Column<Api.Group>[]} */

@@ -16,7 +16,7 @@ const sample = ({ count, sample }) =>
     count > SAMPLES && sample.length >= SAMPLES && ` and ${number(count - SAMPLES)} more`,
   )
 
-/** @param {Api.Reason[]} reasons */
+/** @param {Api.HealthReason[]} reasons */
 export const reasonList = reasons =>
   h(
     'ul.reasons',
@@ -34,7 +34,7 @@ export const reasonList = reasons =>
 export const healthCard = source =>
   h(
     'section.card.health',
-    loaded(source, ({ healthy, reasons, notes }) => {
+    loaded(source, ({ healthy, reasons, notes = [] }) => {
       const verdict = healthy ? 'The cluster is healthy' : `The cluster has ${counted(reasons.length, 'problem')}`
       // An old answer must not pass for the present state.
       const tone = source.isStale ? 'warn' : healthy ? 'good' : 'bad'

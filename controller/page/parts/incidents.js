@@ -26,7 +26,7 @@ export const incidentsOf = (failovers, elections) =>
 
 /** @param {Api.Failover} failover */
 export const pauseOf = ({ first_write_ms: end, pause_ms: length }) =>
-  end === null || length === null ? [] : [{ from: end - length, to: end }]
+  end == null || length == null ? [] : [{ from: end - length, to: end }]
 
 /** @param {Api.Failover} failover */
 const failoverTitle = ({ broker, planned }) => (planned ? `Broker ${broker} handed over` : `Broker ${broker} failed`)

@@ -99,12 +99,12 @@ function topicChoice({ mirrored_topics }) {
  * @param {string} name
  * @param {'promote' | 'failover'} kind
  * @param {Values} values
- * @returns {Promise<Api.MirrorSwitch>}
+ * @returns {Promise<Api.MirrorSwitchReport>}
  */
 const requestSwitch = (name, kind, { topic }, dry_run = false) =>
   send('POST', path`/mirrors/${name}/${kind}`, { topics: topic ? [topic] : undefined, dry_run, confirm: name })
 
-/** @param {Api.MirrorSwitch} report */
+/** @param {Api.MirrorSwitchReport} report */
 function outcome({ blockers, complete, topics }) {
   if (blockers.length) throw new Error(`Nothing was changed: ${blockers[0].message}`)
   return complete ? `Opened ${counted(topics.length, 'topic')} for writing` : 'Some partitions are still opening'

@@ -8,7 +8,7 @@ import { badge, loaded } from './panel.js'
 import { table } from './table.js'
 
 /** @import { Source } from '../lib/source.js' */
-/** @typedef {{id: number, broker?: Api.Broker, voter?: Api.Voter, check?: Api.StopCheck}} Node */
+/** @typedef {{id: number, broker?: Api.Broker, voter?: Api.QuorumVoter, check?: Api.StopCheck}} Node */
 
 /** @param {Api.Broker} broker */
 export function brokerState({ state, silent_ms, decommissioning }) {
@@ -18,7 +18,7 @@ export function brokerState({ state, silent_ms, decommissioning }) {
   return state === 'active' ? badge('good', 'Up') : badge('info', words(state))
 }
 
-/** @param {Api.Voter} voter */
+/** @param {Api.QuorumVoter} voter */
 const voterState = ({ role, reachable }) =>
   reachable === false ? badge('bad', 'Down') : role === 'leader' ? badge('good', 'Active') : badge(null, words(role))
 

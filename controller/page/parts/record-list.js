@@ -6,16 +6,16 @@ import { badge } from './panel.js'
 
 const LINE_CHARACTERS = 200
 
-/** @param {Api.Data} data */
-const content = ({ text, hex = '' }) => text ?? hex.replace(/..(?!$)/g, '$& ')
+/** @param {Api.RecordData} data */
+const content = ({ text, hex }) => text ?? (hex ?? '').replace(/..(?!$)/g, '$& ')
 
-/** @param {Api.Data | null} data */
+/** @param {Api.RecordData | null} [data] */
 function line(data) {
   if (!data?.size) return h('i.quiet', data ? 'empty' : 'null')
   return [data.text == null && badge(null, 'binary'), h('code', clipped(content(data), LINE_CHARACTERS))]
 }
 
-/** @param {string} name @param {Api.Data | null} data */
+/** @param {string} name @param {Api.RecordData | null} [data] */
 const part = (name, data) =>
   h(
     'div',
@@ -27,7 +27,7 @@ const part = (name, data) =>
     h('dd', data?.size ? h('pre', content(data), data.truncated && '…') : line(data)),
   )
 
-/** @param {Api.LogRecord} record */
+/** @param {Api.TopicRecord} record */
 const entry = ({ partition, offset, timestamp, leader_epoch, transaction, key, value, headers, header_count }) =>
   h(
     'details.record',
@@ -59,7 +59,7 @@ const entry = ({ partition, offset, timestamp, leader_epoch, transaction, key, v
     ),
   )
 
-/** @param {Api.LogRecord[]} records */
+/** @param {Api.TopicRecord[]} records */
 export const recordList = records =>
   h(
     'div.records',

@@ -15,7 +15,7 @@ const RETENTION = /^(retention\.|cleanup\.policy|delete\.retention\.|min\.compac
 const GUARANTEES = ['acks.durability', 'min.insync.replicas', 'unclean.leader.election.enable']
 const ALWAYS_SHOWN = [...GUARANTEES, 'cleanup.policy', 'retention.ms', 'retention.bytes']
 
-/** @param {Api.Config} config */
+/** @param {Api.ConfigEntry} config */
 function shownValue({ name, value }) {
   const amount = Number(value)
   const format = name.endsWith('.ms') ? duration : name.endsWith('.bytes') ? bytes : null
@@ -41,8 +41,8 @@ async function previewRetention(route, patch) {
   return sentences.length ? notice('warn', sentences.join(' ')) : h('p.quiet', 'This does not lower retention.')
 }
 
-/** @param {string} route @param {string} topic @param {Api.Config} config @returns {import('./dialog.js').Change} */
-const edit = (route, topic, { name, value, doc }) => ({
+/** @param {string} route @param {string} topic @param {Api.ConfigEntry} config @returns {import('./dialog.js').Change} */
+const edit = (route, topic, { name, value, doc = '' }) => ({
   title: name,
   verb: 'Save',
   about: prose(doc),
@@ -57,14 +57,14 @@ const edit = (route, topic, { name, value, doc }) => ({
 
 /** @param {string} route @param {string} [topic] The topic, whose settings can then be edited. */
 export function watchSettings(route, topic) {
-  /** @type {import('../lib/source.js').Source<Api.List<Api.Config>>} */
+  /** @type {import('../lib/source.js').Source<Api.List<Api.ConfigEntry>>} */
   const configs = watch(() => list(route), { everyMs: 30_000 })
   const actions = () => configs.data && [toggle('Show defaults', 'defaults'), search('Find a setting', 'setting')]
   return () =>
     card(
       { title: 'Settings', actions: actions() },
       loaded(configs, ({ items }) => {
-        const isShown = (/** @type {Api.Config} */ { name, source }) =>
+        const isShown = (/** @type {Api.ConfigEntry} */ { name, source }) =>
           chosen('defaults') || chosen('setting') || source !== 'default' || (topic && ALWAYS_SHOWN.includes(name))
         const rows = searched(items.filter(isShown), ({ name }) => name, 'setting')
         if (!rows.length) return empty('No setting matches')

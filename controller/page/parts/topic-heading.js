@@ -33,7 +33,7 @@ function addPartitions(name) {
 
 /** @param {string} name @returns {Change} */
 function truncate(name) {
-  /** @param {Values} values @param {object} more @returns {Promise<Api.List<Api.Truncation>>} */
+  /** @param {Values} values @param {object} more @returns {Promise<Api.List<Api.PartitionTruncated>>} */
   const request = ({ partition, before }, more) =>
     send('POST', path`/topics/${name}/truncate`, {
       partition: partition ? Number(partition) : undefined,

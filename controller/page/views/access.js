@@ -101,7 +101,10 @@ const resourceOf = ({ resource_type, resource_name, pattern_type }) => [
 const deleteAcl = acl => ({
   title: 'Delete an ACL',
   verb: 'Delete ACL',
-  about: [`${words(acl.permission)} ${acl.principal} to ${words(acl.operation).toLowerCase()}: `, resourceOf(acl)],
+  about: [
+    `${words(acl.permission ?? 'ALLOW')} ${acl.principal} to ${words(acl.operation).toLowerCase()}: `,
+    resourceOf(acl),
+  ],
   typed: acl.principal,
   run: () => send('POST', '/acls/delete', { filters: [acl] }).then(() => 'The ACL was deleted'),
 })
@@ -146,7 +149,7 @@ function aclsCard(source) {
             { name: 'Principal', sort: ({ principal }) => principal, cell: ({ principal }) => principal },
             {
               name: 'Permission',
-              cell: ({ permission }) => badge(permission === 'DENY' ? 'bad' : 'good', words(permission)),
+              cell: ({ permission = 'ALLOW' }) => badge(permission === 'DENY' ? 'bad' : 'good', words(permission)),
             },
             { name: 'Operation', cell: ({ operation }) => words(operation) },
             {

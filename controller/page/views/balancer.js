@@ -19,13 +19,13 @@ const MODES = {
 /** @type {Record<string, import('../parts/panel.js').Tone>} */
 const BROKER_TONES = { serving: 'good', out: 'warn', lost: 'bad' }
 
-/** @param {Api.Move} move */
+/** @param {Api.BalancerMove} move */
 function progress({ state, size_bytes: size, bytes_remaining: left }) {
   if (state !== 'running') return badge(null, 'Planned')
-  return size && left !== null ? meter(size - left, size, `${bytes(left)} left`) : badge('info', 'Running')
+  return size && left != null ? meter(size - left, size, `${bytes(left)} left`) : badge('info', 'Running')
 }
 
-/** @param {Api.Move[]} moves */
+/** @param {Api.BalancerMove[]} moves */
 const moveTable = moves =>
   table('Moves', moves, [
     { name: 'Partition', kind: 'wide', cell: partitionLink },

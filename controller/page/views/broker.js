@@ -50,7 +50,7 @@ function actions({ id, draining, decommissioning }) {
   ]
 }
 
-/** @param {Source<Api.List<Api.Client> & {omitted: number}>} source @param {number} id */
+/** @param {Source<Api.List<Api.ConnectedClient> & {omitted: number}>} source @param {number} id */
 const clientsCard = (source, id) =>
   card(
     { title: 'Connected clients', actions: search('Find a client') },

@@ -41,7 +41,7 @@ const annotate = () => ({
   },
 })
 
-/** @returns {Promise<Api.Rates>} */
+/** @returns {Promise<Omit<Api.Rates, 'brokers' | 'now_ms'>>} */
 async function loadRates() {
   const { from, to } = chosenRange()
   const [start, end] = [Math.max(from, now() - HOUR), Math.min(to, now())].map(Math.round)
@@ -49,7 +49,7 @@ async function loadRates() {
   return get('/rates', { from: start, to: end, step_ms: Math.ceil((end - start) / RATE_POINTS) })
 }
 
-/** @param {Api.Matrix} matrix */
+/** @param {Api.PartitionMatrix} matrix */
 function topicChoice({ topics }) {
   const names = new Set([chosen('topic'), ...topics.map(({ name }) => name)].filter(Boolean))
   const onchange = (/** @type {Event} */ event) => choose({ topic: valueOf(event) })
@@ -65,7 +65,7 @@ export default function history() {
   const eventLog = new EventLog()
   /** @type {Source<EventLog>} */
   const log = watch(() => eventLog.update(chosenRange().from))
-  /** @type {Source<Api.Matrix>} */
+  /** @type {Source<Api.PartitionMatrix>} */
   const matrix = watch(() => get('/partitions'), { everyMs: 60_000 })
   /** @type {Source<Api.Quorum>} */
   const quorum = watch(() => get('/quorum'), { everyMs: 60_000 })
@@ -84,7 +84,7 @@ export default function history() {
   const drawEvents = remembered(() => eventsCard(eventLog.events, chosenRange()))
   screen.permalink = () => rangeLink(chosenRange().from, chosenRange().to)
 
-  /** @param {EventLog} log @param {Api.Matrix} partitions */
+  /** @param {EventLog} log @param {Api.PartitionMatrix} partitions */
   function timeline({ events, knownFrom }, partitions) {
     const range = chosenRange()
     const known = { from: knownFrom, to: log.isStale ? now() - (Date.now() - log.at) : now() }

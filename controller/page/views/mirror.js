@@ -98,7 +98,7 @@ export default function mirror(name) {
       problemList(data.problems),
       tiles([
         ['State', mirrorState(data)],
-        ['Behind by', duration(data.lag_ms), data.lag_records !== null && counted(data.lag_records, 'record')],
+        ['Behind by', duration(data.lag_ms), data.lag_records != null && counted(data.lag_records, 'record')],
         ['Topics', number(data.topic_count), `with ${counted(data.partition_count, 'partition')}`],
         ['Source last reached', moment(data.source_reached_at_ms)],
         ["Groups' offsets as of", moment(data.offsets_copied_at_ms)],

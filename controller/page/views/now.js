@@ -30,7 +30,7 @@ const STATES = {
 const trouble = ({ leaders, isr, replicas }) =>
   leaders.includes(null) ? 2 : Number(isr.some((inSync, index) => inSync.length < replicas[index].length))
 
-/** @param {Api.Matrix} matrix */
+/** @param {Api.PartitionMatrix} matrix */
 function matrixBody(matrix) {
   const isFiltered = Boolean(chosen('state') || chosen('q'))
   const found = searched(matrix.topics, ({ name }) => name)
@@ -39,7 +39,9 @@ function matrixBody(matrix) {
     .map(topic => ({ topic, rank: trouble(topic) }))
     .sort((a, b) => b.rank - a.rank)
     .map(({ topic }) => topic)
-  const states = Object.entries(STATES).filter(([state]) => matrix.counts[state] || state === chosen('state'))
+  /** @type {Record<string, number>} */
+  const counts = matrix.counts
+  const states = Object.entries(STATES).filter(([state]) => counts[state] || state === chosen('state'))
   const none = isFiltered
     ? empty('No partition matches')
     : empty('No topics to show', h('a', { href: '#/topics' }, 'Create a topic'))
@@ -50,7 +52,7 @@ function matrixBody(matrix) {
         tabs(
           'Partition state',
           [['', 'All'], ...states].map(([state, name]) => [
-            `${name} ${number(matrix.counts[state || 'total'])}`,
+            `${name} ${number(counts[state || 'total'])}`,
             linkWith({ state }),
             state === chosen('state'),
           ]),
@@ -62,7 +64,7 @@ function matrixBody(matrix) {
   ]
 }
 
-/** @param {Source<Api.Matrix>} source */
+/** @param {Source<Api.PartitionMatrix>} source */
 function matrixCard(source) {
   const actions = source.data && [toggle('Internal topics', 'internal'), search('Find a topic'), exportButton('matrix')]
   return card({ title: 'Partitions', actions }, loaded(source, matrixBody))
@@ -85,7 +87,7 @@ const lagCard = source =>
  * @param {Api.SalvageItem[]} items
  */
 function salvageNotice(items) {
-  const waiting = items.filter(({ replays }) => !replays.some(({ state }) => state === 'done'))
+  const waiting = items.filter(({ replays = [] }) => !replays.some(({ state }) => state === 'done'))
   const total = waiting.reduce((sum, { records }) => sum + records, 0)
   return (
     total > 0 &&
@@ -100,7 +102,7 @@ function salvageNotice(items) {
 export default function now() {
   /** @type {Source<Api.Health>} */
   const health = watch(() => get('/cluster/health'))
-  /** @type {Source<Api.Matrix>} */
+  /** @type {Source<Api.PartitionMatrix>} */
   const matrix = watch(() => get('/partitions', { state: chosen('state') }), {
     everyMs: 30_000,
     key: () => chosen('state'),

@@ -78,7 +78,7 @@ const replicaTable = ({ replica_states, replicas }) =>
 /** @param {string} topic @param {string} index */
 export default function partition(topic, index) {
   const route = path`/topics/${topic}/partitions/${index}`
-  /** @type {Source<Api.Partition>} */
+  /** @type {Source<Api.PartitionDetail>} */
   const detail = watch(() => get(route))
   /** @type {Source<Api.List<Api.Epoch>>} */
   const epochs = watch(() => list(`${route}/epochs`))

@@ -30,7 +30,7 @@ function searchField(by) {
 /** @param {string} name */
 export default function records(name) {
   const route = path`/topics/${name}/records`
-  /** @type {import('../lib/source.js').Source<Api.Records>} */
+  /** @type {import('../lib/source.js').Source<Api.TopicRecords>} */
   const page = watch(() => get(route, query()), {
     everyMs: Infinity,
     onEvents: false,

@@ -20,7 +20,7 @@ const PAGE_SIZE = 25
 /** Salvaged records arrive whole, so the page cuts them as the API cuts those of a topic. */
 const [MOST_TEXT, MOST_HEX, MOST_HEADERS] = [4096, 1024, 20]
 
-/** @param {string | null} text @param {string} [hex] @returns {Api.Data | null} */
+/** @param {string | null} [text] @param {string | null} [hex] @returns {Api.RecordData | null} */
 function cut(text, hex) {
   if (hex) return { size: hex.length / 2, hex: hex.slice(0, MOST_HEX), truncated: hex.length > MOST_HEX }
   return text == null
@@ -29,7 +29,7 @@ function cut(text, hex) {
 }
 
 /** @param {Api.SalvageRecord} record */
-const shortened = ({ key, key_hex, value, value_hex, headers, ...position }) => ({
+const shortened = ({ key, key_hex, value, value_hex, headers = [], ...position }) => ({
   ...position,
   key: cut(key, key_hex),
   value: cut(value, value_hex),
@@ -72,7 +72,7 @@ const deleteItem = ({ id, topic, records }) => ({
 /** @param {string} id */
 export default function salvageItem(id) {
   const route = path`/salvage/${id}`
-  /** @type {Source<Api.SalvageItem>} */
+  /** @type {Source<Required<Api.SalvageDetail>>} */
   const detail = watch(() => get(route))
   const page = watch(
     async () => {

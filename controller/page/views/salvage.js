@@ -8,7 +8,7 @@ import { badge, card, empty, gaps, heading, loaded } from '../parts/panel.js'
 import { table } from '../parts/table.js'
 
 /** @param {Api.SalvageItem} item */
-export function replayState({ replays }) {
+export function replayState({ replays = [] }) {
   const has = (/** @type {string} */ wanted) => replays.some(({ state }) => state === wanted)
   if (has('running')) return badge('info', 'Replaying')
   if (has('stopped')) return badge('bad', 'Replay stopped')

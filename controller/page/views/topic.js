@@ -95,7 +95,7 @@ export default function topic(name) {
   const summary = watch(() => get(route))
   /** @type {Source<Api.List<Api.Partition>>} */
   const partitions = watch(() => list(`${route}/partitions`))
-  /** @type {Source<Api.Events>} */
+  /** @type {Source<Api.EventPage>} */
   const events = watch(
     () => get('/events', { topic: name, type: 'leader_changed,topic_created,partitions_added', order: 'desc' }),
     { everyMs: 60_000 },

@@ -40,7 +40,7 @@ const hangingTable = items =>
       name: 'Actions',
       kind: 'actions',
       cell: ({ transactional_id: id, topic, partition, start_offset }) =>
-        id === null
+        id == null
           ? abortButton(topic, path`/topics/${topic}/partitions/${partition}/transactions/${start_offset}`)
           : abortButton(id, path`/transactions/${id}`),
     },
@@ -53,7 +53,7 @@ const transactionTable = items =>
     {
       name: 'State',
       sort: ({ state }) => state,
-      cell: ({ state, open_ms }) => badge(open_ms === null ? null : 'info', words(state)),
+      cell: ({ state, open_ms }) => badge(open_ms == null ? null : 'info', words(state)),
     },
     { name: 'Open for', kind: 'number', sort: ({ open_ms }) => open_ms, cell: ({ open_ms }) => duration(open_ms) },
     { name: 'Timeout', kind: 'number', cell: ({ timeout_ms }) => duration(timeout_ms) },
