@@ -3,13 +3,11 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow};
-use kuorum_checks::seeds::panic_message;
 use kuorum_metadata::MetadataImage;
 use kuorum_storage::SimDir;
 use kuorum_transport::Clock;
@@ -89,28 +87,24 @@ impl Cluster {
             let _ = sender.send(Box::pin(story(shared)).await);
             Ok(())
         });
-        let run = move || {
-            while !sim.step().map_err(|error| anyhow!("{error}"))? {
-                if let Some(latency) = cluster.new_latency.take() {
-                    for (index, one) in MACHINES.iter().enumerate() {
-                        for other in &MACHINES[..index] {
-                            sim.set_link_latency(one.host(), other.host(), latency);
-                        }
+        while !sim.step().map_err(|error| anyhow!("{error}"))? {
+            if let Some(latency) = cluster.new_latency.take() {
+                for (index, one) in MACHINES.iter().enumerate() {
+                    for other in &MACHINES[..index] {
+                        sim.set_link_latency(one.host(), other.host(), latency);
                     }
                 }
-                for (machine, node) in &cluster.nodes {
-                    let Some(exit) = node.borrow_mut().exit.take() else {
-                        continue;
-                    };
-                    // The host stays up without its process, so that it refuses connections.
-                    sim.bounce(machine.host());
-                    node.borrow_mut().exited(exit);
-                }
             }
-            result.try_recv()?
-        };
-        catch_unwind(AssertUnwindSafe(run))
-            .unwrap_or_else(|panic| Err(anyhow!("panic: {}", panic_message(panic.as_ref()))))
+            for (machine, node) in &cluster.nodes {
+                let Some(exit) = node.borrow_mut().exit.take() else {
+                    continue;
+                };
+                // The host stays up without its process, so that it refuses connections.
+                sim.bounce(machine.host());
+                node.borrow_mut().exited(exit);
+            }
+        }
+        result.try_recv()?
     }
 
     pub(super) fn node(&self, machine: Machine) -> RefMut<'_, Node> {

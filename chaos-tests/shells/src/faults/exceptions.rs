@@ -5,13 +5,21 @@
 use super::case::Case;
 
 /// The node may stay out of service until the operator replaces its disk. Health must name it.
-const NEEDS_OPERATOR: &[&str] = &[
+const NEEDS_NEW_DISK: &[&str] = &[
     "file/meta.properties/*",
     "file/quorum-id/*",
     "file/*/active",
     "file/*/standby",
     "disk/empty/*/active",
     "disk/empty/*/standby",
+];
+
+/// The node may stay out of service until the operator restarts it. Health must name it.
+const NEEDS_RESTART: &[&str] = &[
+    "disk/failed-sync/leader",
+    "disk/failed-sync/follower",
+    "disk/enospc/leader",
+    "disk/enospc/follower",
 ];
 
 /// The fault has no effect on the cluster, so health need not name the node.
@@ -21,10 +29,36 @@ const HARMLESS: &[&str] = &[
     "link/to-follower*/standby*",
 ];
 
-pub(super) fn needs_operator(case: &Case) -> bool {
-    NEEDS_OPERATOR.iter().any(|pattern| case.matches(pattern))
+/// What the operator does for a node that does not recover by itself.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Remedy {
+    Restart,
+    ReplaceDisk,
+}
+
+pub(super) fn remedy(case: &Case) -> Option<Remedy> {
+    let restart = covers(NEEDS_RESTART, case).then_some(Remedy::Restart);
+    restart.or(covers(NEEDS_NEW_DISK, case).then_some(Remedy::ReplaceDisk))
 }
 
 pub(super) fn is_harmless(case: &Case) -> bool {
-    HARMLESS.iter().any(|pattern| case.matches(pattern))
+    covers(HARMLESS, case)
+}
+
+fn covers(patterns: &[&str], case: &Case) -> bool {
+    patterns.iter().any(|pattern| case.matches(pattern))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_exception_is_documented() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md");
+        let page = std::fs::read_to_string(path).unwrap();
+        for pattern in [NEEDS_NEW_DISK, NEEDS_RESTART, HARMLESS].concat() {
+            assert!(page.contains(&format!("`{pattern}`")), "{pattern}");
+        }
+    }
 }

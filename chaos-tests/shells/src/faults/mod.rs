@@ -17,16 +17,21 @@ mod workload;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use kuorum_checks::seeds::Digest;
+use anyhow::{Context, Result, anyhow, bail};
+use kuorum_checks::seeds::{Digest, panic_message};
 use kuorum_transport::Clock;
 
 pub use case::Case;
 use cluster::Cluster;
 use lab::{BASELINE_AGE, Baseline, Lab};
 pub use story::Report;
+
+/// How much real time a simulated second may take, even at low priority on a busy machine.
+const SLOWEST_SECOND: Duration = Duration::from_secs(300);
 
 /// All cases, and the stored cluster from which they start.
 #[derive(Debug)]
@@ -75,11 +80,30 @@ impl Matrix {
     /// Runs a case. An error says how the promise was broken.
     pub fn run(&self, case: &Case) -> Result<Report> {
         let (baseline, case) = (Arc::clone(&self.baseline), case.clone());
-        Cluster::simulate(
-            seed_of(&case, self.seed),
-            BASELINE_AGE,
-            async move |cluster| story::run(cluster, &baseline, &case).await,
-        )
+        let seed = seed_of(&case, self.seed);
+        // Simulated time stands still while any task is ready to run, so a busy loop in a node
+        // would hang the run. The simulation gets its own thread, and reports each of its seconds.
+        let (sender, seconds) = mpsc::channel();
+        let simulation = thread::spawn(move || {
+            Cluster::simulate(seed, BASELINE_AGE, async move |cluster| {
+                tokio::spawn(async move {
+                    while sender.send(()).is_ok() {
+                        tokio::time::sleep(Duration::from_secs(1)).await;
+                    }
+                });
+                Box::pin(story::run(cluster, &baseline, &case)).await
+            })
+        });
+        loop {
+            match seconds.recv_timeout(SLOWEST_SECOND) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Timeout) => bail!("busy-loop: simulated time stands still"),
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        simulation
+            .join()
+            .unwrap_or_else(|panic| Err(anyhow!("panic: {}", panic_message(panic.as_ref()))))
     }
 }
 

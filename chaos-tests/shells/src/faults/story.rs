@@ -15,7 +15,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::case::{Case, Fault, FileFault, Link, Role};
 use super::cluster::{CLIENT_HOST, Cluster, MACHINES, eventually};
-use super::exceptions;
+use super::exceptions::{self, Remedy};
 use super::files::{Edit, Files};
 use super::lab::{Baseline, Lab};
 use super::node::CONTROLLER_SLOW_AFTER;
@@ -47,7 +47,7 @@ pub struct Report {
     slowest_write: Duration,
     /// The health codes that named the node, and how long after the fault they were seen.
     named: Option<(Vec<String>, Duration)>,
-    needed_operator: bool,
+    remedy: Option<Remedy>,
 }
 
 impl fmt::Display for Report {
@@ -61,10 +61,11 @@ impl fmt::Display for Report {
                 after.as_secs_f64().ceil()
             )?;
         }
-        if self.needed_operator {
-            f.write_str("; the operator replaced its disk")?;
-        }
-        Ok(())
+        f.write_str(match self.remedy {
+            Some(Remedy::Restart) => "; the operator restarted it",
+            Some(Remedy::ReplaceDisk) => "; the operator replaced its disk",
+            None => "",
+        })
     }
 }
 
@@ -203,7 +204,7 @@ impl Story<'_> {
 
     async fn wrong_directory(&mut self, is_empty: bool, after_power_cut: bool) -> Result<()> {
         match after_power_cut {
-            true => self.cluster.cut_power(&MACHINES).await,
+            true => self.cut_all_power().await,
             false => self.cluster.stop(self.victim).await?,
         }
         let before = self.lab.files(self.victim)?;
@@ -283,7 +284,7 @@ impl Story<'_> {
         ensure!(disk.failed_syncs() > 0, "not-applied: no sync failed");
         self.lead_again().await?;
         // The page cache hides what the failed sync lost, until the machine restarts.
-        self.cluster.cut_power(&MACHINES).await;
+        self.cut_all_power().await;
         self.start_victim_first().await;
         self.lead_again().await
     }
@@ -383,6 +384,12 @@ impl Story<'_> {
         self.lab.operator.wait_until_in_sync().await
     }
 
+    async fn cut_all_power(&self) {
+        // As in Kafka, followers persist a new log start a little after DeleteRecords returns.
+        sleep_until(self.began + CLEANUP).await;
+        self.cluster.cut_power(&MACHINES).await;
+    }
+
     async fn start_victim_first(&self) {
         if matches!(self.victim, Machine::Broker(_)) {
             self.cluster.start(&CONTROLLERS.map(Machine::Controller));
@@ -444,22 +451,27 @@ impl Story<'_> {
         let Lab {
             operator, workload, ..
         } = self.lab;
-        if !exceptions::needs_operator(self.case) {
-            operator.wait_until_healthy(SETTLE).await?;
-        } else if let Err(error) = operator.wait_until_healthy(OPERATOR_DELAY).await {
+        if let Some(remedy) = exceptions::remedy(self.case)
+            && let Err(error) = operator.wait_until_healthy(OPERATOR_DELAY).await
+        {
             tracing::info!("the operator steps in: {error:#}");
-            self.report.named = self.wait_until_named(&[self.victim]).await?;
+            let named = self.wait_until_named(&[self.victim]).await?;
+            self.report.named = self.report.named.take().or(named);
+            self.report.remedy = Some(remedy);
             workload.progress(2).await?;
-            self.replace_disk().await?;
+            match remedy {
+                Remedy::Restart => self.restart().await?,
+                Remedy::ReplaceDisk => self.replace_disk().await?,
+            }
         }
+        operator.wait_until_healthy(SETTLE).await?;
         operator.make_leader(self.victim).await?;
         workload.progress(2).await?;
         workload.read_back().await
     }
 
     /// Follows the runbook for a lost disk.
-    async fn replace_disk(&mut self) -> Result<()> {
-        self.report.needed_operator = true;
+    async fn replace_disk(&self) -> Result<()> {
         self.cluster.stop(self.victim).await?;
         self.cluster
             .node(self.victim)
@@ -474,7 +486,7 @@ impl Story<'_> {
                 .await
                 .context("recovers")?;
         }
-        self.lab.operator.wait_until_healthy(SETTLE).await
+        Ok(())
     }
 
     /// Checks that all nodes have the same metadata and records, and that the fault did not spread.
