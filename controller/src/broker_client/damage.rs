@@ -8,19 +8,26 @@ use super::{BrokerClient, QueryResult};
 
 impl BrokerClient {
     /// Returns the damage on all unfenced brokers. For one that does not answer, such as an older
-    /// release, that is what it last reported of the partitions that it leads.
-    pub async fn damage(&self, image: &MetadataImage) -> Vec<(BrokerId, DamageReport)> {
+    /// release, that is what it last reported of the partitions that it leads. Also returns
+    /// the brokers whose request failed.
+    pub async fn damage(
+        &self,
+        image: &MetadataImage,
+    ) -> (Vec<(BrokerId, DamageReport)>, Vec<BrokerId>) {
         let brokers = image.brokers().filter(|broker| !broker.fenced);
         let request = |http: &str| self.client.get(http, PATH_DAMAGE);
-        let mut found = Vec::new();
+        let (mut found, mut failed) = (Vec::new(), Vec::new());
         for (broker, result) in self.send_to_each(brokers, request).await {
+            if matches!(result, QueryResult::Failed) {
+                failed.push(broker);
+            }
             let reports = match result {
                 QueryResult::Found(reports) => reports,
                 QueryResult::NotFound | QueryResult::Failed => self.led_damage(image, broker),
             };
             found.extend(reports.into_iter().map(|report| (broker, report)));
         }
-        found
+        (found, failed)
     }
 
     fn led_damage(&self, image: &MetadataImage, broker: BrokerId) -> Vec<DamageReport> {

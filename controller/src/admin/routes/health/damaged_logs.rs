@@ -9,7 +9,15 @@ use super::Context;
 use super::finding::{Finding, Item};
 
 pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    findings(cx.image, cx.admin.broker_client.damage(cx.image).await)
+    let (reports, failed) = cx.admin.broker_client.damage(cx.image).await;
+    let mut found = findings(cx.image, reports);
+    found.push(Finding::note(
+        "BROKERS_NOT_INSPECTED",
+        failed.into_iter().map(Item::broker),
+        "these brokers do not answer this controller on their http.listener, so this report may \
+         miss their damaged logs, groups and transactions; repairs need that listener too",
+    ));
+    found
 }
 
 pub(super) fn findings(
