@@ -41,7 +41,7 @@ const annotate = () => ({
   },
 })
 
-/** @returns {Promise<Omit<Api.Rates, 'brokers' | 'now_ms'>>} */
+/** @returns {Promise<Omit<Api.Rates, 'brokers' | 'now_ms' | 'failed_writes'>>} */
 async function loadRates() {
   const { from, to } = chosenRange()
   const [start, end] = [Math.max(from, now() - HOUR), Math.min(to, now())].map(Math.round)
