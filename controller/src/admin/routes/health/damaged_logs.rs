@@ -3,13 +3,28 @@
 
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::rpc::damage::{DamageReport, SetAsideFile};
-use kuorum_protocol::BrokerId;
+use kuorum_protocol::{BrokerId, Offset};
 
 use super::Context;
 use super::finding::{Finding, Item};
 
 pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    let (reports, failed) = cx.admin.broker_client.damage(cx.image).await;
+    let (mut reports, failed) = cx.admin.broker_client.damage(cx.image).await;
+    // Heartbeats name the damaged replicas too, but not the offsets.
+    let impairments = cx.admin.active.impairments();
+    reports.retain(|(broker, _)| {
+        !failed.contains(broker) || impairments.damaged().all(|it| it.0 != *broker)
+    });
+    for (broker, topic_id, partition) in impairments.damaged().filter(|it| failed.contains(&it.0)) {
+        let report = DamageReport {
+            topic_id,
+            partition,
+            damaged_at: Some(Offset::UNKNOWN),
+            obstacle: None,
+            set_aside: Vec::new(),
+        };
+        reports.push((broker, report));
+    }
     let mut found = findings(cx.image, reports);
     found.push(Finding::note(
         "BROKERS_NOT_INSPECTED",
@@ -34,7 +49,10 @@ pub(super) fn findings(
             let why = report
                 .obstacle
                 .map_or_else(String::new, |it| format!(" ({it})"));
-            damaged.push(item(format!("at offset {offset} on broker {broker}{why}")));
+            damaged.push(item(match offset {
+                Offset::UNKNOWN => format!("on broker {broker}"),
+                _ => format!("at offset {offset} on broker {broker}{why}"),
+            }));
         }
         for SetAsideFile { path, lost } in report.set_aside {
             let file = format!("on broker {broker}: {path}");
