@@ -16,7 +16,7 @@ use kuorum_metadata::rpc::damage::{DamageReport, PATH_REPAIR, SetAsideFile};
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
 use kuorum_storage::repair::{
-    self, Answer, Peers, Progress, RepairError, Repaired, Replica, Request,
+    self, Peers, Progress, RepairError, Repaired, Replica, Request, Response,
 };
 use kuorum_storage::{AnyDir, Log};
 use kuorum_transport::Supervisor;
@@ -34,12 +34,13 @@ use crate::replicas::replica_manager::ReplicaManager;
 
 /// The most replicas that are repaired at once.
 const MAX_REPAIRS: usize = 4;
+const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// The least wait after a failed attempt. One that took longer is followed by as long a wait.
 const RETRY: Duration = Duration::from_millis(500);
 /// The timeouts for a request that is answered from memory, and for one that reads the disk.
 const QUICK_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_ANSWER_BYTES: usize = 256 * 1024 * 1024;
+const MAX_RESPONSE_BYTES: usize = 256 * 1024 * 1024;
 /// How long a read for another replica's repair holds off compaction, which would restart it.
 const COMPACTION_PAUSE: Duration = Duration::from_secs(10);
 /// The directories of `CHECKED_LOGS` replicas are listed every `CHECK_INTERVAL`.
@@ -131,6 +132,8 @@ impl Repairer {
             }
         });
         record(&hosted, &result);
+        // However a step ends, a replica must not keep the task spinning.
+        sleep(STEP_PAUSE).await;
         let wait = result.map_or(RETRY.max(began.elapsed()), |_| Duration::ZERO);
         (hosted.key(), wait)
     }
@@ -201,7 +204,7 @@ fn check_files(hosted: &Arc<Hosted>) {
 }
 
 /// Answers another broker's request for a replica. Blocks.
-pub(crate) fn answer(hosted: Arc<Hosted>, request: &Request) -> Result<Answer, RepairError> {
+pub(crate) fn answer(hosted: Arc<Hosted>, request: &Request) -> Result<Response, RepairError> {
     if !matches!(request, Request::Holdings) {
         let until = hosted.sinks.clock.now().monotonic + COMPACTION_PAUSE;
         hosted.damage.lock().is_source_until = until;
@@ -243,7 +246,7 @@ impl Peers for Sources {
         self.ids.clone()
     }
 
-    async fn ask(&self, id: BrokerId, request: &Request) -> Option<Answer> {
+    async fn ask(&self, id: BrokerId, request: &Request) -> Option<Response> {
         let limit = match request {
             Request::Holdings => QUICK_TIMEOUT,
             Request::Batches(_) | Request::Outline(_) => READ_TIMEOUT,
@@ -263,7 +266,7 @@ impl Peers for Sources {
                 .status()
                 .is_success()
                 .then(|| response.into_body())?;
-            serde_json::from_slice(&read_body(body, MAX_ANSWER_BYTES).await.ok()?).ok()
+            serde_json::from_slice(&read_body(body, MAX_RESPONSE_BYTES).await.ok()?).ok()
         };
         timeout(limit, exchange).await.ok()?
     }

@@ -479,6 +479,17 @@ impl<D: Dir> Segment<D> {
         self.write_hints()
     }
 
+    /// Completes the indexes of a compacted segment. Even one without records gets a time entry,
+    /// which an older copy of the log file would contradict.
+    pub(crate) fn write_last_hints(&mut self) -> io::Result<()> {
+        if self.size > 0 {
+            let none = (Timestamp::NONE, self.next.plus(-1));
+            let (timestamp, offset) = self.max_timestamp.unwrap_or(none);
+            self.times.push(timestamp, offset)?;
+        }
+        self.write_hints()
+    }
+
     /// Writes the buffered index entries.
     pub(crate) fn write_hints(&mut self) -> io::Result<()> {
         self.offsets.entries.write_pending()?;

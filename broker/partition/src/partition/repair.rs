@@ -30,7 +30,7 @@ impl<D: Dir, T> Partition<D, T> {
         (self.assigned && known.replicas.contains(&me)).then_some(others)
     }
 
-    /// Lends the log to a [repair](kuorum_storage::repair). Returns `None` if the replica has
+    /// Runs `act` on the log for a [repair](kuorum_storage::repair). Returns `None` if the replica has
     /// failed.
     pub fn repair<R>(
         &mut self,

@@ -523,9 +523,16 @@ impl<D: Dir> Output<D> {
     pub(crate) fn write_run(&mut self) -> io::Result<()> {
         let run = std::mem::take(&mut self.run);
         self.segment.write(&run, &self.config, self.written)?;
+        let end = self.segment.size + run.len() as u64;
         for batch in batches(&run) {
             let batch = batch.expect("only whole batches are written");
-            let interval = self.config.index_interval_bytes;
+            // An index entry for the last batch lets recovery tell this file from an older copy.
+            let is_last = self.segment.size + batch.size() as u64 == end;
+            let interval = if is_last {
+                0
+            } else {
+                self.config.index_interval_bytes
+            };
             self.segment.note(&batch, batch.size() as u64, interval)?;
         }
         Ok(())
@@ -534,6 +541,7 @@ impl<D: Dir> Output<D> {
     pub(crate) fn finish(&mut self) -> io::Result<()> {
         self.fill_gap();
         self.write_run()?;
+        self.segment.write_last_hints()?;
         self.segment.close()
     }
 }

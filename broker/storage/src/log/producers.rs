@@ -181,6 +181,7 @@ pub(crate) fn replay<D: Dir>(
         })?;
         let skipped = holes.iter().find(|hole| hole.end.offset > from);
         let skipped = skipped.map(|hole| hole.start.offset.max(from));
+        let skipped = segment.may_be_stale.then_some(base.max(from)).or(skipped);
         states.incomplete_from = states.incomplete_from.or(skipped.filter(|at| *at < end));
         read_bytes += scan.read_bytes();
     }

@@ -23,8 +23,8 @@ use crate::disk::dir::{Dir, DirFile};
 use crate::error::{LogError, ReadError};
 use crate::segment::{DAMAGED, LOG, SUSPECT, file_name, parse_name};
 use deletions::Deletions;
-pub use peer::{Answer, Request, answer};
 use peer::{Holdings, Peer};
+pub use peer::{Request, Response, answer};
 use rewrite::{Plan, Rewrite};
 
 /// A log behind its lock.
@@ -41,7 +41,7 @@ pub trait Peers {
     fn ids(&self) -> Vec<BrokerId>;
 
     /// Returns a replica's [`answer`], or `None` if it gives none in time.
-    fn ask(&self, id: BrokerId, request: &Request) -> impl Future<Output = Option<Answer>>;
+    fn ask(&self, id: BrokerId, request: &Request) -> impl Future<Output = Option<Response>>;
 }
 
 /// What a repair needs to know about replication.
@@ -74,8 +74,8 @@ pub enum Repaired {
 /// Why a [`step`] has to be tried again later.
 #[derive(Debug, Error)]
 pub enum RepairError {
-    #[error("broker {0} does not answer")]
-    NoAnswer(BrokerId),
+    #[error("broker {0} is down, or does not serve its replica on its http.listener")]
+    NoResponse(BrokerId),
     #[error("no other replica can supply the records yet")]
     NoSource,
     #[error("a log changed during the repair")]
@@ -147,7 +147,7 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
     let mut failure = RepairError::NoSource;
     for plan in &plans {
         match repair_segment(replica, plan, &answered, silent.is_none()).await {
-            Err(error @ (RepairError::NoSource | RepairError::NoAnswer(_))) => failure = error,
+            Err(error @ (RepairError::NoSource | RepairError::NoResponse(_))) => failure = error,
             result => return result,
         }
     }
@@ -213,7 +213,9 @@ async fn repair_segment<R: Replica, P: Peers>(
                 copy(replica, peer, &ranges, &deletions).await
             };
             match copied.await {
-                Err(error @ (RepairError::NoSource | RepairError::NoAnswer(_))) => failure = error,
+                Err(error @ (RepairError::NoSource | RepairError::NoResponse(_))) => {
+                    failure = error
+                }
                 result => return result,
             }
         }
@@ -324,7 +326,9 @@ pub fn check_files(replica: &impl Replica) -> Result<Vec<SetAside>> {
         let is_written = number == segments.len() && segment.size_bytes > 0;
         if is_gone || (is_written && dir.open(&name)?.len()? < segment.size_bytes) {
             locked(replica, |log| {
-                if log.is_unchanged(history, segment.base_offset) {
+                // Another survey would only put off the rewrite that restores the file.
+                let is_known = log.segments.from(segment.base_offset)[0].needs_rewrite;
+                if !is_known && log.is_unchanged(history, segment.base_offset) {
                     log.suspect(segment.base_offset);
                 }
             })?;

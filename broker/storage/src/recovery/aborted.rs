@@ -159,7 +159,9 @@ impl<D: Dir> Recoverer<'_, D> {
                     states.settle(expected);
                 }
             }
-            if std::mem::replace(&mut expected, segment.next) != segment.next {
+            if std::mem::replace(&mut expected, segment.next) != segment.next
+                || segment.may_be_stale
+            {
                 replayed.damaged_at.get_or_insert(segment.base);
             }
             self.recovery.scanned_bytes += scan.read_bytes();

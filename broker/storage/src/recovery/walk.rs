@@ -36,9 +36,11 @@ fn is_as_compacted<D: Dir>(
     (entry, time): (Option<IndexEntry>, Option<(Timestamp, Offset)>),
 ) -> io::Result<bool> {
     let header = entry.map(|it| segment.header_at(it.position)).transpose()?;
+    // An index may lack its last entries, so only one that is there counts as evidence.
+    let times = time.zip(segment.max_timestamp);
     Ok(segment.next == top
         && header.flatten().map(|it| it.view().last_offset()) == entry.map(|it| it.last)
-        && time.and_then(|it| it.0.known()) == segment.max_timestamp.map(|it| it.0))
+        && times.is_none_or(|(entry, highest)| highest.0 <= entry.0 || highest.1 > entry.1))
 }
 
 impl<D: Dir> Recoverer<'_, D> {
@@ -66,6 +68,8 @@ impl<D: Dir> Recoverer<'_, D> {
             if let Some(top) = top.filter(|_| *base < self.known.cleaned) {
                 segment.may_be_stale =
                     segment.size > 0 && !is_as_compacted(&segment, top, indexed)?;
+                // The scan has removed the last entries from the files.
+                segment.write_last_hints()?;
             }
             if matches!(ending, Ending::OtherEpochs) {
                 return Ok(None);
@@ -123,6 +127,7 @@ impl<D: Dir> Recoverer<'_, D> {
                 && let Ok(at) = list.binary_search_by_key(&base, |segment| segment.base)
             {
                 list[at].needs_rewrite = true;
+                list[at].may_be_stale |= base < self.known.cleaned;
             }
         }
         for hole in list.iter().flat_map(|segment| &segment.holes) {

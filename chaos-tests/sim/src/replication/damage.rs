@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use kuorum_protocol::record::batches;
 use kuorum_protocol::{BrokerId, Offset};
-use kuorum_storage::repair::{self, Answer, Peers, Progress, Repaired, Replica, Request};
+use kuorum_storage::repair::{self, Peers, Progress, Repaired, Replica, Request, Response};
 use kuorum_storage::{Dir, DirFile, Log, SimDir};
 
 use super::World;
@@ -40,7 +40,7 @@ impl Peers for Site<'_, '_> {
         self.others.to_vec()
     }
 
-    async fn ask(&self, broker: BrokerId, request: &Request) -> Option<Answer> {
+    async fn ask(&self, broker: BrokerId, request: &Request) -> Option<Response> {
         let (from, to) = (Peer::Broker(self.broker), Peer::Broker(broker));
         let is_cut = |from, to| self.world.borrow().network.is_cut(from, to);
         if is_cut(from, to) || is_cut(to, from) {

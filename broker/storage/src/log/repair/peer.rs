@@ -1,4 +1,4 @@
-//! What a damaged replica asks of another, and how that one answers, whether it leads or not.
+//! The requests of a repair, which leaders and followers both serve.
 
 use std::ops::Range;
 
@@ -14,10 +14,10 @@ use crate::disk::dir::Dir;
 use crate::log::Log;
 use crate::segment::aborted_index::aborted_between;
 
-/// The bytes of the log that one answer covers, unless a single batch is larger.
+/// The bytes of the log that one response covers, unless a single batch is larger.
 const PAGE_BYTES: usize = 1024 * 1024;
 
-/// A question about a replica's log. An answer may cover only the beginning of a range.
+/// A request for part of a replica's log. The response may cover only the beginning of a range.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
@@ -31,7 +31,7 @@ pub enum Request {
 
 /// The reply to a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Answer {
+pub struct Response {
     /// Changes when the log is truncated or compacted.
     history: u64,
     body: Body,
@@ -227,7 +227,7 @@ fn read(replica: &impl Replica, range: Range<Offset>) -> Result<Bytes> {
 ///
 /// # Errors
 /// If the log cannot be read there.
-pub fn answer(replica: &impl Replica, request: &Request) -> Result<Answer> {
+pub fn answer(replica: &impl Replica, request: &Request) -> Result<Response> {
     let history = locked(replica, |log| log.history)?;
     let body = match request.clone() {
         Request::Holdings => {
@@ -238,7 +238,7 @@ pub fn answer(replica: &impl Replica, request: &Request) -> Result<Answer> {
         Request::Outline(range) => Body::Outline(Outline::of(replica, range)?),
     };
     match locked(replica, |log| log.history == history)? {
-        true => Ok(Answer { history, body }),
+        true => Ok(Response { history, body }),
         false => Err(RepairError::Changed),
     }
 }
@@ -261,7 +261,7 @@ impl<'a, P: Peers> Peer<'a, P> {
                 holdings,
                 history,
             }),
-            _ => Err(RepairError::NoAnswer(id)),
+            _ => Err(RepairError::NoResponse(id)),
         }
     }
 
@@ -275,13 +275,13 @@ impl<'a, P: Peers> Peer<'a, P> {
             Some(Body::Batches(text)) if !text.is_empty() => BASE64_STANDARD.decode(text).ok(),
             _ => None,
         };
-        page.ok_or(RepairError::NoAnswer(self.id))
+        page.ok_or(RepairError::NoResponse(self.id))
     }
 
     pub(super) async fn outline(&self, range: Range<Offset>) -> Result<Outline> {
         match self.ask(Request::Outline(range.clone())).await {
             Some(Body::Outline(it)) if range.start < it.next && it.next <= range.end => Ok(it),
-            _ => Err(RepairError::NoAnswer(self.id)),
+            _ => Err(RepairError::NoResponse(self.id)),
         }
     }
 }

@@ -179,7 +179,7 @@ impl Peers for Others<'_> {
         others.map(|at| BrokerId(at as i32)).collect()
     }
 
-    async fn ask(&self, id: BrokerId, request: &Request) -> Option<Answer> {
+    async fn ask(&self, id: BrokerId, request: &Request) -> Option<Response> {
         let answer = answer(&self.0[id.0 as usize], request).ok()?;
         Some(serde_json::from_slice(&serde_json::to_vec(&answer).unwrap()).unwrap())
     }
@@ -189,6 +189,8 @@ impl Peers for Others<'_> {
 fn repair(nodes: &[Node]) -> Vec<Repaired> {
     let (mut done, mut idle) = (Vec::new(), 0);
     for me in (0..nodes.len()).cycle().take(1_000) {
+        // As in a broker. A deleted file once caused a survey after every survey.
+        let _ = check_files(&nodes[me]);
         let others = Others(nodes, me);
         let step = pin!(step(&nodes[me], &others));
         idle += 1;
@@ -441,8 +443,10 @@ fn an_older_copy_of_a_compacted_segment_revives_nothing() {
         for round in 1..6 {
             nodes[0].compact(Offset(round * 22), round * 10);
         }
-        nodes[0].while_in(State::Stopped, || {});
-        assert!(!nodes[0].is_damaged(), "seed {seed}");
+        for state in [State::Stopped, State::Stopped] {
+            nodes[0].while_in(state, || {});
+            assert!(!nodes[0].is_damaged(), "seed {seed}");
+        }
         nodes[0].while_in(STATES[seed as usize % 2], || {
             let file = nodes[0].dir.open(&name).unwrap();
             file.set_len(0).unwrap();
