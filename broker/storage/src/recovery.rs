@@ -169,9 +169,14 @@ impl<D: Dir> Recoverer<'_, D> {
             }
             Marked::Absent | Marked::Newer { .. } => None,
         };
-        let epochs = dir
-            .read_file(EPOCHS)?
-            .and_then(|bytes| LeaderEpochs::from_text(&String::from_utf8(bytes).ok()?));
+        let epochs_file = dir.read_file(EPOCHS)?;
+        let epochs = epochs_file
+            .as_deref()
+            .and_then(|bytes| LeaderEpochs::from_text(str::from_utf8(bytes).ok()?));
+        if epochs_file.is_some() && epochs.is_none() {
+            // A log without batches has no epochs to write over the damaged file.
+            dir.remove(EPOCHS)?;
+        }
         let mut recoverer = Recoverer {
             dir,
             config,
