@@ -75,6 +75,12 @@ impl Damage {
                     1 << (random / bytes.len() % 8),
                 );
                 let (at, bit) = raise_a_number(bytes, random).unwrap_or(anywhere);
+                // A change of case leaves a hexadecimal id as it was.
+                let bit = if bytes[at].eq_ignore_ascii_case(&(bytes[at] ^ bit)) {
+                    1
+                } else {
+                    bit
+                };
                 let mut bytes = bytes.to_vec();
                 bytes[at] ^= bit;
                 bytes

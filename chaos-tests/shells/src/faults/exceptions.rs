@@ -22,8 +22,9 @@ const NEEDS_RESTART: &[&str] = &[
     "disk/enospc/follower",
 ];
 
-/// The fault has no effect on the cluster, so health need not name the node.
+/// The fault has no effect on the cluster, so it need not be named or repaired.
 const HARMLESS: &[&str] = &[
+    "file/*.snapshot/flipped/*",
     "disk/slow/150ms/*",
     "link/to-leader/standby*",
     "link/to-follower*/standby*",
