@@ -24,6 +24,9 @@ const SPACE_CHECK: Duration = Duration::from_secs(1);
 /// How often they are removed otherwise. Each round visits every partition.
 const DELETIONS: Duration = Duration::from_secs(4);
 
+/// How often retention runs while a disk is full, because producers wait for the space.
+const RETENTION_WHEN_FULL: Duration = Duration::from_secs(5);
+
 /// The intervals of the periodic tasks.
 #[derive(Clone, Copy, Debug)]
 pub struct Intervals {
@@ -69,7 +72,11 @@ pub async fn run(
     let retention = async {
         let mut retention = every(intervals.retention);
         let mut budget = EventBudget(EventBudget::BURST);
-        while next(&mut retention, &stop).await {
+        while tokio::select! {
+            biased;
+            is_due = next(&mut retention, &stop) => is_due,
+            () = full_disk(&replicas) => true,
+        } {
             let (replicas, clock, stop) = (Arc::clone(&replicas), clock.clone(), stop.clone());
             let deletions = blocking(move || delete_expired(&replicas, &clock, &stop)).await;
             let deletions = budget.choose(deletions);
@@ -83,6 +90,17 @@ pub async fn run(
         .map(|(id, dir)| complete_deletions(&replicas, id, dir, &stop))
         .collect();
     tokio::join!(ticks, checkpoints, retention, join_all(deletions));
+}
+
+/// Waits for [`RETENTION_WHEN_FULL`], and then until a disk is full.
+async fn full_disk(replicas: &ReplicaManager) {
+    loop {
+        tokio::time::sleep(RETENTION_WHEN_FULL).await;
+        let mut roots = replicas.log_dirs().roots();
+        if roots.any(|(_, dir)| dir.space_level() >= SpaceLevel::Full) {
+            return;
+        }
+    }
 }
 
 /// Completes the deletions in one log directory, so that a hung disk delays no other.
