@@ -13,6 +13,10 @@ use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open};
 
 use super::space::{Space, floor};
 
+/// A disk with less than this has no space at all. Freeing the spare space any sooner would give it
+/// to the program that is still filling the disk.
+const NO_SPACE_BYTES: u64 = 64 * 1024;
+
 /// The file of each device, or `None` if its file system cannot provide one.
 static FILES: Mutex<BTreeMap<u64, Option<OwnedFd>>> = Mutex::new(BTreeMap::new());
 
@@ -22,7 +26,7 @@ pub(super) fn adjust(directory: &Path, space: Space) {
     let Ok(device) = directory.metadata().map(|it| it.dev()) else {
         return;
     };
-    if space.available_bytes < floor(reserve) {
+    if space.available_bytes < NO_SPACE_BYTES {
         FILES.lock().remove(&device);
     }
     if space.available_bytes < 2 * reserve || FILES.lock().contains_key(&device) {
