@@ -432,6 +432,11 @@ impl ReplicaManager {
         }
     }
 
+    /// Whether a metadata change is waiting for a disk while none responds.
+    pub fn is_metadata_stuck(&self) -> bool {
+        self.applied.is_locked() && self.log_dirs().roots().all(|(_, dir)| dir.is_hung())
+    }
+
     /// Whether the last applied metadata image lists this log directory as online. Returns true,
     /// without waiting for the lock, if another thread is currently applying an image.
     fn is_listed_online(&self, directory: DirectoryId) -> bool {

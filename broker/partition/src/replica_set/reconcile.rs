@@ -174,7 +174,7 @@ impl<S: Shell> ReplicaSet<S> {
         }
         // Clear these logs' checkpoint entries, which would be wrong for a later topic of the same
         // name. If this fails, `LogDirs::create_log` clears them when the name is reused.
-        self.checkpoint(shell);
+        self.checkpoint_if_room(shell);
         // Rename the removed replicas' log directories now, so that their names are free if the
         // next metadata change assigns the same partition to this broker again.
         nameless
