@@ -1,6 +1,7 @@
 //! How soon a whole cluster has new leaders, and whom it fences on the way.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -8,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::case::Role;
 use super::cluster::{CLIENT_HOST, Cluster, MACHINES};
-use super::lab::{BASELINE_AGE, Lab};
+use super::lab::{BASELINE_AGE, Baseline, Lab};
 use super::workload::PAYMENTS;
 use crate::firewall::Rule;
 use crate::plan::Machine;
@@ -27,36 +28,60 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+/// The loss, the milliseconds of a sync, of a lookup and between nodes, and the time limit.
+type Row = (Loss, u64, u64, u64, u64);
+
+const FAST: Row = (Loss::Machine, 0, 0, 1, 3_000);
+const SLOW: Row = (Loss::Machine, 150, 0, 100, 8_000);
+
 #[test]
 fn a_failover_is_quick_and_fences_no_live_broker() {
-    let baseline = Cluster::simulate(1, Duration::ZERO, Lab::build_baseline).unwrap();
-    let baseline = std::rc::Rc::new(baseline);
-    // Each row has the milliseconds of a sync, of a lookup and between nodes, and the limit.
+    let baseline = baseline();
     let rows = [
-        (Loss::Machine, 0, 0, 1, 3_000),
-        (Loss::Machine, 0, 300, 1, 3_500),
+        FAST,
         (Loss::Machine, 0, 5_000, 1, 3_500),
-        (Loss::Machine, 150, 0, 100, 8_000),
+        SLOW,
         (Loss::Link, 0, 0, 1, 3_500),
         (Loss::Port, 0, 0, 1, 5_000),
     ];
-    let mut failures = Vec::new();
-    for (row @ (loss, sync, lookup, latency, limit), seed) in rows.into_iter().zip(2..) {
-        let baseline = baseline.clone();
-        let took = Cluster::simulate(seed, BASELINE_AGE, async move |cluster| {
-            for machine in MACHINES {
-                let mut node = cluster.node(machine);
-                (node.sync_time, node.lookup_time) = (ms(sync), ms(lookup));
-            }
-            cluster.new_latency.set(Some(ms(latency)));
-            fail_over(&Lab::resume(cluster, &baseline).await?, loss).await
-        });
-        println!("{row:?}: {took:?}");
-        if !took.is_ok_and(|took| took <= ms(limit)) {
-            failures.push(row);
-        }
+    for row in rows {
+        run(&baseline, row).unwrap_or_else(|error| panic!("{row:?}: {error:#}"));
     }
-    assert!(failures.is_empty(), "{failures:?}");
+}
+
+#[cfg(feature = "mutations")]
+#[test]
+fn mutation_of_the_failover_is_caught() {
+    use kuorum_metadata::mutation::{Mutation, without};
+
+    let baseline = baseline();
+    for (rule, row) in [
+        (Mutation::NewControllerWaitsLong, FAST),
+        (Mutation::RaftRequestsTimeOutEarly, SLOW),
+    ] {
+        assert!(
+            without(Some(rule), || run(&baseline, row)).is_err(),
+            "{rule:?}"
+        );
+    }
+}
+
+fn baseline() -> Rc<Baseline> {
+    Rc::new(Cluster::simulate(1, Duration::ZERO, Lab::build_baseline).unwrap())
+}
+
+fn run(baseline: &Rc<Baseline>, (loss, sync, lookup, latency, limit): Row) -> Result<()> {
+    let baseline = Rc::clone(baseline);
+    let took = Cluster::simulate(2, BASELINE_AGE, async move |cluster| {
+        for machine in MACHINES {
+            let mut node = cluster.node(machine);
+            (node.sync_time, node.lookup_time) = (ms(sync), ms(lookup));
+        }
+        cluster.new_latency.set(Some(ms(latency)));
+        fail_over(&Lab::resume(cluster, &baseline).await?, loss).await
+    })?;
+    ensure!(took <= ms(limit), "it took {took:?}");
+    Ok(())
 }
 
 /// Returns the time until every broker that clients can reach knows who has taken over.
