@@ -68,7 +68,7 @@ pub(super) struct Process {
     caught_up: bool,
     /// Metadata changes not yet applied to the replicas. `None` until the first image is applied.
     news: Option<MetadataDelta>,
-    pub(super) replicas: ReplicaSet<EffectQueue>,
+    replicas: ReplicaSet<EffectQueue>,
     opened: Opened,
     /// Replicas that started with an empty log and have not been in sync since.
     began_empty: BTreeSet<PartitionNumber>,
@@ -169,6 +169,12 @@ impl Node {
     /// The replica of one partition, if its process has it.
     pub(super) fn replica(&self, key: Key) -> Option<Arc<Hosted>> {
         self.process.as_ref()?.replicas.get(key)
+    }
+
+    /// Whether this replica was restored from a snapshot and has not been verified since.
+    pub(super) fn may_be_outdated(&self, key: Key) -> bool {
+        let unverified = || self.process.as_ref()?.replicas.unverified();
+        self.is_restored && unverified().is_none_or(|it| it.contains_key(&key.0))
     }
 
     /// Records that the registration has told the controllers of any lost data.

@@ -69,10 +69,7 @@ fn replica(
     (number, key): (PartitionNumber, &Key),
     with_records: bool,
 ) -> Option<ReplicaState> {
-    // A restored replica may lack records for as long as its broker calls it unverified.
-    let unverified = || node.process.as_ref()?.replicas.unverified();
-    let is_outdated = node.is_restored && unverified().is_none_or(|it| it.contains_key(&key.0));
-    let lost = node.lost.contains(&number) || is_outdated;
+    let lost = node.lost.contains(&number) || node.may_be_outdated(*key);
     let Some(hosted) = node.replica(*key) else {
         return node.remains.get(&number).map(|remains| ReplicaState {
             lost,

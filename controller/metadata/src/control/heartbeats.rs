@@ -11,7 +11,7 @@ use kuorum_protocol::{BrokerEpoch, BrokerId, Monotonic, Now};
 
 use super::election::Eligibility;
 use super::impairments::Impairments;
-use super::restarted::Restarted;
+use super::unverified::Restarted;
 use crate::image::MetadataImage;
 use crate::rpc::HeartbeatRequest;
 use crate::rpc::presence::PresenceRequest;

@@ -33,6 +33,7 @@ pub mod salvage;
 pub mod security;
 pub mod tick;
 pub mod topics;
+mod unverified;
 
 mod random;
 

@@ -7,83 +7,16 @@
 //! member, if there is no other member, or if none has returned within the wait. Nothing here is
 //! persisted, because every heartbeat repeats its broker's unverified replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use kuorum_protocol::{BrokerId, Monotonic, PartitionEpoch, PartitionIndex, TopicId};
+use kuorum_protocol::{BrokerId, Monotonic, PartitionIndex};
 
 use super::election::{self, Elected, ElectionConfig, Eligibility, Policy};
 use super::heartbeats::Heartbeats;
+use super::unverified::{Key, Report, members};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{MetadataRecord, PartitionChange};
-use crate::rpc::unverified::{LogEnd, UnverifiedLogs};
-
-type Key = (TopicId, PartitionIndex);
-
-/// The unverified replicas that each broker has last reported.
-#[derive(Clone, Debug, Default)]
-pub struct Restarted(BTreeMap<BrokerId, BTreeMap<Key, Report>>);
-
-#[derive(Clone, Copy, Debug)]
-struct Report {
-    partition_epoch: PartitionEpoch,
-    end: LogEnd,
-    /// When the replica was first reported in this partition epoch.
-    since: Monotonic,
-}
-
-impl Restarted {
-    /// Records the list in a heartbeat from a broker's current incarnation.
-    #[cfg_attr(feature = "mutations", without(RestoredReplicaLeads => let logs = &UnverifiedLogs::new()))]
-    pub(super) fn heard(&mut self, broker: BrokerId, logs: &UnverifiedLogs, now: Monotonic) {
-        let reports = self.0.entry(broker).or_default();
-        let before = std::mem::take(reports);
-        for (topic_id, partitions) in logs {
-            for &(index, partition_epoch, end) in partitions {
-                let known = before.get(&(*topic_id, index));
-                let known = known.filter(|it| it.partition_epoch == partition_epoch);
-                let since = known.map_or(now, |it| it.since);
-                reports.insert(
-                    (*topic_id, index),
-                    Report {
-                        partition_epoch,
-                        end,
-                        since,
-                    },
-                );
-            }
-        }
-    }
-
-    /// Whether ordinary elections must pass over this replica.
-    pub(super) fn holds_back(
-        &self,
-        key: Key,
-        partition: &PartitionImage,
-        replica: BrokerId,
-    ) -> bool {
-        let is_unverified = match self.0.get(&replica) {
-            Some(reports) => reports.contains_key(&key) && partition.leader != Some(replica),
-            // A new controller can see a broker's session before its first heartbeat.
-            None => partition.leader.is_none(),
-        };
-        is_unverified
-            && members(partition).any(|id| id == replica)
-            && members(partition).count() > 1
-    }
-
-    /// Returns the partitions that have an unverified replica on an unfenced broker.
-    pub fn partitions<'a>(&'a self, image: &'a MetadataImage) -> impl Iterator<Item = Key> + 'a {
-        let active = self.0.iter().filter(|(id, _)| image.is_active(**id));
-        active.flat_map(|(_, reports)| reports.keys().copied())
-    }
-}
-
-/// Returns the members of the ISR and the ELR, in assignment order.
-fn members(partition: &PartitionImage) -> impl Iterator<Item = BrokerId> {
-    let replicas = partition.replicas.iter().copied();
-    replicas.filter(|id| partition.isr.contains(id) || partition.elr.contains(id))
-}
 
 /// Elects unverified replicas where that is due, and takes them out of the ISRs of live leaders.
 /// Ordinary elections must have been held first.
@@ -127,7 +60,7 @@ impl<'a> Candidates<'a> {
             soft.restarted.holds_back(key, partition, *id)
                 && election::replica_eligibility(image, partition, *id, of_broker).is_electable()
         };
-        let report = |id| Some((id, *soft.restarted.0.get(&id)?.get(&key)?));
+        let report = |id| Some((id, soft.restarted.report(key, id)?));
         let mut reports: Vec<_> = members(partition)
             .filter(is_ready)
             .filter_map(report)
