@@ -152,7 +152,7 @@ sim-smoke: ## the seeds that CI runs, in two minutes; after `make test`
 
 sim-mutations: ## the simulation and its scripted runs with each rule removed, one at a time: each time a property must be found broken
 	cargo test --profile chaos --locked -p kuorum-sim --features mutations --test sim -- mutations:: each_script_fails_without_its_rule
-	cargo test --locked -p kuorum-shell-tests --features mutations --test shells -- mutation_
+	cargo test --locked -p kuorum-shell-tests --features mutations --lib --test shells -- mutation_
 
 sim-shells: shells-build ## controllers with openraft, brokers and clients on a simulated network and disks: SEEDS=n, or SEED=s to run one again
 	$(BIN_DIR)/sim-shells $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
