@@ -278,8 +278,10 @@ impl<D: Dir> Log<D> {
             Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => start,
             Err(error) => return Err(self.read_error("verify", start, error)),
         };
-        self.suspect(offset);
-        // The survey checks the rest of the segment.
+        if !self.segments.from(start)[0].needs_rewrite {
+            self.suspect(offset);
+        }
+        // The survey or the rewrite checks the rest of the segment.
         Ok(end)
     }
 
