@@ -284,7 +284,7 @@ bench-metadata: build ## the controllers with 100,000 partitions, and with 20,00
 bench-security: build ## TLS as a share of plaintext per CPU-second, an ACL check and a storm of logins: ARGS=--help
 	$(BIN_DIR)/bench security $(ARGS)
 
-bench-failover: build ## how long writes stop when a leader dies or freezes, for our producer, librdkafka and Java: KILLS=50 PAUSES=5 STOCK_KILLS=50 STOCK_PAUSES=1; picture in .bench/failover.html
+bench-failover: build ## how long writes stop when a leader dies or freezes, for our producer, librdkafka and Java: KILLS=50 PAUSES=5 STOCK_KILLS=50 STOCK_PAUSES=1 MACHINES=5; picture in .bench/failover.html
 	$(BIN_DIR)/bench failover
 
 bench-page: build ## the web page's size, speed and cost, with 10,000 partitions and 5,000 groups

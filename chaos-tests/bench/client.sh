@@ -27,7 +27,7 @@ if [ -z "${BENCH_DIR:-}" ] && [ "${free_kib:-0}" -ge $((2 << 20)) ]; then
     trap 'clean; rmdir "$memory"' EXIT
 fi
 echo "the brokers' logs are in $CLUSTER_DIR"
-SET="group.initial.rebalance.delay.ms=0 ${SET:-}" deploy/cluster.sh up >/dev/null
+SET="group.initial.rebalance.delay.ms=0 log.segment.delete.delay.ms=0 ${SET:-}" deploy/cluster.sh up >/dev/null
 eval "$(deploy/cluster.sh env)"
 export KUORUM_BOOTSTRAP KUORUM_ADMIN
 "$BIN_DIR/bench" client compare --store "$work/store" "$@"

@@ -75,7 +75,8 @@ class Kuorum(Cluster):
         credentials = security.Credentials(programs, scratch / name / "security")
         super().__init__(name, scratch / name, port, [ROOT / "deploy/cluster.sh"], {
             "CLUSTER_DIR": str(scratch / name), "PORT_BASE": str(port), "BIN_DIR": str(programs),
-            "HOSTS": "", "SET": f"auto.create.topics.enable=false {settings}",
+            "HOSTS": "",
+            "SET": f"auto.create.topics.enable=false log.segment.delete.delay.ms=200 {settings}",
             "SECURE": str(int(secured))}, credentials if secured else None)
         self.admin_port = port + 40
 
