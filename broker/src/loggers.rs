@@ -40,6 +40,8 @@ const LISTED: &[&str] = &[
     "kuorum_transport::http",
     "kuorum_transport::jwks",
     "kuorum_transport::logging",
+    "kuorum_transport::program",
+    "kuorum_transport::resolver",
     "kuorum_transport::sasl",
     "kuorum_transport::server",
     "kuorum_transport::supervisor",
