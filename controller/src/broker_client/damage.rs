@@ -33,7 +33,8 @@ impl BrokerClient {
     fn led_damage(&self, image: &MetadataImage, broker: BrokerId) -> Vec<DamageReport> {
         let damaged = self.damaged(image).into_iter();
         let led = damaged.filter_map(|(topic_id, partition, offset)| {
-            (image.partition(topic_id, partition)?.leader? == broker).then(|| DamageReport {
+            let leader = image.partition(topic_id, partition)?.leader?;
+            (leader == broker).then_some(DamageReport {
                 topic_id,
                 partition,
                 damaged_at: Some(Offset(offset)),

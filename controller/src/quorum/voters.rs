@@ -16,6 +16,10 @@ const FEATURES_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The result of probing a voter's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large variant is the usual one"
+)]
 pub enum Probe {
     /// The expected voter responded.
     Voter(ControllerInfo),

@@ -33,7 +33,7 @@ impl<S: Shell> ReplicaSet<S> {
                 kept.push((log, id));
                 continue;
             };
-            match (end(log), end(*other)) {
+            match (end(log), end(other)) {
                 (Some(own), Some(others)) if own.is_after(others) => {
                     self.keep_as_stray(std::mem::replace(other, log), id);
                 }
