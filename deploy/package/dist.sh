@@ -29,7 +29,8 @@ tree=$work/$name
 documents=$tree/share/doc/kuorum
 "$checkout/deploy/package/install.sh" "$from" "$tree" >/dev/null
 install -D -m 644 -t "$documents" "$checkout"/{LICENSE,README.md,CHANGELOG.md}
-install -D -m 644 -t "$documents/docs" "$checkout"/docs/*.{md,svg}
+install -D -m 644 -t "$documents/docs" "$checkout"/docs/*.{md,png,svg}
+install -D -m 644 -t "$documents/docs/adr" "$checkout"/docs/adr/*.md
 install -D -m 644 -t "$documents/systemd" "$checkout"/deploy/systemd/*.service
 list_dependencies >"$documents/dependencies.txt"
 cp "$documents/dependencies.txt" "$output/$name.dependencies.txt"
