@@ -135,4 +135,4 @@ for story in $clients; do
 done
 [ -z "$broken" ] || echo "not conforming:$broken"
 echo "conformance: $passed passed, $failed failed"
-[ "$failed" -eq 0 ]
+[ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
