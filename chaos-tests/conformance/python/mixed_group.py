@@ -69,6 +69,8 @@ class KafkaPython:
             partition_assignment_strategy=[RangePartitionAssignor],
             heartbeat_interval_ms=200,
         )
+        # Late metadata makes kafka-python rejoin, and it stalls if a poll times out during that.
+        self.consumer.partitions_for_topic(TOPIC)
 
     def poll(self):
         found = [
