@@ -125,7 +125,7 @@ first-cluster-smoke: ## the same in seconds, with the programs in BIN_DIR; after
 
 ##@ Tests and simulations
 
-.PHONY: test sim sim-smoke sim-mutations sim-shells shells-build conformance bench bench-client bench-failover bench-security fuzz chaos chaos-smoke chaos-mutations chaos-build smoke-build
+.PHONY: test sim sim-smoke sim-smoke-build sim-mutations sim-shells shells-build conformance bench bench-client bench-failover bench-security fuzz chaos chaos-smoke chaos-mutations chaos-build smoke-build
 # Databases that effects of events can be kept in. The programs are built without them.
 STORES := --features kuorum-client/postgres,kuorum-client/sqlite
 # The same random cases each time, so that a test fails by a change and not by luck. PROPTEST_RNG_SEED=n looks at others.
@@ -146,9 +146,12 @@ sim: build shells-build ## seeded simulation of replication and elections: SEEDS
 	$(if $(SEED),,$(BIN_DIR)/sim-shells --seeds $$(( ($(SEEDS) + 9) / 10 )))
 
 # With the sim-shells that `test` has built: an optimised one takes longer to build than these seeds to run.
-sim-smoke: ## the seeds that CI runs, in two minutes; after `make test`
-	cargo run --profile chaos --locked -p kuorum-sim --bin sim -- --seeds 200
+sim-smoke: sim-smoke-build ## the seeds that CI runs, in four minutes; after `make test`
+	$(TARGET_DIR)/chaos/sim --seeds 200
 	$(TARGET_DIR)/debug/sim-shells --seeds 20
+
+sim-smoke-build:
+	cargo build --profile chaos --locked -p kuorum-sim --bin sim
 
 sim-mutations: ## the simulation and its scripted runs with each rule removed, one at a time: each time a property must be found broken
 	cargo test --profile chaos --locked -p kuorum-sim --features mutations --test sim -- mutations:: each_script_fails_without_its_rule
