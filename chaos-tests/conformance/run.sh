@@ -128,8 +128,10 @@ for story in $clients; do
         logins) PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/security/logins.py" ;;
         security-tools) "$here/tools/security.sh" ;;
     esac } 2>&1 | tee "$log"
+    status=$?
     line=$(grep -E '^[0-9]+ passed, [0-9]+ failed$' "$log" | tail -1)
-    if [ -z "$line" ]; then broken+=" $story"; failed=$((failed + 1)); continue; fi
+    # A story can crash after it has printed its summary.
+    if [[ -z $line || ($status != 0 && $line = *', 0 failed') ]]; then broken+=" $story"; failed=$((failed + 1)); continue; fi
     passed=$((passed + ${line%% *})); rest=${line#*, }; failed=$((failed + ${rest%% *}))
     [ "${rest%% *}" = 0 ] || broken+=" $story"
 done
