@@ -269,6 +269,10 @@ bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error:
 bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.max.request.bytes, is an error: ARGS=--help
 	chaos-tests/bench/peer/limits.py $(ARGS)
 
+.PHONY: bench-scrub
+bench-scrub: build ## the latency of small writes with the scrub running and paused (part of bench): ARGS=--help
+	chaos-tests/bench/peer/scrub.py $(ARGS)
+
 .PHONY: bench-mirror
 bench-mirror: build ## a mirror beside MirrorMaker 2: catching up, lag and promotion: ARGS=--help
 	chaos-tests/bench/peer/mirroring.py $(ARGS)

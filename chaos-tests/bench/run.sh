@@ -13,6 +13,7 @@ esac
 target=${CARGO_TARGET_DIR:-target}
 work=${BENCH_DIR:-.bench}
 mkdir -p "$work"
+missed=0
 
 has_librdkafka() { gcc -E -x c - <<<'#include <librdkafka/rdkafka.h>' >/dev/null 2>&1; }
 if ! has_librdkafka && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
@@ -23,19 +24,20 @@ if has_librdkafka; then
     export BENCH_LOAD=$work/cluster-load
 else
     echo "bench: librdkafka-dev is not installed: the rows that need its producer are left out" >&2
+    missed=1
 fi
 
 cargo bench --locked -q -p kuorum-protocol --bench batch -- --quick --quiet
 cargo bench --locked -q -p kuorum-storage --bench log -- --quick --quiet
 make -s build
 "$target/release/bench" cluster "$work"
-missed=0
 CLUSTER_DIR="$work/partitions" "$target/release/bench" partitions || missed=1
 CLUSTER_DIR="$work/metadata" "$target/release/bench" metadata || missed=1
 CLUSTER_DIR="$work/node" "$target/release/bench" node || missed=1
 "$target/release/bench" dev --folder "$work/dev" || missed=1
 "$target/release/bench" balancer || missed=1
 CLUSTER_DIR="$work/compaction" "$target/release/bench" compaction || missed=1
+chaos-tests/bench/peer/scrub.py --bin "$target/release" || missed=1
 CLUSTER_DIR="$work/groups" "$target/release/bench" groups || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench" transactions || missed=1
 "$target/release/bench" security --folder "$work/security" || missed=1
@@ -44,6 +46,7 @@ if command -v "${CHROMIUM:-chromium}" >/dev/null; then
     chaos-tests/page/run.sh bench || missed=1
 else
     echo "bench: Chromium is not installed: the rows of the web page are left out" >&2
+    missed=1
 fi
 [ -z "${PEER:-}" ] || chaos-tests/bench/peer/comparison.py --bin "$target/release" "$@" || missed=1
 [ -z "${PEER:-}" ] || chaos-tests/bench/peer/mirroring.py --bin "$target/release" || missed=1

@@ -73,11 +73,13 @@ class Write:
             return meter.throughput(lambda: topic.burst(self.size, seconds, mb, self.client))
 
 
+@dataclass
 class Read:
+    configs: dict = field(default_factory=dict)
     durabilities = ("page.cache",)
 
     def run(self, meter, durability, seconds, mb):
-        with Topic(meter.cluster, 3, durability) as topic:
+        with Topic(meter.cluster, 3, durability, self.configs) as topic:
             topic.burst(RECORD_BYTES, seconds, mb / 2, {})
             # Writing behind must not count as a cost of reading.
             machine.flush(meter.cluster.directory)
@@ -167,6 +169,7 @@ CELLS = {
     "requests-16k": Write(1024, {"batch.size": 16384, "queue.buffering.max.kbytes": 16384}),
     "acks-1": Write(1024, {"acks": 1}),
     "read": Read(),
+    "closed-read": Read({"segment.bytes": 8 << 20}),
     "latency": Latency(ONE_PER_REQUEST),
     "latency-5ms": Latency({"linger.ms": 5}),
     "syscalls": SystemCalls(),

@@ -68,7 +68,7 @@ def compared(samples):
 
 
 def limit_of(rows, figure, cell, durability):
-    if cell == "read" or cell.startswith("secured-"):
+    if cell.endswith("read") or cell.startswith("secured-"):
         return []
     if figure in SMALL_FIGURES:
         bare = "flushed-small-write" if durability == "flushed" else "small-write"
