@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use kuorum_metadata::config_def::{ConfigKey, KeyDefault, Kind, file_keys};
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::config_def::{ConfigKey, KeyDefault, Kind, file_keys, topic_keys};
+use kuorum_protocol::BrokerId;
 
+use super::workload::PAYMENTS;
 use crate::network::PORT;
 use crate::plan::{CONTROLLERS, Machine, controller_host};
 use crate::world::broker::{CLIENT_PORT, HTTP_PORT, INTERNAL_PORT};
@@ -83,6 +86,21 @@ pub(super) fn properties(machine: Machine) -> BTreeMap<&'static str, String> {
     lines
 }
 
+/// The values in force, by key.
+pub(super) type Values = BTreeMap<&'static str, Option<String>>;
+
+/// Returns every setting of the cluster. A default for topics appears under the topic's key only.
+pub(super) fn in_force(image: &MetadataImage) -> Values {
+    let mut values = image.describe_broker(BrokerId(1), &BTreeMap::new());
+    let defaults: Vec<_> = topic_keys().flat_map(|key| key.synonyms).collect();
+    values.retain(|value| defaults.iter().all(|it| it.name != value.key.name));
+    values.extend(image.describe_topic(PAYMENTS));
+    values
+        .into_iter()
+        .map(|it| (it.key.name, it.value))
+        .collect()
+}
+
 /// A setting that affects retention or durability.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setting {
@@ -119,6 +137,22 @@ impl Setting {
             agreed: common.or(choice(true)).unwrap_or(LARGE),
             different: choice(false).unwrap_or("1"),
         }
+    }
+
+    /// If the wrong file keeps records that the others delete, returns the topic setting and the
+    /// value that keep them too. These are spelled out, so as not to rely on the product's rule.
+    pub(super) fn keeping_more(self, is_missing: bool) -> Option<(&'static str, &'static str)> {
+        Some(match (self.key.name, is_missing) {
+            ("log.retention.ms" | "log.retention.minutes", true) => ("retention.ms", "-1"),
+            ("log.retention.bytes", true) => ("retention.bytes", "-1"),
+            ("salvage.retention.bytes", true) => ("salvage.retention.bytes", "-1"),
+            ("log.cleaner.max.compaction.lag.ms", true) => {
+                ("max.compaction.lag.ms", "9223372036854775807")
+            }
+            // Each of `compact` and `delete` removes records that the other keeps.
+            ("log.cleanup.policy", false) => ("cleanup.policy", ""),
+            _ => return None,
+        })
     }
 
     /// Whether a file means the same without the line.

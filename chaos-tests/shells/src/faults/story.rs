@@ -20,8 +20,7 @@ use super::files::{Edit, Files};
 use super::lab::{Baseline, Lab};
 use super::node::CONTROLLER_SLOW_AFTER;
 use super::operator::SETTLE;
-use super::settings::Setting;
-use super::workload::PAYMENTS;
+use super::settings::{Setting, Values, in_force};
 use crate::firewall::Rule;
 use crate::network::SimNetwork;
 use crate::plan::{CONTROLLERS, Machine};
@@ -348,7 +347,12 @@ impl Story<'_> {
     }
 
     async fn wrong_setting(&mut self, setting: Setting, is_missing: bool) -> Result<()> {
-        let in_force = self.cluster.active()?.1.effective_topic_config(PAYMENTS);
+        let agreed = in_force(&self.cluster.active()?.1);
+        let mut meanwhile = agreed.clone();
+        if let Some((key, value)) = setting.keeping_more(is_missing) {
+            meanwhile.insert(key, Some(value.to_owned()));
+            ensure!(meanwhile != agreed, "not-applied: {key} is {value} already");
+        }
         let (key, different) = (setting.key.name, setting.different.to_owned());
         let before = match is_missing {
             true => self.cluster.node(self.victim).properties.remove(key),
@@ -366,12 +370,28 @@ impl Story<'_> {
         self.lab.operator.make_leader(self.victim).await?;
         sleep(CLEANUP).await;
         self.check_service().await?;
-        let now = self.cluster.active()?.1.effective_topic_config(PAYMENTS);
-        ensure!(now == in_force, "value-stays: one file has changed {key}");
-        if is_missing && setting.is_default() {
-            return Ok(());
+        self.check_values(&meanwhile)?;
+        if !(is_missing && setting.is_default()) {
+            self.report.named = self.wait_until_named(&[self.victim]).await?;
         }
-        self.report.named = self.wait_until_named(&[self.victim]).await?;
+        self.cluster
+            .node(self.victim)
+            .properties
+            .insert(key, setting.agreed.to_owned());
+        self.restart().await?;
+        eventually(SETTLE, async || self.check_values(&agreed))
+            .await
+            .context("value-returns")
+    }
+
+    fn check_values(&self, expected: &Values) -> Result<()> {
+        for (key, value) in in_force(&self.cluster.active()?.1) {
+            let expected = &expected[key];
+            ensure!(
+                value == *expected,
+                "value-stays: {key} is {value:?}, not {expected:?}"
+            );
+        }
         Ok(())
     }
 }
