@@ -167,8 +167,8 @@ faults: shells-build $(if $(REAL_FAULTS),smoke-build) ## one fault on one node a
 	$(if $(filter process/%,$(CASE)),,$(TARGET_DIR)/release/sim-shells $(FAULTS))
 	$(if $(REAL_FAULTS),$(TARGET_DIR)/debug/harness $(FAULTS))
 
-faults-smoke: ## the sample of those cases that CI runs, in two minutes; after `make test`
-	$(TARGET_DIR)/debug/sim-shells $(FAULTS) --sample 20
+faults-smoke: ## twenty of those cases, which SAMPLE=n selects, as in CI; after `make test`
+	$(TARGET_DIR)/debug/sim-shells $(FAULTS) --sample 20 $(addprefix --sample-seed ,$(SAMPLE))
 
 WITHOUT := cargo run --locked -p kuorum-shell-tests --features mutations -- faults --without
 faults-mutations: ## cases with one fix removed at a time: each time a case must fail

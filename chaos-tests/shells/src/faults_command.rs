@@ -10,7 +10,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use kuorum_checks::faults::print_verdict;
 use kuorum_checks::seeds;
-use kuorum_shell_tests::faults::Matrix;
+use kuorum_shell_tests::faults::{Matrix, sample};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 
@@ -25,7 +25,10 @@ pub struct Arguments {
     /// Run only this many of the cases.
     #[arg(long)]
     sample: Option<usize>,
-    /// Chooses the sample, the damaged bytes and what a power cut loses.
+    /// Chooses the sample. It does not change what happens in a case.
+    #[arg(long, default_value_t = 1)]
+    sample_seed: u64,
+    /// Chooses the damaged bytes and what a power cut loses.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// How many cases run at once. Defaults to the number of processors.
@@ -50,7 +53,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         .cases
         .retain(|case| arguments.patterns.iter().any(|it| case.matches(it)));
     if let Some(count) = arguments.sample {
-        matrix.sample(count);
+        matrix.cases = sample(matrix.cases, count, arguments.sample_seed);
     }
     if arguments.list {
         matrix.cases.iter().for_each(|it| println!("{}", it.name));

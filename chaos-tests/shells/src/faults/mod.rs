@@ -58,25 +58,6 @@ impl Matrix {
         })
     }
 
-    /// Keeps `count` cases, chosen by the seed. Files, links, disks and so on take turns, so that
-    /// the many cases about files do not crowd out the rest.
-    pub fn sample(&mut self, count: usize) {
-        let seed = self.seed;
-        self.cases.sort_by_cached_key(|case| seed_of(case, seed));
-        let mut taken = BTreeMap::new();
-        let mut ranked = Vec::new();
-        for case in self.cases.drain(..) {
-            let family = case.name.split('/').next().map(str::to_owned);
-            ranked.push((
-                *taken.entry(family).and_modify(|it| *it += 1).or_insert(0),
-                case,
-            ));
-        }
-        ranked.sort_by_key(|(turn, _)| *turn);
-        self.cases
-            .extend(ranked.into_iter().take(count).map(|(_, case)| case));
-    }
-
     /// Runs a case. An error says how the promise was broken.
     pub fn run(&self, case: &Case) -> Result<Report> {
         let (baseline, case) = (Arc::clone(&self.baseline), case.clone());
@@ -107,9 +88,44 @@ impl Matrix {
     }
 }
 
+/// Returns `count` cases, chosen by `seed`. Files, links, disks and so on take turns, so that the
+/// many cases about files do not crowd out the rest.
+pub fn sample(mut cases: Vec<Case>, count: usize, seed: u64) -> Vec<Case> {
+    cases.sort_by_cached_key(|case| seed_of(case, seed));
+    let mut taken = BTreeMap::new();
+    let mut ranked = Vec::new();
+    for case in cases {
+        let family = case.name.split('/').next().map(str::to_owned);
+        ranked.push((
+            *taken.entry(family).and_modify(|it| *it += 1).or_insert(0),
+            case,
+        ));
+    }
+    ranked.sort_by_key(|(turn, _)| *turn);
+    ranked.into_iter().take(count).map(|it| it.1).collect()
+}
+
 /// A case's seed does not depend on which other cases run.
 fn seed_of(case: &Case, seed: u64) -> u64 {
     let mut digest = Digest::new(seed);
     digest.mix_text(&case.name);
     Clock::seeded(digest.value()).random()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_follows_its_seed_and_covers_every_family() {
+        let names = |seed| {
+            let cases = sample(case::generate(&[].into()), 20, seed);
+            Vec::from_iter(cases.into_iter().map(|it| it.name))
+        };
+        assert_eq!(names(1), names(1));
+        assert_ne!(names(1), names(2));
+        for family in ["disk/", "link/", "lookups/", "setting/"] {
+            assert!(names(2).iter().any(|it| it.starts_with(family)), "{family}");
+        }
+    }
 }
