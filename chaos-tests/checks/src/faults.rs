@@ -76,7 +76,7 @@ impl Damage {
                 );
                 let (at, bit) = raise_a_number(bytes, random).unwrap_or(anywhere);
                 // A change of case leaves a hexadecimal id as it was.
-                let bit = if bytes[at].eq_ignore_ascii_case(&(bytes[at] ^ bit)) {
+                let bit = if bit == b'a' ^ b'A' && matches!(bytes[at], b'a'..=b'f') {
                     1
                 } else {
                     bit
@@ -134,6 +134,10 @@ mod tests {
                 after.map(|it| Damaged::Contents(it.into())),
                 "{damage:?} of {before:?}"
             );
+        }
+        for (before, after) in [(b"b", b"c"), (b"x", b"X")] {
+            let found = Damage::Flipped.apply(before, earlier.iter(), 5);
+            assert_eq!(found, Some(Damaged::Contents(after.into())));
         }
         assert_eq!(Damage::Older.apply(b"same", earlier[..1].iter(), 2), None);
     }

@@ -8,8 +8,14 @@ use super::case::Case;
 const NEEDS_NEW_DISK: &[&str] = &[
     "file/meta.properties/*",
     "file/quorum-id/*",
-    "file/*/active",
-    "file/*/standby",
+    "file/*.log/*/active",
+    "file/*.log/*/standby",
+    "file/snapshot/*/stopped/*",
+    "file/vote/flipped/stopped/*",
+    "file/vote/cut/stopped/*",
+    "file/vote/deleted/stopped/*",
+    "file/durable-end/flipped/stopped/*",
+    "file/durable-end/cut/stopped/*",
     "disk/empty/*/active",
     "disk/empty/*/standby",
 ];
@@ -24,7 +30,8 @@ const NEEDS_RESTART: &[&str] = &[
 
 /// The fault has no effect on the cluster, so it need not be named or repaired.
 const HARMLESS: &[&str] = &[
-    "file/*.snapshot/flipped/*",
+    "file/closed.snapshot/flipped/*",
+    "file/newest.snapshot/flipped/running/*",
     "disk/slow/150ms/*",
     "link/to-leader/standby*",
     "link/to-follower*/standby*",

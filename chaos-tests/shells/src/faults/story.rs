@@ -31,6 +31,8 @@ use crate::world::broker::HTTP_PORT;
 const NAMED_WITHIN: Duration = Duration::from_secs(30);
 /// How soon damaged bytes must be gone. The scrub completes several passes in this time.
 const REPAIRED_WITHIN: Duration = Duration::from_secs(15);
+/// How long a running controller takes to check its files, confirm damage and write them again.
+const CONTROLLER_SCRUB: Duration = Duration::from_secs(12);
 /// How long a lasting fault is left in place at least. Sessions and ISR membership expire sooner.
 const LASTS: Duration = Duration::from_secs(12);
 /// How long the operator waits for a node that is allowed to need help.
@@ -151,12 +153,26 @@ impl Story<'_> {
             self.wait_until_repaired(&edits).await?;
             self.lead_again().await?;
         }
+        let mut warned = Ok(());
+        if fault.while_running && !fault.on_broker {
+            sleep_until(self.began + CONTROLLER_SCRUB).await;
+            warned = self
+                .lab
+                .operator
+                .findings_about(&[self.victim])
+                .await
+                .map(drop);
+        }
         if fault.while_running {
             // Most files are read only at the start, and a graceful shutdown would rewrite some.
             self.cluster.cut_power(&[self.victim]).await;
             self.cluster.start(&[self.victim]);
         }
         self.lead_again().await?;
+        if self.report.remedy.is_some() {
+            // Damage that prevents a controller's next start must be reported before that start.
+            warned?;
+        }
         self.wait_until_repaired(&edits).await
     }
 
@@ -223,6 +239,10 @@ impl Story<'_> {
             false => self.cluster.start(&[self.victim]),
         }
         self.check_service().await?;
+        if !is_empty && !after_power_cut && self.case.role == Role::Standby {
+            // Only a controller that stayed active knows what this one had acknowledged.
+            self.report.named = self.wait_until_named(&[self.victim]).await?;
+        }
         self.lead_again().await
     }
 
