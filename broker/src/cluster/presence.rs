@@ -74,7 +74,7 @@ pub(super) async fn run(
                 unreachable: unreachable.map(|(id, _)| *id).collect(),
                 lookup_problem: resolver.problem(),
                 log_blocked: logging::is_blocked(),
-                slow_write_ms: None,
+                ..NodeReport::default()
             },
         };
         for voter in voters {

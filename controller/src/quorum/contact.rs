@@ -137,7 +137,10 @@ impl Quorum {
 
     fn own_report(&self) -> NodeReport {
         let unreachable = self.inner.links.lock().unreachable();
+        let now = self.inner.clock.now().monotonic;
+        let fastest = self.inner.log.write_times().fastest(now);
         NodeReport {
+            write_ms: fastest.map(|it| it.as_millis() as u64),
             unreachable,
             lookup_problem: self.inner.network.resolver().problem(),
             log_blocked: logging::is_blocked(),

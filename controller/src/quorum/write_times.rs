@@ -6,6 +6,8 @@ use kuorum_protocol::Monotonic;
 
 /// How long the slowest write is remembered.
 const MEMORY: Duration = Duration::from_secs(60);
+/// How long the last writes describe an idle disk. A quiet cluster rarely changes its metadata.
+const IDLE_MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WriteTimes {
@@ -14,14 +16,24 @@ pub(super) struct WriteTimes {
     /// How long the latest write took.
     pub latest: Duration,
     slowest: (Duration, Monotonic),
+    /// How long the last writes took, newest first. `None` until there were that many.
+    recent: [Option<Duration>; 5],
 }
 
 impl WriteTimes {
     pub fn record(&mut self, started: Monotonic, ended: Monotonic) {
         (self.latest, self.ended) = (ended.since(started), ended);
+        self.recent.rotate_right(1);
+        self.recent[0] = Some(self.latest);
         if self.latest >= self.slowest(ended) {
             self.slowest = (self.latest, ended);
         }
+    }
+
+    /// Returns the shortest of the last writes, which a single stall or large entry does not raise.
+    pub fn fastest(&self, now: Monotonic) -> Option<Duration> {
+        let fastest = self.recent.into_iter().min().flatten();
+        fastest.filter(|_| now.since(self.ended) < IDLE_MEMORY)
     }
 
     pub fn slowest(&self, now: Monotonic) -> Duration {
@@ -41,4 +53,26 @@ pub fn advice_for_slow_writes(took_ms: u64) -> String {
          on every controller",
         (2 * took_ms).next_multiple_of(1000)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_recent_series_of_slow_writes_counts() {
+        for (writes, idle_s, expected) in [
+            (&[150, 150, 150, 150][..], 0, None),
+            (&[2, 150, 900, 150, 150], 0, Some(2)),
+            (&[2, 150, 900, 150, 150, 300], 599, Some(150)),
+            (&[2, 150, 900, 150, 150, 300], 600, None),
+        ] {
+            let mut times = WriteTimes::default();
+            for ms in writes {
+                times.record(times.ended, times.ended + Duration::from_millis(*ms));
+            }
+            let found = times.fastest(times.ended + Duration::from_secs(idle_s));
+            assert_eq!(found, expected.map(Duration::from_millis), "{writes:?}");
+        }
+    }
 }

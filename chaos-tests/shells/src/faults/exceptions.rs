@@ -32,7 +32,6 @@ const NEEDS_RESTART: &[&str] = &[
 const HARMLESS: &[&str] = &[
     "file/closed.snapshot/flipped/*",
     "file/newest.snapshot/flipped/running/*",
-    "disk/slow/150ms/*",
     "link/to-leader/standby*",
     "link/to-follower*/standby*",
 ];

@@ -254,6 +254,11 @@ impl Story<'_> {
                 self.lab.operator.make_leader(self.victim).await?;
             }
             sleep_until(self.began).await;
+            // A controller is judged by its last five writes, and the workload causes none.
+            let note = json!({ "text": "a write" });
+            for _ in 0..5 {
+                self.lab.operator.post("/events/annotations", &note).await?;
+            }
         }
         let syncs = self.cluster.data(self.victim).sync_count();
         self.endure(&[self.victim]).await?;

@@ -167,18 +167,23 @@ impl Impairments {
 
     /// Returns the disks whose syncs are much slower than those of the other brokers.
     pub fn slow_disks(&self) -> impl Iterator<Item = (BrokerId, &DiskCondition)> {
-        let suspects = self
-            .disks()
-            .filter(|(_, it)| it.sync_ms >= Some(SLOW_SYNC_MS));
-        suspects.filter(|(broker, disk)| {
+        self.disks().filter(|(broker, disk)| {
             let others = self.disks().filter(|(other, _)| other != broker);
-            let mut others: Vec<u64> = others.filter_map(|(_, it)| it.sync_ms).collect();
-            others.sort_unstable();
-            let median = others.get(others.len().saturating_sub(1) / 2);
-            let limit = median.map_or(SLOW_SYNC_ALONE_MS, |ms| ms.saturating_mul(SLOW_FACTOR));
-            disk.sync_ms >= Some(limit)
+            let others = others.filter_map(|(_, it)| it.sync_ms);
+            disk.sync_ms.is_some_and(|ms| is_slow_disk(ms, others))
         })
     }
+}
+
+/// Whether syncs of `ms` are much slower than those of the other nodes in the same role.
+pub fn is_slow_disk(ms: u64, others: impl Iterator<Item = u64>) -> bool {
+    if ms < SLOW_SYNC_MS {
+        return false;
+    }
+    let mut others: Vec<u64> = others.collect();
+    others.sort_unstable();
+    let median = others.get(others.len().saturating_sub(1) / 2);
+    ms >= median.map_or(SLOW_SYNC_ALONE_MS, |it| it.saturating_mul(SLOW_FACTOR))
 }
 
 fn full(condition: &Condition) -> impl Iterator<Item = DirectoryId> + '_ {

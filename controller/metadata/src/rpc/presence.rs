@@ -37,4 +37,6 @@ pub struct NodeReport {
     pub log_blocked: bool,
     /// A controller's slowest recent disk write, if that is too slow for its election timeout.
     pub slow_write_ms: Option<u64>,
+    /// The fastest of a controller's last few disk writes, unless it has been idle for long.
+    pub write_ms: Option<u64>,
 }

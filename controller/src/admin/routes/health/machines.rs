@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kuorum_metadata::control::impairments::is_slow_disk;
 use kuorum_metadata::rpc::presence::NodeReport;
 use kuorum_protocol::BrokerId;
 
@@ -38,10 +39,18 @@ fn findings(
     });
     let lookups = nodes()
         .filter_map(|(node, it)| Some(node.detail(format!("({})", it.lookup_problem.as_ref()?))));
-    let disks =
-        nodes().filter_map(|(node, it)| Some(node.detail(format!("({} ms)", it.slow_write_ms?))));
+    let disks = controllers.iter().filter_map(|(id, report)| {
+        let others = controllers.iter().filter(|(other, _)| *other != id);
+        let others = others.filter_map(|(_, it)| it.write_ms);
+        let lasting = report.write_ms.filter(|ms| is_slow_disk(*ms, others));
+        let ms = report.slow_write_ms.or(lasting)?;
+        Some(Item::cluster(controller_name(*id)).detail(format!("({ms} ms)")))
+    });
     let slowest = controllers.values().filter_map(|it| it.slow_write_ms).max();
-    let advice = advice_for_slow_writes(slowest.unwrap_or(0));
+    let advice = slowest.map_or_else(
+        || "check the disk of metadata.log.dir, and what else uses it".to_owned(),
+        advice_for_slow_writes,
+    );
     vec![
         Finding::note(
             "CONTROLLER_LINK_DOWN",
@@ -75,6 +84,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_controller_whose_writes_are_much_slower_than_the_others_is_named() {
+        for (times, expected) in [
+            ([2, 150, 3], &["controller-2 (150 ms)"][..]),
+            ([2, 99, 3], &[]),
+            ([140, 150, 160], &[]),
+        ] {
+            let reports = times.map(|ms| NodeReport {
+                write_ms: Some(ms),
+                ..NodeReport::default()
+            });
+            let notes = unfiltered(findings(&(1..).zip(reports).collect(), &[].into())).notes;
+            let named: Vec<_> = notes.into_iter().flat_map(|it| it.sample).collect();
+            assert_eq!(named, expected, "{times:?}");
+        }
+    }
+
+    #[test]
     fn each_note_names_its_node() {
         let controller = NodeReport {
             unreachable: vec![3],
@@ -85,7 +111,7 @@ mod tests {
             unreachable: vec![2, 3],
             lookup_problem: Some("slow".to_owned()),
             log_blocked: true,
-            slow_write_ms: None,
+            ..NodeReport::default()
         };
         let controllers = [(1, NodeReport::default()), (2, controller)].into();
         let notes = unfiltered(findings(&controllers, &[(BrokerId(7), broker)].into())).notes;
