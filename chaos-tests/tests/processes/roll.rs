@@ -96,6 +96,7 @@ async fn a_roll_under_load_fails_no_write_and_an_impossible_one_says_why() -> Re
     let before = pids()?;
     let (code, text) = roll(RESTART, "90")?;
     assert!(code == 2 && text.contains("TOO_FEW_REPLICAS") && text.contains("strict-0"));
+    assert!(text.contains("kuorum topics replicate"), "{text}");
     assert_eq!(pids()?, before);
     admin.delete_topic("strict").await?;
 

@@ -156,7 +156,7 @@ fn partition_obstacles(access: &Access, risk: AtRisk) -> Vec<HealthReason> {
             StopCheck::TOO_FEW_REPLICAS,
             risk.too_few_replicas,
             "these partitions have no more replicas than min.insync.replicas, so they need this broker",
-            "add a replica with `kuorum reassignments run`, or lower min.insync.replicas if it is above 1",
+            "add replicas with `kuorum topics replicate TOPIC --replication-factor N`, or lower min.insync.replicas if it is above 1",
         ),
     ];
     obstacles.retain(|obstacle| obstacle.count > 0);

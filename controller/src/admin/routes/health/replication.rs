@@ -17,7 +17,7 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
 pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
     let brokers = image.brokers().filter(|it| !it.decommissioning).count();
     let possible = brokers.min(REPLICAS);
-    let (mut internal, mut weak) = (Vec::new(), Vec::new());
+    let (mut internal, mut weak, mut single) = (Vec::new(), Vec::new(), Vec::new());
     for topic in image.topics() {
         let factors = || topic.partitions.values().map(|it| it.replication_factor());
         let fewest = factors().min().unwrap_or(REPLICAS);
@@ -26,6 +26,8 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
             internal.push(item.detail(format!("({fewest} replica(s))")));
         } else if factors().any(|factor| factor > 1) {
             weak.extend(weakness(image, topic, fewest));
+        } else if fewest < possible {
+            single.push(Item::topic(&topic.name));
         }
     }
     vec![
@@ -50,6 +52,15 @@ pub(super) fn findings(image: &MetadataImage) -> Vec<Finding> {
             "in these replicated topics, a fault on one node can lose acknowledged records or stop \
              writes. They need three replicas, min.insync.replicas=2 and clean elections. `kuorum \
              topics replicate TOPIC` raises the first two, and `kuorum configs` changes settings",
+        ),
+        Finding::note(
+            "TOPICS_NOT_REPLICATED",
+            single,
+            format!(
+                "these topics have one replica, so they are offline while its broker is down, and \
+                 lost with its disk. Unless that is intended, add replicas: kuorum topics \
+                 replicate TOPIC --replication-factor {possible}"
+            ),
         ),
     ]
 }

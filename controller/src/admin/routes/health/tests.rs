@@ -560,13 +560,27 @@ fn quorum_problems_have_a_cause_and_a_remedy() {
 }
 
 #[test]
+fn one_replica_is_not_noted_while_there_is_one_broker() {
+    let mut records = image("alive=1 leader=1 isr=1").to_records();
+    records.retain(|it| !matches!(it, MetadataRecord::RegisterBroker(it) if it.broker_id.0 > 1));
+    for record in &mut records {
+        if let MetadataRecord::Partition(partition) = record {
+            partition.replicas = ids("1");
+        }
+    }
+    let image = MetadataImage::from_records(0, &records);
+    let notes = unfiltered(super::replication::findings(&image)).notes;
+    assert!(notes.is_empty(), "{notes:?}");
+}
+
+#[test]
 fn topics_that_one_fault_can_harm_are_noted() {
     let (internal, weak) = ("INTERNAL_TOPICS_FEW_REPLICAS", "TOPICS_WEAK_DURABILITY");
     // Columns: topic, replicas, min.insync.replicas, unclean elections, the expected note.
     #[rustfmt::skip]
     let rows = [
         ("t", "1,2,3", "2", "false", None),
-        ("t", "1", "1", "true", None),
+        ("t", "1", "1", "true", Some(("TOPICS_NOT_REPLICATED", "t"))),
         ("t", "1,2", "2", "false", Some((weak, "t (2 replica(s))"))),
         ("t", "1,2,3", "1", "false", Some((weak, "t (min.insync.replicas=1)"))),
         ("t", "1,2,3", "3", "false", Some((weak, "t (min.insync.replicas=3)"))),
