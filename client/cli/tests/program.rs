@@ -162,6 +162,22 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
     assert_eq!(status.code(), Some(4), "{stderr}");
     assert!(stderr.contains("line 2001: not acknowledged"), "{stderr}");
 
+    // `topics replicate` creates a missing internal topic, but not if another name is misspelled.
+    cluster.run("topics create single --partitions 1 --replication-factor 1");
+    let mut lower = cluster.command(
+        "configs --entity-type brokers --entity-default --alter --add-config \
+         transaction.state.log.replication.factor=1,transaction.state.log.num.partitions=1",
+    );
+    assert!(lower.output().unwrap().status.success());
+    cluster.fail("topics replicate __transaction_state singel", 2);
+    cluster.fail("topics describe __transaction_state", 2);
+    for _ in 0..2 {
+        let topics = cluster.run("topics replicate __transaction_state single");
+        for index in [0, 1] {
+            assert_eq!(topics[index]["replication_factor"], 3, "{topics}");
+        }
+    }
+
     let (_, findings) = cluster.doctor();
     for (check, count) in [
         ("listeners", 7),

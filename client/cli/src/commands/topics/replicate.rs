@@ -3,17 +3,19 @@
 //! Invariant: the minimum rises only once the new replicas are in sync, so no write is refused.
 //! Repeating the command finishes an interrupted run.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
 use kuorum_admin_api::{
-    ConfigEntry, ConfigPatch, ConfigReport, Reassignment, ReassignmentReport, ReassignmentRequest,
-    Topic,
+    ConfigEntry, ConfigPatch, ConfigReport, CreateTopic, Reassignment, ReassignmentReport,
+    ReassignmentRequest, Topic,
 };
+use kuorum_metadata::image::is_internal_topic;
 use reqwest::Method;
 
 use crate::admin::{Admin, percent_encoded};
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::output::{Output, counted, json, note, print_line};
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -23,7 +25,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
 pub(crate) struct Replicate {
-    /// The topics' names
+    /// The topics' names. An internal topic that does not exist yet is created
     #[arg(required = true)]
     names: Vec<String>,
     /// How many replicas each partition gets at least
@@ -36,19 +38,20 @@ pub(crate) struct Replicate {
 
 impl Replicate {
     pub(super) async fn run(self, admin: &Admin, output: Output) -> Result<(), Failure> {
-        let request = ReassignmentRequest {
-            topics: Some(self.names.clone()),
-            replication_factor: Some(self.replication_factor),
-            throttle: self.throttle,
-            ..ReassignmentRequest::default()
-        };
-        let report: ReassignmentReport =
-            admin.send(Method::POST, "/reassignments", &request).await?;
-        if !report.items.is_empty() {
-            let partitions = counted(report.items.len() as u64, "partition", "partitions");
-            note(&format!(
-                "copying {partitions}; if this is interrupted, run it again"
-            ));
+        let (mut existing, mut missing) = (Vec::new(), BTreeSet::new());
+        for name in &self.names {
+            if is_internal_topic(name) && !exists(admin, name).await? {
+                missing.insert(name);
+            } else {
+                existing.push(name.clone());
+            }
+        }
+        // This comes first, so that a misspelled name is refused before anything changes.
+        if !existing.is_empty() {
+            self.start_copies(admin, existing).await?;
+        }
+        for name in missing {
+            self.create(admin, name).await?;
         }
         self.await_copies(admin).await?;
         let mut topics = Vec::new();
@@ -64,6 +67,48 @@ impl Replicate {
             Output::Json => json(&topics),
             Output::Table => Ok(()),
         }
+    }
+
+    async fn start_copies(&self, admin: &Admin, names: Vec<String>) -> Result<(), Failure> {
+        let request = ReassignmentRequest {
+            topics: Some(names),
+            replication_factor: Some(self.replication_factor),
+            throttle: self.throttle,
+            ..ReassignmentRequest::default()
+        };
+        let report: ReassignmentReport =
+            admin.send(Method::POST, "/reassignments", &request).await?;
+        if !report.items.is_empty() {
+            let partitions = counted(report.items.len() as u64, "partition", "partitions");
+            note(&format!(
+                "copying {partitions}; if this is interrupted, run it again"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Creates an internal topic. Left to its first client, it would get the configured number of
+    /// replicas, which is one in a cluster that has grown from one node.
+    async fn create(&self, admin: &Admin, name: &str) -> Result<(), Failure> {
+        let mut request = CreateTopic {
+            name: name.to_owned(),
+            partitions: None,
+            replication_factor: None,
+            configs: BTreeMap::new(),
+            dry_run: true,
+        };
+        // A higher configured number wins, unless there are too few brokers for it.
+        let configured = match admin.send::<Topic>(Method::POST, "/topics", &request).await {
+            Ok(topic) => topic.replication_factor,
+            Err(failure) if failure.exit == Exit::Refused => 0,
+            Err(failure) => return Err(failure),
+        };
+        let factor = configured.max(self.replication_factor);
+        request.replication_factor = Some(factor.try_into().unwrap_or(i16::MAX));
+        request.dry_run = false;
+        let _: Topic = admin.send(Method::POST, "/topics", &request).await?;
+        note(&format!("created {name}, which no client had needed yet"));
+        Ok(())
     }
 
     async fn await_copies(&self, admin: &Admin) -> Result<(), Failure> {
@@ -119,4 +164,10 @@ impl Replicate {
                 .to_owned(),
         ))
     }
+}
+
+async fn exists(admin: &Admin, name: &str) -> Result<bool, Failure> {
+    let path = format!("/topics?name={}", percent_encoded(name));
+    let topics: Vec<Topic> = admin.list(&path).await?;
+    Ok(topics.iter().any(|it| it.name == name))
 }
