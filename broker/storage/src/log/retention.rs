@@ -14,6 +14,7 @@ use crate::checkpoint::mark::{START, Start};
 use crate::compaction::Source;
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile};
+use crate::disk::space::SpaceLevel;
 use crate::error::LogError;
 use crate::retention::{self, Candidate, Deletion};
 use crate::segment::Segment;
@@ -275,10 +276,14 @@ impl<D: Dir> Log<D> {
         let is_too_old = age
             .zip(config.retention_ms)
             .is_some_and(|(age, keep)| age > keep);
-        config.delete && active.size > 0 && is_too_old
+        let is_too_large = self.dir.space_level() >= SpaceLevel::Low
+            && (config.retention_bytes).is_some_and(|keep| active.size as i64 > keep);
+        let is_deleted = active.next <= self.start.at;
+        active.size > 0 && (is_deleted || (config.delete && (is_too_old || is_too_large)))
     }
 
-    /// Rolls the active segment if its newest record is past retention.
+    /// Rolls the active segment if all its records are deleted or too old, or if it exceeds
+    /// `retention.bytes` on a disk that is short of space. On a full disk no append would roll it.
     fn roll_expired(&mut self, now: Now) -> io::Result<()> {
         let active = self.segments.active();
         if self.has_active_expired(&self.config, now) {

@@ -5,10 +5,10 @@ use kuorum_protocol::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 use uuid::Uuid;
 
 use super::*;
-use crate::SimDir;
 use crate::disk::dir::RealDir;
 use crate::log::deleted::parse_deleted_name;
 use crate::testing::committed;
+use crate::{AnyDir, SimDir, Space};
 
 const TOPIC: TopicId = TopicId(Uuid::from_u128(5));
 const ID: DirectoryId = DirectoryId(Uuid::from_u128(1));
@@ -320,4 +320,42 @@ fn a_linked_partition_is_served_and_deleted_and_a_broken_link_is_named() {
     dirs.finish_deletion(&dirs.next_deletion(ID, Timestamp(7)).unwrap())
         .unwrap();
     assert_eq!(target.read_dir().unwrap().count(), 0);
+}
+
+#[test]
+fn retention_frees_an_active_segment_that_has_nothing_to_keep() {
+    // Free bytes of a million, log start, `retention.bytes`, and whether the segment goes.
+    let rows = [
+        (50_000, 6, None, true),
+        (50_000, 5, None, false),
+        (50_000, 0, Some(0), true),
+        (50_000, 0, Some(1), false),
+        (900_000, 6, None, true),
+        (900_000, 0, Some(0), false),
+    ];
+    for row @ (available_bytes, start, retention_bytes, is_freed) in rows {
+        let disk = SimDir::new(1);
+        let root = AnyDir::new(disk.clone());
+        let mut node = Node::start(&root, true);
+        node.write(0..3);
+        node.checkpoint();
+        let space = Space {
+            total_bytes: 1_000_000,
+            available_bytes,
+        };
+        root.activity().space().measured(space, None);
+        node.log.set_config(LogConfig {
+            retention_bytes,
+            ..LogConfig::default()
+        });
+        node.log.raise_start(Offset(start)).unwrap();
+        node.log.delete_expired(at(2), Offset(6)).unwrap();
+        assert_eq!(node.purge(2, true), 0, "{row:?}");
+        assert_eq!(node.log.size_bytes() == 0, is_freed, "{row:?}");
+        drop(node);
+        disk.crash();
+        let log = Node::start(&disk, true).log;
+        assert_eq!((log.end_offset().0, log.damaged_at()), (6, None), "{row:?}");
+        assert!(log.producers().get(ProducerId(1)).is_some(), "{row:?}");
+    }
 }

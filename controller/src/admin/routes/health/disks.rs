@@ -29,7 +29,8 @@ pub(super) fn findings(impairments: &Impairments, voters: &[Checked]) -> [Findin
             "a disk has no more than its reserve left: its replicas take no records, and \
              producers are refused where too few others remain",
             "delete topics or records, lower retention, or enlarge the disk; writes resume without \
-             a restart. Do not remove segment files by hand",
+             a restart. A segment is freed only once none of its records is kept. Do not remove \
+             segment files by hand",
         ),
         Finding::problem(
             "SLOW_DISK",
