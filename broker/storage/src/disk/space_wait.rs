@@ -1,7 +1,8 @@
 //! Makes writes wait on a disk that another program keeps full.
 //!
 //! A failed write would fail its directory, or end a controller. A waiting one is handled as a hung
-//! disk: leadership moves away, and the node resumes when the write completes.
+//! disk: leadership moves away, and the node resumes when the write completes. After
+//! [`MAX_WAIT`] the write does fail.
 //!
 //! Invariant: syncs are never repeated, because a second one would succeed without writing.
 
@@ -16,6 +17,9 @@ use super::space::floor;
 use super::spare;
 
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// Long enough for an operator to react, because a node needs a restart after a failed write.
+const MAX_WAIT: Duration = Duration::from_secs(30 * 60);
 
 /// How often a write may find no space on a disk that has some, as when it is out of inodes.
 const MAX_UNEXPLAINED: usize = 3;
@@ -57,7 +61,7 @@ impl SpaceWait {
 /// `wait` returns whether the disk was full, or `None` if the write must not be repeated.
 fn retry<R>(write: impl Fn() -> io::Result<R>, wait: impl Fn() -> Option<bool>) -> io::Result<R> {
     let mut unexplained = 0;
-    loop {
+    for _ in 0..MAX_WAIT.as_millis() / PAUSE.as_millis() {
         match write() {
             Err(error) if error.kind() == io::ErrorKind::StorageFull => match wait() {
                 Some(true) => unexplained = 0,
@@ -67,6 +71,7 @@ fn retry<R>(write: impl Fn() -> io::Result<R>, wait: impl Fn() -> Option<bool>) 
             result => return result,
         }
     }
+    write()
 }
 
 #[cfg(test)]
@@ -80,6 +85,7 @@ mod tests {
     fn a_write_is_repeated_only_while_a_full_disk_explains_its_failure() {
         let rows = [
             (StorageFull, 100, Some(true), true),
+            (StorageFull, 20_000, Some(true), false),
             (StorageFull, 1, Some(false), true),
             (StorageFull, 100, Some(false), false),
             (StorageFull, 1, None, false),
