@@ -42,6 +42,7 @@ use crate::coordinators::services::CoordinatorServices;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::replicas::ReplicaServices;
+use crate::replicas::disk_condition::stays_hung;
 use crate::replicas::repair::Repairer;
 use crate::tls::Certificates;
 use crate::{api, http};
@@ -302,10 +303,24 @@ impl Broker {
     }
 
     /// Shuts down gracefully: hands over leadership, then closes the listeners, then the logs.
-    pub async fn stop(self) {
+    /// If a disk hangs, the logs are left as by a crash.
+    pub async fn stop(mut self) {
         self.supervisor.start_shutdown();
         // Ignore join errors: task failures have already been reported.
-        let _ = self.lifecycle.await;
+        let _ = (&mut self.lifecycle).await;
+        let roots = self.services.replicas.log_dirs().roots();
+        let hung = stays_hung(roots.map(|(_, dir)| dir.clone()).collect());
+        tokio::select! {
+            // In a task of its own, because even dropping the broker may wait for the disk.
+            _ = tokio::spawn(self.close()) => {}
+            path = hung => tracing::error!(
+                path,
+                "a disk does not respond; the logs stay open and will be checked at the next start"
+            ),
+        }
+    }
+
+    async fn close(self) {
         self.close_listeners.cancel();
         for listener in self.listeners {
             let _ = listener.await;

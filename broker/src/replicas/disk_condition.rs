@@ -1,9 +1,11 @@
-//! Measures a log directory's free space and sync times, for the broker's heartbeats.
+//! Measures a log directory's free space and sync times, for the broker's heartbeats and its
+//! shutdown.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::select_all;
 use kuorum_metadata::rpc::condition::DiskCondition;
 use kuorum_protocol::DirectoryId;
 use kuorum_storage::{AnyDir, Dir, Space, SpaceLevel};
@@ -11,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use super::disk_threads::run_briefly_blocking;
-use super::disk_watch::CHECK_INTERVAL;
+use super::disk_watch::{CHECK_INTERVAL, DiskWatch};
 use crate::cluster::Membership;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -20,6 +22,8 @@ const MIN_SAMPLES: usize = 5;
 const MAX_SAMPLES: usize = 15;
 /// The time to write at this rate (50 MB/s) is not held against a disk, which is merely busy.
 const BYTES_PER_MILLISECOND: u64 = 50_000;
+/// How long a shutdown waits for a disk after it counts as hung.
+const SHUTDOWN_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs until dropped. `reserve` is `log.dir.reserve.bytes`, if it is set.
 pub(super) async fn run(
@@ -53,6 +57,32 @@ pub(super) async fn run(
         }
         membership.set_disk(directory, disk);
         sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Waits until one of `dirs` has hung for so long that a shutdown must end without it, and returns
+/// its path.
+pub(crate) async fn stays_hung(dirs: Vec<AnyDir>) -> String {
+    let watches = dirs.iter().map(|dir| {
+        let disk = dir.activity();
+        Box::pin(await_long_hang(|| {
+            (disk.in_flight(), disk.completed_syncs())
+        }))
+    });
+    let ((), index, _) = select_all(watches).await;
+    dirs[index].path()
+}
+
+/// `sample` returns the arguments of [`DiskWatch::check`].
+async fn await_long_hang(mut sample: impl FnMut() -> (Vec<u64>, u64)) {
+    let (mut watch, mut hung_for) = (DiskWatch::default(), Duration::ZERO);
+    while hung_for < SHUTDOWN_WAIT {
+        sleep(CHECK_INTERVAL).await;
+        let (in_flight, syncs) = sample();
+        hung_for = match watch.check(&in_flight, syncs) && !in_flight.is_empty() {
+            true => hung_for + CHECK_INTERVAL,
+            false => Duration::ZERO,
+        };
     }
 }
 
@@ -118,6 +148,19 @@ mod tests {
                 syncs.sample(ms.map(Duration::from_millis), written, now);
             }
             assert_eq!(syncs.median_ms(), expected, "{row:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shutdown_waits_for_a_slow_disk_but_not_for_a_hung_one() {
+        for (sync_seconds, gives_up) in [(2, false), (3_600, true)] {
+            let began = Instant::now();
+            let hang = await_long_hang(|| {
+                let syncs = began.elapsed().as_secs() / sync_seconds;
+                (vec![syncs + 1], syncs)
+            });
+            let ended = tokio::time::timeout(2 * SHUTDOWN_WAIT, hang).await;
+            assert_eq!(ended.is_ok(), gives_up, "syncs of {sync_seconds} s");
         }
     }
 }

@@ -4,7 +4,7 @@
 pub mod alter_partition;
 pub mod assign_directories;
 mod damage;
-mod disk_condition;
+pub(crate) mod disk_condition;
 pub mod disk_threads;
 pub mod disk_watch;
 pub mod hosted;
