@@ -67,7 +67,8 @@ pub struct Recovery {
     /// crash. No data known to be flushed is lost.
     pub torn: Option<Damage>,
     /// Set if the end of the log should have survived the restart, but is damaged or missing. The
-    /// log may then end before records that the replica had acknowledged.
+    /// log may then end before records that the replica had acknowledged. Also set if damage may
+    /// hide where a leader epoch begins.
     pub corruption: Option<Damage>,
     /// The first range within the log that is damaged or missing, and awaits a repair.
     pub range: Option<Damage>,
@@ -201,6 +202,7 @@ impl<D: Dir> Recoverer<'_, D> {
     fn open(&mut self, entries: &[Entry]) -> io::Result<Opened<D>> {
         let mut list = self.open_segments(entries)?;
         self.note_holes(&mut list, entries)?;
+        self.learn_epochs_in_holes(&list)?;
         let end = list.last().map(|segment| segment.next);
         let found = self.recovery.corruption.take();
         self.recovery.corruption = found.or_else(|| self.claims.lost(end));

@@ -81,6 +81,17 @@ impl LeaderEpochs {
         true
     }
 
+    /// Returns these epochs together with `others`, each at the lowest start that is known for it.
+    pub(crate) fn merged(&self, others: &[EpochEntry]) -> Self {
+        let mut entries = [&self.entries, others].concat();
+        entries.sort_by_key(|entry| (entry.epoch, entry.start));
+        let mut merged = Self::new();
+        for entry in entries {
+            merged.assign(entry.epoch, entry.start);
+        }
+        merged
+    }
+
     /// Removes the epochs that start at or after `end`, even if no record was truncated
     /// (KAFKA-10706). Returns whether anything changed.
     pub fn truncate_from_end(&mut self, end: Offset) -> bool {

@@ -9,9 +9,10 @@ use std::io;
 use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{LeaderEpoch, Offset};
 
-use super::Recoverer;
-use crate::checkpoint::leader_epochs::epoch_before_bit_flip;
+use super::{Damage, Recoverer};
+use crate::checkpoint::leader_epochs::{EpochEntry, epoch_before_bit_flip};
 use crate::disk::dir::{Dir, DirFile};
+use crate::segment::holes::Hole;
 use crate::segment::scan::{BatchHeader, Scan, Step};
 use crate::segment::{LOG, Segment, file_name};
 
@@ -86,6 +87,65 @@ impl<D: Dir> Recoverer<'_, D> {
         let file = self.dir.open(&file_name(*segment, LOG))?;
         write_epoch(self.dir, &file, batch, epoch)?;
         Ok(true)
+    }
+
+    /// Adds the leader epochs that begin in holes. If one may be missing, reports corruption so that
+    /// the replica is not elected: it would tell followers to truncate that epoch's records.
+    pub(super) fn learn_epochs_in_holes(&mut self, list: &[Segment<D>]) -> io::Result<()> {
+        for segment in list {
+            for hole in &segment.holes {
+                let (at, end) = (hole.start.offset, hole.end.offset);
+                let next = list.get(list.partition_point(|it| it.next <= end));
+                let is_followed = next.is_some_and(|it| it.hole_at(end).is_none());
+                let stored = hole.epoch(&*segment.log)?;
+                if end > self.claims.start && !self.learn_epochs_in(hole, stored, is_followed) {
+                    let reason = format!("a leader epoch may begin in the damage at offset {at}");
+                    self.recovery
+                        .corruption
+                        .get_or_insert(Damage { at, reason });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether all epochs in `hole` are now known. `stored` is its [`Hole::epoch`], and
+    /// `is_followed` says whether a valid batch comes next.
+    fn learn_epochs_in(
+        &mut self,
+        hole: &Hole,
+        stored: Option<LeaderEpoch>,
+        is_followed: bool,
+    ) -> bool {
+        let (start, end) = (hole.start.offset, hole.end.offset);
+        let on_file_to = match (self.epochs_lost, self.known.clean) {
+            (true, _) => start,
+            (false, true) => end,
+            (false, false) => self.claims.recovery_point.clamp(start, end),
+        };
+        if on_file_to > start {
+            let on_file = self.epochs_on_file.within(start, on_file_to);
+            self.epochs = self.epochs.merged(on_file.entries());
+        }
+        if on_file_to == end {
+            return true;
+        }
+        let before = self
+            .epochs
+            .epoch_at(on_file_to.plus(-1))
+            .unwrap_or(LeaderEpoch(0));
+        let after = self.epochs.epoch_at(end).filter(|_| is_followed);
+        let later = self.epochs.entries().iter().find(|it| it.start >= end);
+        let most = after.or(later.map(|it| it.epoch));
+        let stored = stored.filter(|it| *it >= before && most.is_none_or(|most| *it <= most));
+        let Some(epoch) = stored.or(after.filter(|it| *it == before)) else {
+            return false;
+        };
+        self.epochs = self.epochs.merged(&[EpochEntry {
+            epoch,
+            start: on_file_to,
+        }]);
+        true
     }
 
     /// Returns a batch's epoch according to the epoch file, if the file covers the batch.

@@ -6,9 +6,9 @@
 use std::io;
 use std::ops::{ControlFlow, Range};
 
-use kuorum_protocol::Offset;
 use kuorum_protocol::record::batch::claimed_size;
 use kuorum_protocol::record::{BatchView, HEADER_SIZE, LENGTH_OFFSET, LOG_OVERHEAD};
+use kuorum_protocol::{LeaderEpoch, Offset};
 
 use super::extent::header_at;
 use super::scan::{Scan, Step};
@@ -48,6 +48,25 @@ impl Hole {
 
     pub(crate) fn size(&self) -> u64 {
         self.end.position - self.start.position
+    }
+
+    /// Returns the leader epoch in the hole's first header, if the hole is that one batch. At most
+    /// one of the fields that show this may be wrong, as after a flipped bit.
+    pub(crate) fn epoch(&self, file: &impl DirFile) -> io::Result<Option<LeaderEpoch>> {
+        let stored = file.read_up_to(HEADER_SIZE.min(self.size() as usize), self.start.position)?;
+        let mut header = stored.clone();
+        let Some(batch) = reframe(&mut header, self.start.offset) else {
+            return Ok(None);
+        };
+        let length = (self.size() - LOG_OVERHEAD as u64) as u32;
+        let fields = [
+            stored.starts_with(&self.start.offset.0.to_be_bytes()),
+            stored[LENGTH_OFFSET..].starts_with(&length.to_be_bytes()),
+            stored[MAGIC_AT] == 2,
+            batch.next_offset() == self.end.offset,
+        ];
+        let wrong = fields.into_iter().filter(|agrees| !agrees).count();
+        Ok((wrong <= 1).then(|| batch.leader_epoch()))
     }
 
     /// Returns the batch that fills the hole, if only fields outside its CRC were damaged.

@@ -118,12 +118,7 @@ impl<D: Dir> Log<D> {
 
     /// Adds the leader epochs that recovery could not read because they begin in a hole.
     fn learn_epochs(&mut self, copied: &LeaderEpochs) -> Result<()> {
-        let mut entries = [self.epochs.known().entries(), copied.entries()].concat();
-        entries.sort_by_key(|entry| (entry.epoch, entry.start));
-        let mut merged = LeaderEpochs::new();
-        for entry in entries {
-            merged.assign(entry.epoch, entry.start);
-        }
+        let merged = self.epochs.known().merged(copied.entries());
         if merged == *self.epochs.known() {
             return Ok(());
         }

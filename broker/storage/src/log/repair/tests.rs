@@ -571,3 +571,50 @@ fn a_value_that_looks_like_batches_is_not_taken_for_them() {
         (end, false)
     );
 }
+
+/// A leader that missed an epoch told its followers to truncate that epoch's committed records.
+#[test]
+fn damage_before_a_checkpoint_hides_no_leader_epoch_or_is_reported() {
+    const BATCH: u64 = 69;
+    // Bytes 12 to 15 are the epoch itself, whose damage leaves the batch valid.
+    let flips = (0..12)
+        .chain(16..BATCH)
+        .map(|at| (Fault::Flip(BATCH + at), 0, true));
+    // The fault, the recovery point, and whether the epochs can be known.
+    let others = [
+        (Fault::Zeros(BATCH), 0, false),
+        (Fault::Zeros(BATCH), 4, true),
+        (Fault::Zeros(3 * BATCH), 0, true),
+    ];
+    for row @ (fault, recovery_point, are_known) in flips.chain(others) {
+        let dir = SimDir::new(1).subdirectory("t-0");
+        let mut log = open(&dir, LogConfig::default(), CheckpointedState::default());
+        for epoch in [1, 2, 3, 3, 3, 3, 3, 3].map(LeaderEpoch) {
+            let batch = BatchBuilder::new(Codec::None).push(Timestamp(1), None, Some(b"v"), &[]);
+            log.append_as_leader(&mut batch.build().to_vec(), epoch, Now::default())
+                .unwrap();
+        }
+        assert_eq!(log.size_bytes(), 8 * BATCH);
+        if recovery_point > 0 {
+            log.epochs.write(&dir).unwrap();
+        }
+        let epochs = log.leader_epochs().clone();
+        let node = Node {
+            dir,
+            log: RefCell::new(log),
+            is_down: Cell::new(false),
+            leads: true,
+        };
+        node.harm(State::Running, 0, fault);
+        let known = CheckpointedState {
+            same_boot: true,
+            recovery_point: Offset(recovery_point),
+            ..CheckpointedState::default()
+        };
+        let (log, recovery) =
+            Log::open(node.dir, LogConfig::default(), known, Now::default()).unwrap();
+        assert_eq!(log.end_offset(), Offset(8), "{row:?}");
+        assert_eq!(*log.leader_epochs() == epochs, are_known, "{row:?}");
+        assert_eq!(recovery.corruption.is_none(), are_known, "{row:?}");
+    }
+}
