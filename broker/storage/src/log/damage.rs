@@ -9,8 +9,8 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use kuorum_protocol::Offset;
 use kuorum_protocol::record::BatchView;
+use kuorum_protocol::{Offset, Timestamp};
 
 use super::Log;
 use super::producers::Producers;
@@ -22,6 +22,7 @@ use crate::error::{LogError, ReadError};
 use crate::recovery::{segment_of, write_epoch};
 use crate::segment::holes::{Hole, visit_all, visit_valid};
 use crate::segment::scan::Scan;
+use crate::segment::times::time_of;
 use crate::segment::{LOG, Segment, SegmentError, file_name};
 
 /// The most offsets that wait for a survey. Further damage is found again afterwards.
@@ -36,6 +37,8 @@ pub struct Verification<D: Dir> {
     segment: PlannedSegment<D>,
     offsets: Range<Offset>,
     max_bytes: u64,
+    /// The segment's highest timestamp, which is too low if its time index has lost entries.
+    max_timestamp: Option<Timestamp>,
     epochs: LeaderEpochs,
     history: u64,
 }
@@ -78,19 +81,21 @@ impl<D: Dir> Verification<D> {
         let mut scan = Scan::uncached(&file, extent.size);
         scan.step_back(first.position);
         scan.limit_reads(self.max_bytes as usize);
-        let (mut is_done, mut wrong_epoch) = (false, None);
+        let (mut is_done, mut wrong) = (false, None);
         let offsets = first.view().base_offset()..self.offsets.end;
         let reached = visit_valid(&mut scan, offsets, |batch| {
-            wrong_epoch = has_wrong_epoch(&self.epochs, batch).then(|| batch.base_offset());
-            is_done = wrong_epoch.is_some() || is_last(batch);
+            let is_wrong =
+                has_wrong_epoch(&self.epochs, batch) || time_of(batch) > self.max_timestamp;
+            wrong = is_wrong.then(|| batch.base_offset());
+            is_done = wrong.is_some() || is_last(batch);
             Ok(match is_done {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             })
         })?;
-        match wrong_epoch {
+        match wrong {
             None if is_done || reached.offset == self.offsets.end => Ok(reached.offset),
-            _ => Err(SegmentError::Corrupt(wrong_epoch.unwrap_or(reached.offset))),
+            _ => Err(SegmentError::Corrupt(wrong.unwrap_or(reached.offset))),
         }
     }
 }
@@ -104,6 +109,7 @@ fn has_wrong_epoch(epochs: &LeaderEpochs, batch: &BatchView<'_>) -> bool {
 pub(super) struct Survey<D: Dir> {
     dir: D,
     source: Source<D>,
+    max_timestamp: Option<Timestamp>,
     epochs: LeaderEpochs,
     history: u64,
 }
@@ -132,7 +138,9 @@ impl<D: Dir> Survey<D> {
     fn scan(&self, file: &D::File) -> io::Result<Findings> {
         let mut scan = Scan::uncached(file, self.source.size);
         let (mut wrong_epochs, mut in_a_row) = (Vec::new(), 0_u64);
+        let mut highest = None;
         let holes = visit_all(&mut scan, self.source.base..self.source.next, |batch| {
+            highest = highest.max(time_of(batch));
             in_a_row = match has_wrong_epoch(&self.epochs, batch) {
                 true => in_a_row + 1,
                 false => 0,
@@ -146,7 +154,7 @@ impl<D: Dir> Survey<D> {
         Ok(Findings {
             holes,
             wrong_epochs,
-            needs_rewrite: scan.position() != self.source.size,
+            needs_rewrite: scan.position() != self.source.size || highest > self.max_timestamp,
             has_other_size: file.len()? != self.source.size,
         })
     }
@@ -257,6 +265,7 @@ impl<D: Dir> Log<D> {
             dir: self.dir.clone(),
             segment: PlannedSegment::new(segment, from).ok()?,
             max_bytes,
+            max_timestamp: segment.max_timestamp.map(|(time, _)| time),
             epochs: self.epochs.known().clone(),
             history: self.history,
         })
@@ -304,6 +313,7 @@ impl<D: Dir> Log<D> {
         let segment = self.segments.holding_mut(offset);
         let reopened = segment.reopen_lost_files(&self.dir);
         let source = Source::of(segment);
+        let max_timestamp = segment.max_timestamp.map(|(time, _)| time);
         reopened.map_err(|cause| self.fail_unless_transient(SURVEY, cause))?;
         self.close_segment(source.base)?;
         if source.next == source.base {
@@ -313,6 +323,7 @@ impl<D: Dir> Log<D> {
         Ok(Some(Survey {
             dir: self.dir.clone(),
             source,
+            max_timestamp,
             epochs: self.epochs.known().clone(),
             history: self.history,
         }))

@@ -19,7 +19,10 @@ impl<D: Dir> Recoverer<'_, D> {
         first: Option<BatchHeader>,
     ) -> io::Result<Option<BatchHeader>> {
         match first {
-            Some(batch) if segment.has_wrong_time_entry(batch.view().base_offset())? => {
+            Some(batch)
+                if segment.has_wrong_time_entry(batch.view().base_offset())?
+                    || segment.lacks_time_entries(&batch)? =>
+            {
                 // After a crash, an index may be out of date on a healthy disk.
                 if self.known.clean {
                     self.recovery

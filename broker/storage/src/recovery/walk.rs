@@ -70,6 +70,9 @@ impl<D: Dir> Recoverer<'_, D> {
                     segment.size > 0 && !is_as_compacted(&segment, top, indexed)?;
                 // The scan has removed the last entries from the files.
                 segment.write_last_hints()?;
+            } else if top.is_some() {
+                // Nothing else writes a closed segment's rebuilt entries.
+                segment.write_hints()?;
             }
             if matches!(ending, Ending::OtherEpochs) {
                 return Ok(None);

@@ -5,11 +5,24 @@
 use std::io;
 use std::sync::Arc;
 
+use kuorum_protocol::record::BatchView;
 use kuorum_protocol::{Offset, Timestamp};
 
-use super::scan::{Scan, Step};
+use super::scan::{BatchHeader, Scan, Step};
 use super::{Segment, SegmentError};
 use crate::disk::dir::Dir;
+
+/// How far recovery reads past a time index's last entry. Where timestamps stop rising, the rest of
+/// a segment has no entry, and reading all of it would slow down every start.
+const MAX_UNINDEXED_BYTES: u64 = 256 * 1024;
+
+/// Returns the highest timestamp of a batch's records, if it has any.
+pub(crate) fn time_of(batch: &BatchView<'_>) -> Option<Timestamp> {
+    batch
+        .max_timestamp()
+        .known()
+        .filter(|_| batch.record_count() > 0)
+}
 
 /// A scan for a segment's highest timestamp, which runs without the log's lock.
 #[derive(Debug)]
@@ -38,10 +51,7 @@ impl<D: Dir> TimeCheck<D> {
         let mut scan = Scan::uncached(&*self.log, self.size);
         let mut highest: Option<(Timestamp, Offset)> = None;
         while let Step::Batch(batch) = scan.next_batch()? {
-            let time = batch
-                .max_timestamp()
-                .known()
-                .filter(|_| batch.record_count() > 0);
+            let time = time_of(&batch);
             if time > highest.map(|(time, _)| time) {
                 highest = time.map(|time| (time, batch.last_offset()));
             }
@@ -87,6 +97,32 @@ impl<D: Dir> Segment<D> {
         Ok(false)
     }
 
+    /// Returns whether the time index ends too early. It must have the highest timestamp up to
+    /// `indexed`, a batch in the offset index, because entries are added to both together.
+    pub(crate) fn lacks_time_entries(&self, indexed: &BatchHeader) -> io::Result<bool> {
+        let last = self.times.last();
+        let Some((time, offset)) = last.filter(|it| it.1 < indexed.view().base_offset()) else {
+            return Ok(false);
+        };
+        let from = match self.find(offset) {
+            Ok(Some(batch)) => batch.position + batch.size,
+            Err(SegmentError::Io(error)) => return Err(error),
+            _ => indexed.position,
+        };
+        for (from, until) in [
+            (from, indexed.position.min(from + MAX_UNINDEXED_BYTES)),
+            (indexed.position, indexed.position + indexed.size),
+        ] {
+            let mut scan = Scan::new(&*self.log, from, until);
+            while let Step::Batch(batch) = scan.next_batch()? {
+                if time_of(&batch) > time.known() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     fn contradicts(&self, (time, last): (Timestamp, Offset)) -> io::Result<bool> {
         let header = match self.find(last) {
             Ok(Some(header)) if header.view().base_offset() <= last => header,
@@ -96,11 +132,7 @@ impl<D: Dir> Segment<D> {
             Err(SegmentError::Io(error)) => return Err(error),
         };
         let batch = header.view();
-        let highest = batch
-            .max_timestamp()
-            .known()
-            .filter(|_| batch.record_count() > 0);
-        if (highest, batch.last_offset()) == (time.known(), last) {
+        if (time_of(&batch), batch.last_offset()) == (time.known(), last) {
             return Ok(false);
         }
         let mut scan = Scan::new(&*self.log, header.position, self.size);

@@ -12,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::log::producers::remove_snapshots;
+use crate::segment::TIME_INDEX;
 use crate::testing::committed;
 use crate::{AppendError, CheckpointedState, LogConfig, SimDir};
 
@@ -616,5 +617,34 @@ fn damage_before_a_checkpoint_hides_no_leader_epoch_or_is_reported() {
         assert_eq!(log.end_offset(), Offset(8), "{row:?}");
         assert_eq!(*log.leader_epochs() == epochs, are_known, "{row:?}");
         assert_eq!(recovery.corruption.is_none(), are_known, "{row:?}");
+    }
+}
+
+#[test]
+fn a_shortened_time_index_is_rebuilt_by_recovery_or_the_scrub() {
+    for (value_bytes, needs_scrub) in [(5_000, false), (100_000, true)] {
+        let nodes = cluster::<1>(1, false);
+        let mut log = nodes[0].log.borrow_mut();
+        log.reset_to(Offset::ZERO).unwrap();
+        log.set_config(LogConfig::default());
+        for time in [10, 20, 5, 5, 5, 90, 5, 5].map(Timestamp) {
+            let value = vec![0; value_bytes];
+            let batch = BatchBuilder::new(Codec::None).push(time, None, Some(&value), &[]);
+            log.append_as_leader(&mut batch.build().to_vec(), LeaderEpoch(9), Now::default())
+                .unwrap();
+        }
+        drop(log);
+        nodes[0].while_in(State::Stopped, || {
+            let index = nodes[0].dir.open(&file_name(Offset::ZERO, TIME_INDEX));
+            index.unwrap().set_len(12).unwrap();
+        });
+        nodes[0].scrub();
+        assert_eq!(nodes[0].is_damaged(), needs_scrub);
+        assert_eq!(repair(&nodes), []);
+        let found = nodes[0]
+            .log
+            .borrow()
+            .offset_for_timestamp(Timestamp(50), Offset(8));
+        assert_eq!(found.unwrap().map(|it| it.1), Some(Offset(5)));
     }
 }
