@@ -12,6 +12,7 @@ use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::crc::crc32c;
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, Timestamp};
+use kuorum_storage::log::OutcomeCheck;
 use kuorum_storage::{AnyDir, Dir, write_atomically};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
@@ -160,11 +161,13 @@ impl Scrub {
             let mut from = resumed.map_or(Offset::ZERO, |(_, offset)| offset);
             // The end is fixed at the first step, because a log may grow faster than it is read.
             let mut end = None;
+            let mut outcomes = OutcomeCheck::default();
             while end.is_none_or(|end| from < end) {
                 progress.position = Some((key, from));
                 self.publish(id, *progress);
                 let began = self.clock.now().monotonic;
-                let step = self.step(key, from).await?;
+                let step = self.step(key, from, outcomes).await?;
+                outcomes = step.outcomes;
                 let now = self.clock.now().monotonic;
                 (from, end) = (step.next, Some(end.unwrap_or(step.end).min(step.end)));
                 progress.done_bytes += step.bytes;
@@ -204,7 +207,7 @@ impl Scrub {
         all.iter().map(|hosted| hosted.key()).collect()
     }
 
-    async fn step(&self, key: Key, from: Offset) -> Option<Step> {
+    async fn step(&self, key: Key, from: Offset, mut outcomes: OutcomeCheck) -> Option<Step> {
         let Some(hosted) = self.replicas.get(key.0, key.1) else {
             return Some(Step::default());
         };
@@ -219,12 +222,21 @@ impl Scrub {
         let Some(plan) = plan else {
             return Some(Step::default());
         };
-        let verified = hosted.disk_threads().run(move || plan.run(|_| {})).await;
+        let read = move || (outcomes.run(&plan), outcomes);
+        let (verified, mut outcomes) = hosted.disk_threads().run(read).await;
         let bytes = verified.bytes;
-        let next = hosted
-            .with(|partition, _| partition.log().finish_verify(verified))
-            .ok()?;
-        Some(Step { next, end, bytes })
+        let next = hosted.with(|partition, fx| {
+            partition.repair(self.clock.now(), fx, |log, _| {
+                log.finish_outcome_check(&mut outcomes).ok()?;
+                log.finish_verify(verified).ok()
+            })
+        })??;
+        Some(Step {
+            next,
+            end,
+            bytes,
+            outcomes,
+        })
     }
 
     async fn pause(&self, bytes: u64, took: Duration) {
@@ -274,6 +286,7 @@ struct Step {
     next: Offset,
     end: Offset,
     bytes: u64,
+    outcomes: OutcomeCheck,
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ mod epochs;
 mod flush;
 mod job;
 mod mirror;
+mod outcome_check;
 pub(crate) mod producers;
 mod read;
 pub(crate) mod read_plan;
@@ -50,6 +51,7 @@ pub use damage::{Verification, Verified};
 use deleted::DeletedFiles;
 pub use flush::RecoveryPoint;
 pub use job::FileJob;
+pub use outcome_check::OutcomeCheck;
 use producers::Producers;
 
 /// Checkpointed state that is known before a log is opened.

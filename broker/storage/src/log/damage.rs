@@ -20,6 +20,7 @@ use crate::compaction::Source;
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::{LogError, ReadError};
 use crate::recovery::{segment_of, write_epoch};
+use crate::segment::aborted_index::IndexExtent;
 use crate::segment::holes::{Hole, visit_all, visit_valid};
 use crate::segment::scan::Scan;
 use crate::segment::times::time_of;
@@ -40,7 +41,8 @@ pub struct Verification<D: Dir> {
     /// The segment's highest timestamp, which is too low if its time index has lost entries.
     max_timestamp: Option<Timestamp>,
     epochs: LeaderEpochs,
-    history: u64,
+    pub(super) aborted: Vec<IndexExtent>,
+    pub(super) history: u64,
 }
 
 /// The result of a [`Verification`], for [`Log::finish_verify`].
@@ -265,6 +267,7 @@ impl<D: Dir> Log<D> {
             dir: self.dir.clone(),
             segment: PlannedSegment::new(segment, from).ok()?,
             max_bytes,
+            aborted: self.aborted.extents(from, segment.next),
             max_timestamp: segment.max_timestamp.map(|(time, _)| time),
             epochs: self.epochs.known().clone(),
             history: self.history,

@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::log::OutcomeCheck;
 use crate::log::producers::remove_snapshots;
 use crate::segment::TIME_INDEX;
 use crate::testing::committed;
@@ -121,9 +122,11 @@ impl Node {
     }
 
     fn scrub(&self) {
-        let (log, mut at) = (self.log.borrow(), Offset::ZERO);
+        let (mut log, mut at) = (self.log.borrow_mut(), Offset::ZERO);
+        let mut outcomes = OutcomeCheck::default();
         while let Some(plan) = log.plan_verify(at, 300) {
-            at = log.finish_verify(plan.run(|_| {})).unwrap();
+            at = log.finish_verify(outcomes.run(&plan)).unwrap();
+            log.finish_outcome_check(&mut outcomes).unwrap();
         }
     }
 
@@ -646,5 +649,36 @@ fn a_shortened_time_index_is_rebuilt_by_recovery_or_the_scrub() {
             .borrow()
             .offset_for_timestamp(Timestamp(50), Offset(8));
         assert_eq!(found.unwrap().map(|it| it.1), Some(Offset(5)));
+    }
+}
+
+#[test]
+fn the_scrub_finds_a_wrong_aborted_transaction_that_recovery_believed() {
+    let [sound] = cluster(1, false);
+    let entries = sound
+        .log
+        .borrow()
+        .aborted
+        .extents(Offset::ZERO, Offset(i64::MAX));
+    let entries: Vec<_> = entries.iter().flat_map(|it| it.iter().copied()).collect();
+    assert!(!entries.is_empty());
+    for (at, fault) in (0..entries.len()).flat_map(|at| [(at, 0), (at, 1), (at, 2)]) {
+        let (nodes, mut wrong) = (cluster::<1>(1, false), entries.clone());
+        match fault {
+            0 => wrong.truncate(at),
+            1 => wrong[at].producer_id.0 ^= 1,
+            _ => wrong[at].first.0 += 1,
+        }
+        let (dir, mut log) = (&nodes[0].dir, nodes[0].log.borrow_mut());
+        log.aborted.truncate(dir, Offset::ZERO).unwrap();
+        for entry in &wrong {
+            let base = log.segments.from(entry.marker)[0].base;
+            log.aborted.push(dir, base, entry).unwrap();
+        }
+        drop(log);
+        nodes[0].scrub();
+        assert!(nodes[0].is_damaged(), "{wrong:?}");
+        repair(&nodes);
+        assert_same(&nodes[0], &sound, &format!("{wrong:?}"));
     }
 }
