@@ -82,7 +82,7 @@ impl<D: Dir> Verification<D> {
         let first = extent.batch_at(&file, &**index, self.offsets.start)?;
         let mut scan = Scan::uncached(&file, extent.size);
         scan.step_back(first.position);
-        scan.limit_reads(self.max_bytes as usize);
+        scan.expect_only(self.max_bytes);
         let (mut is_done, mut wrong) = (false, None);
         let offsets = first.view().base_offset()..self.offsets.end;
         let reached = visit_valid(&mut scan, offsets, |batch| {

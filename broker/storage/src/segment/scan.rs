@@ -50,6 +50,8 @@ pub(crate) struct Scan<'a, F> {
     header_chunk: usize,
     /// The read size for whole batches.
     batch_chunk: usize,
+    /// Beyond this position, only the bytes that are needed are read.
+    read_ahead_end: u64,
     is_uncached: bool,
 }
 
@@ -73,6 +75,7 @@ impl<'a, F: DirFile> Scan<'a, F> {
             read_bytes: 0,
             header_chunk: HEADER_SIZE,
             batch_chunk: BATCH_CHUNK,
+            read_ahead_end: end,
             is_uncached: false,
         }
     }
@@ -90,6 +93,11 @@ impl<'a, F: DirFile> Scan<'a, F> {
     /// Limits the reads of an uncached scan to `bytes`, or to one batch if that is larger.
     pub(crate) fn limit_reads(&mut self, bytes: usize) {
         self.batch_chunk = UNCACHED_CHUNK.min(bytes);
+    }
+
+    /// Announces that the scan stops about `bytes` from here, so that it reads no further ahead.
+    pub(crate) fn expect_only(&mut self, bytes: u64) {
+        self.read_ahead_end = self.end.min(self.position.saturating_add(bytes));
     }
 
     /// Returns the position of the next batch.
@@ -115,7 +123,8 @@ impl<'a, F: DirFile> Scan<'a, F> {
             let kept = (self.buffer.len() as u64).saturating_sub(before) as usize;
             let stale = self.buffer.len() - kept;
             self.buffer.copy_within(stale.., 0);
-            self.buffer.resize(wanted.max(chunk.min(left)), 0);
+            let ahead = self.read_ahead_end.saturating_sub(at).min(chunk as u64);
+            self.buffer.resize(wanted.max(ahead as usize), 0);
             let (rest, from) = (&mut self.buffer[kept..], at + kept as u64);
             let read = match self.is_uncached {
                 true => self.file.read_uncached_at(rest, from),
@@ -273,4 +282,26 @@ fn find_batch<F: DirFile>(file: &F, from: u64, end: u64, expected: Offset) -> io
         at += starts as u64;
     }
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_protocol::LeaderEpoch;
+    use kuorum_protocol::record::filler;
+
+    use super::*;
+    use crate::{Dir, SimDir};
+
+    #[test]
+    fn a_short_scan_reads_no_more_than_its_batches() {
+        let file = SimDir::new(1).create_file("a").unwrap();
+        let bytes = filler(Offset(0), Offset(1), LeaderEpoch(0)).repeat(100);
+        file.write_at(&bytes, 0).unwrap();
+        let mut scan = Scan::uncached(&file, bytes.len() as u64);
+        scan.expect_only(1_000);
+        while scan.position() < 1_000 {
+            assert!(matches!(scan.next_batch().unwrap(), Step::Batch(_)));
+        }
+        assert_eq!(scan.read_bytes(), scan.position());
+    }
 }
