@@ -3,6 +3,7 @@
 //! Invariant: after a power loss a file has either its old or its new contents, never a mixture.
 
 pub(crate) mod checksummed;
+pub(crate) mod compacted;
 pub(crate) mod epochs_file;
 pub(crate) mod flushed;
 pub(crate) mod leader_epochs;

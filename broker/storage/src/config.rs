@@ -50,6 +50,7 @@ pub struct LogConfig {
     pub file_delete_delay_ms: Option<i64>,
     /// Whether producer snapshots hold the checksums of the aborted transaction indexes, which
     /// releases before `kuorum.version` 4 cannot read.
+    /// Also whether compaction lists its segments in `compacted-segments`.
     pub index_checksums: bool,
 }
 

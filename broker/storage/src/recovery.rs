@@ -18,7 +18,7 @@ use crate::checkpoint::epochs_file::{EPOCHS, EpochsFile};
 use crate::checkpoint::flushed::Flushed;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::checkpoint::mark::{FLOOR, Mark, Marked, START, Start};
-use crate::checkpoint::{TEMPORARY, write_atomically};
+use crate::checkpoint::{TEMPORARY, compacted, write_atomically};
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::error::{LogError, StorageFailure};
@@ -202,6 +202,7 @@ impl<D: Dir> Recoverer<'_, D> {
     fn open(&mut self, entries: &[Entry]) -> io::Result<Opened<D>> {
         let mut list = self.open_segments(entries)?;
         self.note_holes(&mut list, entries)?;
+        compacted::mark_stale(self.dir, &mut list)?;
         self.learn_epochs_in_holes(&list)?;
         let end = list.last().map(|segment| segment.next);
         let found = self.recovery.corruption.take();

@@ -8,6 +8,7 @@ use kuorum_protocol::{Offset, Timestamp};
 use super::Log;
 use super::deleted::deleted_name;
 use super::producers::remove_snapshots;
+use crate::checkpoint::compacted;
 use crate::compaction::plan::{Candidate, DirtyBytes, Plan, plan};
 use crate::compaction::transactions::TransactionOutcomes;
 use crate::compaction::{Compacted, Compaction, HorizonScan, Rewriting, Source, discard};
@@ -163,6 +164,7 @@ impl<D: Dir> Log<D> {
         let mut aborted = self.aborted.share_below(end);
         let is_delayed = self.delay_deletion();
         let removes_markers = !compacted.removed_markers.is_empty();
+        let (is_listed, start) = (self.config.index_checksums, self.start.at);
         self.defer(COMPACT, move |dir| {
             for base in compacted.bases.iter().filter(|_| is_delayed) {
                 // The swap needs the old names, so link. Compaction must go on without hard links.
@@ -175,6 +177,9 @@ impl<D: Dir> Log<D> {
                 file.retire();
             }
             let segment = compacted.swap(dir, &mut aborted)?;
+            if is_listed {
+                compacted::add(dir, &segment, start)?;
+            }
             Ok(move |log: &mut Self| {
                 let replaced = (
                     log.segments.replace(position, count, [segment]),
@@ -227,6 +232,7 @@ pub(super) fn swap_files<D: Dir>(
 ) -> io::Result<Segment<D>> {
     let base = segment.base;
     let name = |extension, ending: &str| format!("{}{ending}", file_name(base, extension));
+    compacted::forget(dir, base..segment.next)?;
     let mut from = suffix;
     if !others.is_empty() {
         // The new segment replaces several old ones. First rename it to the `.swap`

@@ -9,6 +9,7 @@ use kuorum_protocol::{Offset, PartitionIndex, TopicId};
 
 use super::Log;
 use super::producers::{Producers, remove_snapshots};
+use crate::checkpoint::compacted;
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
 use crate::salvage::{self, Bounds, Cause, Item, SalvageOutcome, Source};
@@ -149,6 +150,7 @@ impl<D: Dir> Log<D> {
     fn cut(&mut self, end: Offset) -> Result<(), SegmentError> {
         self.flushed.lower_floor(&self.dir, end)?;
         remove_snapshots(&self.dir, |at| at > end)?;
+        compacted::forget(&self.dir, end..Offset(i64::MAX))?;
         self.segments.remove_from(&self.dir, end)?;
         if self.segments.is_empty() {
             // The first segment started exactly at `end`, so all segments were removed.
@@ -206,6 +208,7 @@ impl<D: Dir> Log<D> {
         self.settle_raised_start()?;
         let lowest = base.min(self.start.at);
         self.flushed.lower_floor(&self.dir, lowest)?;
+        compacted::forget(&self.dir, Offset::ZERO..Offset(i64::MAX))?;
         self.segments.remove_from(&self.dir, Offset(i64::MIN))?;
         self.unsynced.forget_files();
         // Make the removal of the old segments durable before creating the new segment, or a crash

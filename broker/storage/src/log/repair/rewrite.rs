@@ -13,6 +13,7 @@ use kuorum_protocol::{LeaderEpoch, Offset, ProducerEpoch, Timestamp};
 use super::deletions::{Deletions, Survivors};
 use super::peer::Aborted;
 use super::{RepairError, Replica, Result, locked, run_jobs};
+use crate::checkpoint::compacted;
 use crate::checkpoint::leader_epochs::LeaderEpochs;
 use crate::compaction::{Output, Source, discard_as};
 use crate::config::LogConfig;
@@ -415,6 +416,8 @@ impl<'a, R: Replica> Rewrite<'a, R> {
             let position = position.ok_or(RepairError::Changed)?;
             log.learn_epochs(&self.copied_epochs)?;
             let (old, now) = (log.segments.get(position).files(), log.wall);
+            let is_listed = log.config.index_checksums && base < log.cleaned;
+            let start = log.start.at;
             log.defer(REPAIR, move |dir| {
                 for file in old {
                     file.retire();
@@ -426,6 +429,9 @@ impl<'a, R: Replica> Rewrite<'a, R> {
                 if !copy.is_damaged() {
                     // A mark that is left only causes another rewrite after a restart.
                     let _ = dir.remove(&file_name(base, SUSPECT));
+                    if is_listed {
+                        compacted::add(dir, &copy, start)?;
+                    }
                 }
                 let rest = (copy.next < next).then(|| Segment::missing(dir, copy.next..next, now));
                 let segments = [Some(copy), rest.transpose()?].into_iter().flatten();

@@ -11,9 +11,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::checkpoint::write_atomically;
 use crate::log::OutcomeCheck;
 use crate::log::producers::remove_snapshots;
-use crate::segment::TIME_INDEX;
+use crate::segment::{INDEX, TIME_INDEX};
 use crate::testing::committed;
 use crate::{AppendError, CheckpointedState, LogConfig, SimDir};
 
@@ -681,4 +682,42 @@ fn the_scrub_finds_a_wrong_aborted_transaction_that_recovery_believed() {
         repair(&nodes);
         assert_same(&nodes[0], &sound, &format!("{wrong:?}"));
     }
+}
+
+#[test]
+fn an_older_compacted_segment_with_its_own_indexes_revives_nothing() {
+    let mut revived = 0;
+    for seed in 0..10 {
+        let nodes = cluster::<2>(seed, true);
+        let (node, table) = (&nodes[0], nodes[0].table());
+        let config = LogConfig {
+            index_checksums: true,
+            // No segments are merged, so the older copy covers the same offsets.
+            segment_bytes: 1,
+            ..node.log.borrow().config().clone()
+        };
+        node.log.borrow_mut().set_config(config);
+        let names = [LOG, INDEX, TIME_INDEX].map(|it| file_name(Offset::ZERO, it));
+        let older = names.map(|name| (node.dir.read_file(&name).unwrap().unwrap(), name));
+        for round in 1..6 {
+            node.compact(Offset(round * 22), round * 10);
+        }
+        node.while_in(State::Stopped, || {});
+        assert!(!node.is_damaged(), "seed {seed}");
+        node.while_in(State::Stopped, || {
+            for (bytes, name) in &older {
+                write_atomically(&node.dir, name, bytes).unwrap();
+            }
+        });
+        assert!(node.is_damaged(), "seed {seed}");
+        revived += usize::from(node.table() != table);
+        repair(&nodes);
+        node.while_in(State::Stopped, || {});
+        assert_eq!(
+            (node.is_damaged(), node.table()),
+            (false, table),
+            "seed {seed}"
+        );
+    }
+    assert!(revived > 0, "no older copy had a deleted key");
 }
