@@ -179,6 +179,7 @@ faults-mutations: ## cases with one fix removed at a time: each time a case must
 	$(WITHOUT) RestoredReplicaLeads disk/older/power-cut/leader
 	$(WITHOUT) ImpairedKeepsLeading link/internal-port/leader
 	$(WITHOUT) LookupsInDeadlines lookups/5s/active
+	cargo test --locked -p kuorum-storage --features mutations --lib -- mutation_
 
 # By itself: it needs what tokio has for tests, which must not get into the programs.
 shells-build:

@@ -72,11 +72,7 @@ pub async fn run(
     let retention = async {
         let mut retention = every(intervals.retention);
         let mut budget = EventBudget(EventBudget::BURST);
-        while tokio::select! {
-            biased;
-            is_due = next(&mut retention, &stop) => is_due,
-            () = full_disk(&replicas) => true,
-        } {
+        while next_retention(&mut retention, &replicas, &stop).await {
             let (replicas, clock, stop) = (Arc::clone(&replicas), clock.clone(), stop.clone());
             let deletions = blocking(move || delete_expired(&replicas, &clock, &stop)).await;
             let deletions = budget.choose(deletions);
@@ -90,6 +86,19 @@ pub async fn run(
         .map(|(id, dir)| complete_deletions(&replicas, id, dir, &stop))
         .collect();
     tokio::join!(ticks, checkpoints, retention, join_all(deletions));
+}
+
+/// Like [`next`], but returns early while a disk is full.
+async fn next_retention(
+    interval: &mut tokio::time::Interval,
+    replicas: &ReplicaManager,
+    stop: &CancellationToken,
+) -> bool {
+    tokio::select! {
+        biased;
+        is_due = next(interval, stop) => is_due,
+        () = full_disk(replicas) => true,
+    }
 }
 
 /// Waits for [`RETENTION_WHEN_FULL`], and then until a disk is full.
@@ -257,8 +266,10 @@ impl EventBudget {
 #[cfg(test)]
 mod tests {
     use kuorum_protocol::{Offset, TopicId};
+    use kuorum_storage::Space;
 
     use super::*;
+    use crate::testing::TestBroker;
 
     #[test]
     fn everyday_deletions_leave_room_for_rare_events() {
@@ -288,5 +299,23 @@ mod tests {
             assert!(budget.choose(Vec::new()).is_empty());
         }
         assert_eq!(budget.choose(deletions(100)).len(), EventBudget::BURST);
+    }
+
+    #[tokio::test]
+    async fn retention_runs_early_while_a_disk_is_full() {
+        let broker = TestBroker::with(&[]).await;
+        let (replicas, stop) = (&broker.services.replicas, CancellationToken::new());
+        let (_, dir) = replicas.log_dirs().roots().next().unwrap();
+        tokio::time::pause();
+        for (available_bytes, seconds) in [(900_000, 300), (50_000, 5)] {
+            let space = Space {
+                total_bytes: 1_000_000,
+                available_bytes,
+            };
+            dir.activity().space().measured(space, None);
+            let (began, mut interval) = (Instant::now(), every(Duration::from_secs(300)));
+            assert!(next_retention(&mut interval, replicas, &stop).await);
+            assert_eq!(began.elapsed().as_secs(), seconds);
+        }
     }
 }

@@ -645,3 +645,34 @@ async fn the_longer_of_two_logs_is_used_and_the_other_is_kept() {
         assert_eq!(manager.log_dirs().strays().unwrap().len(), 1);
     }
 }
+
+#[tokio::test]
+async fn metadata_is_stuck_only_while_a_change_waits_for_a_hung_disk() {
+    let broker = TestBroker::with(&[]).await;
+    let (replicas, cx) = (&broker.services.replicas, broker.client());
+    for row @ (is_applying, is_hung) in [(true, false), (false, true), (true, true)] {
+        let _applying = is_applying.then(|| replicas.applied.lock());
+        for (_, dir) in replicas.log_dirs().roots() {
+            dir.activity().set_hung(is_hung);
+        }
+        assert_eq!(cx.is_metadata_stuck(), is_applying && is_hung, "{row:?}");
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_topic_writes_no_checkpoint_to_a_disk_without_space() {
+    let broker = TestBroker::with(&[Topic::default()]).await;
+    let (replicas, topic_id) = (&broker.services.replicas, topic_id("orders"));
+    replicas.checkpoint();
+    for (_, dir) in replicas.log_dirs().roots() {
+        dir.activity()
+            .space()
+            .measured(kuorum_storage::Space::default(), None);
+    }
+    broker
+        .apply_metadata(vec![MetadataRecord::RemoveTopic { topic_id }])
+        .await;
+    assert!(replicas.is_empty());
+    let path = broker.services.config.log_dirs[0].join("log-start-offset-checkpoint");
+    assert_eq!(std::fs::read_to_string(path).unwrap(), "0\n1\norders 0 0\n");
+}

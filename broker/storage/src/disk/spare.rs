@@ -18,18 +18,24 @@ use super::space::{Space, floor};
 const NO_SPACE_BYTES: u64 = 64 * 1024;
 
 /// The file of each device, or `None` if its file system cannot provide one.
-static FILES: Mutex<BTreeMap<u64, Option<OwnedFd>>> = Mutex::new(BTreeMap::new());
+type Files = Mutex<BTreeMap<u64, Option<OwnedFd>>>;
+
+static FILES: Files = Mutex::new(BTreeMap::new());
 
 /// Holds spare space on the file system of `directory`, or frees it if the disk needs it.
 pub(super) fn adjust(directory: &Path, space: Space) {
+    adjust_in(&FILES, directory, space);
+}
+
+fn adjust_in(files: &Files, directory: &Path, space: Space) {
     let reserve = space.default_reserve();
     let Ok(device) = directory.metadata().map(|it| it.dev()) else {
         return;
     };
     if space.available_bytes < NO_SPACE_BYTES {
-        FILES.lock().remove(&device);
+        files.lock().remove(&device);
     }
-    if space.available_bytes < 2 * reserve || FILES.lock().contains_key(&device) {
+    if space.available_bytes < 2 * reserve || files.lock().contains_key(&device) {
         return;
     }
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
@@ -37,10 +43,36 @@ pub(super) fn adjust(directory: &Path, space: Space) {
         // Twice the floor, so that internal topics can be written once the file is closed.
         fallocate(&file, FallocateFlags::empty(), 0, 2 * floor(reserve)).map(|()| file)
     });
-    FILES.lock().insert(device, file.ok());
+    files.lock().insert(device, file.ok());
 }
 
 /// Frees the spare space of every disk. Those with room hold it again at their next measurement.
 pub(super) fn release() {
     FILES.lock().clear();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_spare_space_is_kept_until_the_disk_has_no_other() {
+        let (files, dir) = (Files::default(), tempfile::tempdir().unwrap());
+        // The reserve is 1,000,000 bytes, and its floor 250,000.
+        let steps = [
+            (5_000_000, true),
+            (100_000, true),
+            (0, false),
+            (500_000, false),
+            (2_000_000, true),
+        ];
+        for (available_bytes, is_held) in steps {
+            let space = Space {
+                total_bytes: 10_000_000,
+                available_bytes,
+            };
+            adjust_in(&files, dir.path(), space);
+            assert_eq!(files.lock().len(), usize::from(is_held), "{space:?}");
+        }
+    }
 }

@@ -274,6 +274,17 @@ fn what_recovery_counts_after_a_failed_sync_is_on_the_disk() {
     }
 }
 
+#[cfg(feature = "mutations")]
+#[test]
+#[should_panic(expected = "Corrupt")]
+fn mutation_of_the_rewrite_after_a_failed_sync_is_caught() {
+    let rule = kuorum_mutations::Mutation::CachedTailCounts;
+    kuorum_mutations::without(
+        Some(rule),
+        what_recovery_counts_after_a_failed_sync_is_on_the_disk,
+    );
+}
+
 #[test]
 fn deleted_segments_wait_across_restarts_unless_space_is_short() {
     for (later, is_short, kept) in [(DELAY - 1, false, 2), (DELAY, false, 0), (0, true, 0)] {
