@@ -30,6 +30,7 @@ To keep a secret out of a node's file, write `${file:PATH:KEY}` for a key of ano
 whole file, or `${env:NAME}`. Values of type password are never logged or described.
 
 Ranges are written [minimum, maximum]. `–` means unset.
+`kuorum-server` has [defaults](server.md#defaults) for the required listeners and directories.
 ";
 
 const SECTIONS: [(Scope, &str, &str); 7] = [
