@@ -11,6 +11,7 @@ mod error;
 mod export;
 mod files;
 mod formats;
+mod load;
 mod provider;
 mod stores;
 mod stream;

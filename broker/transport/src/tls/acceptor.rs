@@ -17,7 +17,8 @@ use tokio_rustls::TlsAcceptor;
 
 use super::certificate::Certificate;
 use super::error::{TlsError, explain};
-use super::stores::{Side, Stores};
+use super::load::Side;
+use super::stores::Stores;
 use super::stream::Stream;
 use crate::tcp::linger;
 

@@ -16,8 +16,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::error::{TlsError, explain};
+use super::load::Side;
 use super::provider::with_versions;
-use super::stores::{Side, Stores};
+use super::stores::Stores;
 use super::stream::Stream;
 use crate::connection::{AuthenticationError, CallError, Connection};
 use crate::tcp::{self, Dialed, Dialing};

@@ -8,8 +8,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::error::TlsError;
 use super::files::Files;
 use super::formats;
+use super::load::{exposed, load_identity, load_trusted};
 use super::provider::provider;
-use super::stores::{exposed, load_identity, load_trusted};
 
 /// The contents of a key store and a trust store. A store that is not configured is empty.
 #[derive(Debug, Default)]
