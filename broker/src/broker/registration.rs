@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api::services::BrokerServices;
 use crate::cluster::ControllerClient;
+use crate::cluster::clock_watch;
 use crate::cluster::lifecycle::{Lifecycle, RegistrationInfo};
 use crate::config::{BrokerConfig, INTERNAL};
 
@@ -35,6 +36,8 @@ pub(super) async fn run(
     let some_offline = !services.replicas.log_dirs().all_online();
     let directories = services.replicas.log_dirs().directories();
     let config = &services.config;
+    let membership = Arc::clone(&services.membership);
+    let clock_watch = clock_watch::run(services.clock.clone(), controllers.clone(), &membership);
     let lifecycle = Lifecycle {
         controllers,
         cache: Arc::clone(&services.metadata),
@@ -61,7 +64,11 @@ pub(super) async fn run(
         },
     };
     drop(services);
-    lifecycle.run(leave).await;
+    tokio::select! {
+        biased;
+        _ = clock_watch => {}
+        () = lifecycle.run(leave) => {}
+    }
 }
 
 /// Returns the advertised address of `http.listener`. A wildcard host is replaced with the

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use axum::http::{Method, Response, header};
+use axum::http::{Method, Response, StatusCode, header};
 use kuorum_metadata::command::{Command, CommandReply, MeteredCommand, MeteredReply};
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::mirror::{AlterMirrorsReply, AlterMirrorsRequest, PATH_ALTER_MIRRORS};
-use kuorum_metadata::rpc::presence::{ControllerRole, PATH_PRESENCE, PresenceRequest};
+use kuorum_metadata::rpc::presence::{ControllerRole, PATH_PRESENCE, PATH_TIME, PresenceRequest};
 use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
     AlterPartitionRequest, AssignDirectoriesRequest, ControllerName, HeartbeatReply,
@@ -20,7 +20,7 @@ use kuorum_metadata::rpc::{
     RpcError, SessionRequest, VoterChange, VoterSet,
 };
 use kuorum_protocol::error_code::ErrorCode;
-use kuorum_protocol::{BrokerId, QuorumId};
+use kuorum_protocol::{BrokerId, QuorumId, Timestamp};
 use kuorum_transport::http::client::{self, Body, Client, read_body};
 use kuorum_transport::{Resolver, tls};
 use parking_lot::Mutex;
@@ -315,6 +315,24 @@ impl ControllerClient {
             _ => {}
         }
         response.is_some()
+    }
+
+    /// Asks one controller for its wall time. Returns `fallback` if its release cannot tell.
+    pub async fn time(
+        &self,
+        controller: &ControllerPeer,
+        fallback: Timestamp,
+    ) -> Option<Timestamp> {
+        let exchange = async {
+            let sent = self.send(controller, Method::POST, PATH_TIME, Vec::new());
+            let response = sent.await.ok()?;
+            let is_older = response.status() == StatusCode::NOT_FOUND;
+            match answer(response).await {
+                Ok(Reply::Ok(time)) => Some(time),
+                _ => is_older.then_some(fallback),
+            }
+        };
+        timeout(ATTEMPT, exchange).await.ok().flatten()
     }
 
     /// Tells the active controller that this broker is about to close its long-lived connection to

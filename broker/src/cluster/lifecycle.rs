@@ -15,6 +15,7 @@ use kuorum_metadata::control::config_files::File;
 use kuorum_metadata::control::features;
 use kuorum_metadata::record::Listener;
 use kuorum_metadata::rpc::condition::{Condition, DiskCondition, MAX_DAMAGED};
+use kuorum_metadata::rpc::presence::ClockSkew;
 use kuorum_metadata::rpc::unverified::UnverifiedLogs;
 use kuorum_metadata::rpc::{HeartbeatRequest, RegisterRequest, SessionRequest};
 use kuorum_protocol::error_code::ErrorCode;
@@ -53,6 +54,7 @@ pub struct Membership {
     /// Directories whose disk is hung (`true`) or has recovered from a hang (`false`).
     hanging: Mutex<BTreeMap<DirectoryId, bool>>,
     condition: Mutex<Condition>,
+    clock_skew: Mutex<ClockSkew>,
     wants_fence: AtomicBool,
     stalled: AtomicBool,
     /// Whether it is not yet known which replicas are unverified.
@@ -79,6 +81,7 @@ impl Membership {
             offline: Mutex::new(Vec::new()),
             hanging: Mutex::default(),
             condition: Mutex::default(),
+            clock_skew: Mutex::default(),
             wants_fence: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
             awaits_replicas: AtomicBool::new(false),
@@ -174,6 +177,21 @@ impl Membership {
     /// Returns what the next heartbeat reports about this broker's replicas, disks and links.
     pub fn condition(&self) -> Condition {
         self.condition.lock().clone()
+    }
+
+    pub(super) fn set_clock_skew(&self, skew: ClockSkew) {
+        let own = skew.own;
+        let before = std::mem::replace(&mut *self.clock_skew.lock(), skew);
+        if let (None, Some(seconds_ahead)) = (before.own, own) {
+            warn!(
+                seconds_ahead,
+                "ignoring this machine's clock until the controllers confirm it"
+            );
+        }
+    }
+
+    pub(super) fn clock_skew(&self) -> ClockSkew {
+        self.clock_skew.lock().clone()
     }
 
     /// Sets whether the broker asks to be fenced because it has no usable log directory.
@@ -292,7 +310,13 @@ impl Lifecycle {
                 ended
             };
             let interval = self.heartbeat_interval;
-            let presence = presence::run(&self.controllers, &self.cache, &request, interval);
+            let presence = presence::run(
+                &self.controllers,
+                &self.cache,
+                &self.membership,
+                &request,
+                interval,
+            );
             let presence = session.run_until_cancelled(presence);
             let ((), _, ended) = tokio::join!(holder, presence, heartbeats);
             match ended {

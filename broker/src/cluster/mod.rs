@@ -3,6 +3,7 @@
 //!
 //! This module makes no decisions about partitions.
 
+pub(crate) mod clock_watch;
 pub mod control_runtime;
 pub mod controller_client;
 pub mod event_reporter;

@@ -15,6 +15,7 @@ use kuorum_transport::logging;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::controller_client::ControllerClient;
+use super::lifecycle::Membership;
 use super::metadata_cache::MetadataCache;
 
 /// The longest time between two requests to a controller.
@@ -29,6 +30,7 @@ const BROKER_LOOKUPS: Duration = Duration::from_secs(300);
 pub(super) async fn run(
     controllers: &ControllerClient,
     cache: &MetadataCache,
+    membership: &Membership,
     me: &SessionRequest,
     heartbeat_interval: Duration,
 ) {
@@ -74,6 +76,7 @@ pub(super) async fn run(
                 unreachable: unreachable.map(|(id, _)| *id).collect(),
                 lookup_problem: resolver.problem(),
                 log_blocked: logging::is_blocked(),
+                clock_skew: membership.clock_skew(),
                 ..NodeReport::default()
             },
         };

@@ -16,6 +16,33 @@ use tokio::time::Instant;
 /// The initial wall time of a seeded clock: 2026-01-01T00:00:00Z, in milliseconds.
 const SEEDED_WALL_START: i64 = 1_767_225_600_000;
 
+/// Wall clocks that differ by no more than this agree.
+const MAX_SKEW_MS: u64 = 60_000;
+const UNCONFIRMED: i64 = i64::MIN;
+
+/// What a wall clock showed at monotonic time zero. It changes only when that clock is set or
+/// drifts, so readings taken at different moments can be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WallOrigin(i64);
+
+impl WallOrigin {
+    /// Returns the origin of the wall clock that gave `reading`.
+    pub fn of(reading: Now) -> Self {
+        let elapsed = reading.monotonic.0.as_millis() as i64;
+        Self(reading.wall.0.saturating_sub(elapsed))
+    }
+
+    /// Whether the two clocks agree within a minute.
+    pub fn is_near(self, other: Self) -> bool {
+        self.0.abs_diff(other.0) <= MAX_SKEW_MS
+    }
+
+    /// Returns how far this clock is ahead of `other`, unless they agree.
+    pub fn skew_seconds(self, other: Self) -> Option<i64> {
+        (!self.is_near(other)).then(|| self.0.saturating_sub(other.0) / 1000)
+    }
+}
+
 /// A clock and a source of randomness. Clones share both.
 #[derive(Clone, Debug)]
 pub struct Clock {
@@ -26,6 +53,8 @@ pub struct Clock {
 struct Inner {
     start: Instant,
     wall: Wall,
+    /// The last confirmed [`WallOrigin`], or [`UNCONFIRMED`].
+    confirmed: AtomicI64,
     random: Mutex<StdRng>,
     #[cfg(feature = "chaos")]
     jump: jump::Jump,
@@ -56,6 +85,7 @@ impl Clock {
             inner: Arc::new(Inner {
                 start: Instant::now(),
                 wall,
+                confirmed: AtomicI64::new(UNCONFIRMED),
                 random: Mutex::new(StdRng::seed_from_u64(seed)),
                 #[cfg(feature = "chaos")]
                 jump: jump::Jump::default(),
@@ -63,26 +93,42 @@ impl Clock {
         }
     }
 
-    /// Returns the current monotonic and wall time.
+    /// Returns the current monotonic and wall time. While the machine's clock disagrees with the
+    /// [confirmed](Self::confirm) time, the wall time continues from the latter.
     pub fn now(&self) -> Now {
-        Now {
-            monotonic: Monotonic(self.inner.start.elapsed()),
-            wall: self.wall(),
+        let mut now = self.machine_now();
+        let confirmed = self.inner.confirmed.load(Ordering::Relaxed);
+        if confirmed != UNCONFIRMED && !WallOrigin::of(now).is_near(WallOrigin(confirmed)) {
+            now.wall = Timestamp(confirmed.saturating_add(now.monotonic.0.as_millis() as i64));
         }
+        now
     }
 
-    /// Returns only the wall time, at half the cost of `now`.
+    /// Returns only the wall time.
     pub fn wall(&self) -> Timestamp {
-        let elapsed = || self.inner.start.elapsed();
+        self.now().wall
+    }
+
+    /// Records the time that other machines agree on. The caller must keep it current.
+    pub fn confirm(&self, origin: WallOrigin) {
+        self.inner.confirmed.store(origin.0, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::now`], but with the machine's wall time even if that is wrong.
+    pub fn machine_now(&self) -> Now {
+        let elapsed = self.inner.start.elapsed();
         let wall = match &self.inner.wall {
             Wall::System => SystemTime::now()
                 .duration_since(UNIX_EPOCH)
                 .map_or(0, |since| since.as_millis() as i64),
-            Wall::Fixed(start) => start.load(Ordering::Relaxed) + elapsed().as_millis() as i64,
+            Wall::Fixed(start) => start.load(Ordering::Relaxed) + elapsed.as_millis() as i64,
         };
         #[cfg(feature = "chaos")]
-        let wall = wall + self.inner.jump.millis(elapsed());
-        Timestamp(wall)
+        let wall = wall + self.inner.jump.millis(elapsed);
+        Now {
+            monotonic: Monotonic(elapsed),
+            wall: Timestamp(wall),
+        }
     }
 
     /// Steps a seeded clock's wall time, to simulate a system clock adjustment. Deadlines must be
@@ -210,6 +256,19 @@ mod tests {
             clock.next_tick(Duration::from_millis(200)).await;
             assert_eq!(clock.now().monotonic.0.as_millis(), expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_step_counts_only_once_it_is_confirmed() {
+        let clock = Clock::seeded(1);
+        clock.confirm(WallOrigin::of(clock.now()));
+        clock.sleep(Duration::from_millis(7)).await;
+        for (step, expected) in [(1_000, 1_007), (-901_000, 7), (1_800_000, 7)] {
+            clock.move_wall(step);
+            assert_eq!(clock.wall().0 - SEEDED_WALL_START, expected);
+        }
+        clock.confirm(WallOrigin::of(clock.machine_now()));
+        assert_eq!(clock.wall().0 - SEEDED_WALL_START, 900_007);
     }
 
     #[test]

@@ -683,7 +683,7 @@ impl<'a> World<'a> {
                     Machine::Broker(id) => inner.brokers.get(&id).map(|one| &one.clock),
                 };
                 if let Some(clock) = clock {
-                    let drift = clock.now().wall.0 - Clock::seeded(0).now().wall.0;
+                    let drift = clock.machine_now().wall.0 - Clock::seeded(0).now().wall.0;
                     let most = CLOCK_DRIFT.as_millis() as i64;
                     clock.move_wall((drift + millis).clamp(-most, most) - drift);
                 }

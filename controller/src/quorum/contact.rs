@@ -145,6 +145,7 @@ impl Quorum {
             lookup_problem: self.inner.network.resolver().problem(),
             log_blocked: logging::is_blocked(),
             slow_write_ms: self.slow_write_ms(),
+            ..NodeReport::default()
         }
     }
 

@@ -21,7 +21,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use kuorum_metadata::command::{Command, MeteredCommand};
 use kuorum_metadata::rpc::mirror::{AlterMirrorsRequest, PATH_ALTER_MIRRORS};
-use kuorum_metadata::rpc::presence::{PATH_PRESENCE, PresenceRequest};
+use kuorum_metadata::rpc::presence::{PATH_PRESENCE, PATH_TIME, PresenceRequest};
 use kuorum_metadata::rpc::{
     AllocateProducerIdsRequest, AlterPartitionRequest, AssignDirectoriesRequest, CommandQuery,
     HeartbeatRequest, PATH_ALTER_PARTITION, PATH_ASSIGN_DIRECTORIES, PATH_CHANGE_VOTERS,
@@ -70,6 +70,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
     let short = Router::new()
         .route(PATH_REGISTER, post(register))
         .route(PATH_PRESENCE, post(presence))
+        .route(PATH_TIME, post(time))
         .route(
             PATH_HEARTBEAT,
             post(heartbeat).layer(DefaultBodyLimit::max(HEARTBEAT_BYTES)),
@@ -177,6 +178,10 @@ async fn heartbeat(
 
 async fn presence(State(rpc): State<Rpc>, Payload(request): Payload<PresenceRequest>) -> Response {
     reply(Ok(rpc.active.presence(request)))
+}
+
+async fn time(State(rpc): State<Rpc>) -> Response {
+    reply(Ok(rpc.clock.machine_now().wall))
 }
 
 async fn goodbye(State(rpc): State<Rpc>, Payload(request): Payload<SessionRequest>) -> Response {

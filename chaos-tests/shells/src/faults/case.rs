@@ -88,6 +88,8 @@ pub(super) enum Fault {
     },
     FailedSync,
     SlowLookups(Duration),
+    /// The wall clock steps by this many days, and stays wrong across a restart.
+    Clock(i64),
     Link(Link),
     Setting {
         setting: Setting,
@@ -117,6 +119,9 @@ pub(super) fn generate(found: &BTreeSet<FileFault>) -> Vec<Case> {
         let mut faults = links(role);
         if Role::DISTINCT.contains(&role) {
             faults.extend([files(role, found), disks(), network(role), settings(role)].concat());
+            for (name, days) in [("ahead", 30), ("behind", -30)] {
+                faults.push((format!("clock/{name}"), Fault::Clock(days)));
+            }
         }
         cases.extend(faults.into_iter().map(|(name, fault)| Case {
             name: format!("{name}/{}", role.name()),

@@ -43,6 +43,9 @@ pub(super) struct Node {
     pub(super) sync_time: Duration,
     /// How long a name lookup takes, from the next start.
     pub(super) lookup_time: Duration,
+    /// The clock of the latest process, and how far it has been set ahead.
+    clock: Option<Clock>,
+    clock_skew_ms: i64,
     /// Whether the service manager keeps the process running.
     pub(super) is_enabled: bool,
     pub(super) is_started: bool,
@@ -76,12 +79,21 @@ impl Node {
             properties: settings::properties(machine),
             sync_time: Duration::ZERO,
             lookup_time: Duration::ZERO,
+            clock: None,
+            clock_skew_ms: 0,
             is_enabled: false,
             is_started: false,
             process: None,
             stop: CancellationToken::new(),
             exit: None,
             failures: Vec::new(),
+        }
+    }
+
+    pub(super) fn step_clock(&mut self, millis: i64) {
+        self.clock_skew_ms += millis;
+        if let Some(clock) = &self.clock {
+            clock.move_wall(millis);
         }
     }
 
@@ -134,6 +146,8 @@ pub(super) async fn run(
     }
     let (machine, stop) = (node.borrow().machine, CancellationToken::new());
     node.borrow_mut().is_started = true;
+    clock.move_wall(node.borrow().clock_skew_ms);
+    node.borrow_mut().clock = Some(clock.clone());
     node.borrow_mut().stop = stop.clone();
     let network = SimNetwork::behind(firewall, &machine.host(), node.borrow().lookup_time);
     let result = match machine {

@@ -115,6 +115,7 @@ pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) 
         Fault::FullDisk { free_mib } => story.full_disk(free_mib).await,
         Fault::FailedSync => story.failed_sync().await,
         Fault::SlowLookups(time) => story.slow_lookups(time).await,
+        Fault::Clock(days) => story.wrong_clock(days).await,
         Fault::Link(link) => story.dropped_link(link).await,
         Fault::Setting {
             setting,
@@ -319,6 +320,15 @@ impl Story<'_> {
         self.restart().await?;
         self.lead_again().await?;
         self.endure(&[self.victim]).await
+    }
+
+    async fn wrong_clock(&mut self, days: i64) -> Result<()> {
+        self.cluster.node(self.victim).step_clock(days * 86_400_000);
+        self.endure(&[self.victim]).await?;
+        self.restart().await?;
+        self.lead_again().await?;
+        sleep(CLEANUP).await;
+        self.lab.workload.read_back().await
     }
 
     async fn dropped_link(&mut self, link: Link) -> Result<()> {

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// POST, [`PresenceRequest`] → [`ControllerRole`]. Older controllers respond with 404.
 pub const PATH_PRESENCE: &str = "/rpc/v1/brokers/presence";
+/// POST, no body → the controller's wall time. Older controllers respond with 404.
+pub const PATH_TIME: &str = "/rpc/v1/time";
 
 /// A broker's sign of life to a controller that does not get its heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,4 +41,14 @@ pub struct NodeReport {
     pub slow_write_ms: Option<u64>,
     /// The fastest of a controller's last few disk writes, unless it has been idle for long.
     pub write_ms: Option<u64>,
+    pub clock_skew: ClockSkew,
+}
+
+/// The clocks that disagree with the time that a broker uses, in seconds ahead of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockSkew {
+    /// The clock of the broker's own machine.
+    pub own: Option<i64>,
+    /// Controllers' clocks, with their ids.
+    pub controllers: Vec<(u64, i64)>,
 }

@@ -75,11 +75,32 @@ fn findings(
             "the stderr of these nodes fails or is not read, so their log lines are delayed or \
              lost; records are not affected",
         ),
+        Finding::note(
+            "CLOCK_SKEW",
+            skewed_clocks(brokers),
+            "these nodes' clocks differ from the time by which brokers expire records; check time \
+             synchronisation (NTP) on all nodes",
+        ),
     ]
+}
+
+fn skewed_clocks(brokers: &BTreeMap<BrokerId, NodeReport>) -> Vec<Item> {
+    let own = brokers
+        .iter()
+        .filter_map(|(id, it)| Some((Item::broker(*id), it.clock_skew.own?)));
+    let controllers = brokers.values().flat_map(|it| &it.clock_skew.controllers);
+    let controllers = BTreeMap::from_iter(controllers.copied())
+        .into_iter()
+        .map(|(id, seconds)| (Item::cluster(controller_name(id)), seconds));
+    own.chain(controllers)
+        .map(|(node, seconds)| node.detail(format!("({seconds:+} s)")))
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use kuorum_metadata::rpc::presence::ClockSkew;
+
     use super::super::finding::unfiltered;
     use super::*;
 
@@ -111,6 +132,10 @@ mod tests {
             unreachable: vec![2, 3],
             lookup_problem: Some("slow".to_owned()),
             log_blocked: true,
+            clock_skew: ClockSkew {
+                own: Some(90),
+                controllers: vec![(1, -70)],
+            },
             ..NodeReport::default()
         };
         let controllers = [(1, NodeReport::default()), (2, controller)].into();
@@ -125,6 +150,7 @@ mod tests {
                 "SLOW_NAME_LOOKUPS broker-7 (slow)",
                 "SLOW_QUORUM_DISK controller-2 (900 ms)",
                 "LOG_BLOCKED broker-7",
+                "CLOCK_SKEW broker-7 (+90 s); controller-1 (-70 s)",
             ]
         );
         assert!(
