@@ -860,7 +860,7 @@ declare namespace Api {
     kind: ReplicaProblemKind
     offset: number
   }
-  type ReplicaProblemKind = "damaged" | "different" | "unreadable" | "behind"
+  type ReplicaProblemKind = "damaged" | "different" | "unreadable" | "behind" | "lost"
   type ReplicaState = "leader" | "in_sync" | "out_of_sync" | "offline"
   type ReplicaTruncation = {
     at_ms: number

@@ -21,6 +21,7 @@ use tokio::sync::Semaphore;
 
 use super::common::{HttpServices, WeakServices, has_cluster_id, shutting_down, wrong_cluster};
 use crate::replicas::hosted::Hosted;
+use crate::replicas::repair;
 
 /// How many requests verify at a time.
 const VERIFICATIONS: usize = 2;
@@ -89,6 +90,7 @@ fn read(hosted: &Arc<Hosted>, request: &VerifyReplica, clock: &Clock) -> Option<
             stable,
             end,
             damaged_at,
+            lost_at: None,
             digests: Vec::new(),
         };
         Some((found, log.aborted_since(from).ok()?))
@@ -128,6 +130,7 @@ fn read(hosted: &Arc<Hosted>, request: &VerifyReplica, clock: &Clock) -> Option<
             break;
         }
     }
+    found.lost_at = repair::lost_at(hosted);
     Some(found)
 }
 

@@ -14,7 +14,7 @@ use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_metadata::rpc::HEADER_CLUSTER_ID;
 use kuorum_metadata::rpc::damage::{DamageReport, PATH_REPAIR, SetAsideFile};
 use kuorum_partition::replica_set::Key;
-use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
+use kuorum_protocol::{BrokerId, Offset, PartitionIndex, TopicId};
 use kuorum_storage::repair::{
     self, Peers, Progress, RepairError, Repaired, Replica, Request, Response,
 };
@@ -210,6 +210,13 @@ pub(crate) fn answer(hosted: Arc<Hosted>, request: &Request) -> Result<Response,
         hosted.damage.lock().is_source_until = until;
     }
     repair::answer(&Local(hosted), request)
+}
+
+/// Returns the first offset that was given up, while the file that reports it exists. Blocks.
+pub(crate) fn lost_at(hosted: &Arc<Hosted>) -> Option<Offset> {
+    check_files(hosted);
+    let files = report(hosted)?.set_aside.into_iter();
+    files.filter_map(|it| Some(it.lost?.start)).min()
 }
 
 /// Describes a replica for the health check, unless there is nothing to say.

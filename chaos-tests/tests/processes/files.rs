@@ -111,5 +111,28 @@ async fn verify_finds_damage_and_deleted_records_are_restored() -> Result<()> {
     admin
         .wait_until(SETTLE, "the topic is deleted", is_deleted)
         .await?;
-    restore("-delete", "after-deletion").await
+    restore("-delete", "after-deletion").await?;
+
+    // The replicas agree again once they have all given a range up, but they are not intact.
+    let verify = || run("topics verify after-deletion");
+    let is_intact = async || Ok(verify()?.0 == 0);
+    admin
+        .wait_until(SETTLE, "the replicas agree", is_intact)
+        .await?;
+    for broker in 1..=3 {
+        let log = cluster.broker_data(broker).join("after-deletion-0");
+        std::fs::File::options()
+            .write(true)
+            .open(log.join("00000000000000000000.log"))?
+            .write_all_at(b"9", 74)?;
+    }
+    let is_lost = async || {
+        let (code, text) = verify()?;
+        assert_ne!(code, 0, "{text}");
+        Ok(text.contains("has lost records at offset 0") && !text.contains("is damaged"))
+    };
+    admin
+        .wait_until(SETTLE, "the loss is reported", is_lost)
+        .await?;
+    Ok(())
 }

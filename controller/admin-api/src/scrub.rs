@@ -58,4 +58,6 @@ pub enum ReplicaProblemKind {
     Unreadable,
     /// The replica is not in the ISR, and ends before the others.
     Behind,
+    /// Records were given up because every replica lacked them. Health reports `LOST_RECORDS`.
+    Lost,
 }

@@ -42,6 +42,8 @@ pub struct ReplicaDigests {
     pub end: Offset,
     /// The first offset at which the replica knows of damage.
     pub damaged_at: Option<Offset>,
+    /// The first offset that was given up because every replica lacked it.
+    pub lost_at: Option<Offset>,
     pub digests: Vec<Digest>,
 }
 

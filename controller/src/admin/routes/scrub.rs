@@ -128,6 +128,9 @@ async fn ask(
         if let Some(offset) = answer.damaged_at {
             comparison.note(id, ReplicaProblemKind::Damaged, offset);
         }
+        if let Some(offset) = answer.lost_at {
+            comparison.note(id, ReplicaProblemKind::Lost, offset);
+        }
         answers.insert(id, answer);
     }
     answers

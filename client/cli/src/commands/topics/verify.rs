@@ -1,6 +1,7 @@
 //! `kuorum topics verify`: has all replicas of a topic checked and compared.
 //!
-//! Invariant: the exit code is 0 only if every replica was read, and none is damaged or different.
+//! Invariant: the exit code is 0 only if every replica was read, and none is damaged, differs or
+//! has lost records.
 
 use clap::Args;
 use kuorum_admin_api::{
@@ -48,9 +49,13 @@ impl Verify {
             Err(Failure::refused(
                 "replicas differ; see \"Verifying a topic\" in docs/operations.md",
             ))
+        } else if found(ReplicaProblemKind::Lost) {
+            Err(Failure::refused(
+                "records are lost, because every replica lacked them; kuorum status lists the offsets",
+            ))
         } else if found(ReplicaProblemKind::Damaged) {
             Err(Failure::refused(
-                "damage was found, which brokers repair from other replicas; see kuorum status, and verify again",
+                "damage was found, which brokers repair if another replica has the records; see kuorum status, and verify again",
             ))
         } else if results
             .iter()
@@ -85,6 +90,7 @@ fn summary(result: &PartitionVerified) -> String {
                     }: &ReplicaProblem| {
         let what = match kind {
             ReplicaProblemKind::Damaged => "is damaged at",
+            ReplicaProblemKind::Lost => "has lost records at",
             ReplicaProblemKind::Different => "differs from the others at",
             ReplicaProblemKind::Unreadable => "could not be read from",
             ReplicaProblemKind::Behind => "is out of sync, and ends at",

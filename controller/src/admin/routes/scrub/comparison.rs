@@ -199,6 +199,7 @@ mod tests {
             stable: end,
             end,
             damaged_at: None,
+            lost_at: None,
             digests,
         }
     }
