@@ -201,7 +201,7 @@ pub(super) fn disk(subject: &str, directory: &DescribeLogDirsResult) -> Finding 
     let (total, free) = (directory.total_bytes as f64, directory.usable_bytes as f64);
     let space = format!("{:.1} of {:.1} GB free", free / 1e9, total / 1e9);
     found(fullness(total - free, total), &space).advise(
-        "A full disk takes its log directory offline. Add space, lower retention.ms or \
+        "Replicas on a full disk take no records. Add space, lower retention.ms or \
          retention.bytes, or move replicas away.",
     )
 }

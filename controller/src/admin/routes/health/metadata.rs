@@ -103,7 +103,8 @@ fn cure<'a>(image: &MetadataImage, partitions: impl Iterator<Item = &'a Partitio
              of sync ({behind}) have caught up"
         ),
         (true, _) => format!(
-            "wait until the brokers that are out of sync ({behind}) have caught up; if they do not, their logs say why"
+            "wait until the brokers that are out of sync ({behind}) have caught up; if they do not, \
+             cure the other problems in this report, or read their logs"
         ),
     }
 }
