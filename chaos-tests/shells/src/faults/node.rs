@@ -193,9 +193,10 @@ async fn flush(node: &RefCell<Node>, disk: &AnyDir, mut flushes: Flushes) -> Res
         let (time, activity) = (node.borrow().sync_time, Arc::clone(disk.activity()));
         tokio::spawn(async move {
             sleep(time).await;
-            // The broker times only the sync call, during which simulated time stands still.
-            activity.flushed(time);
             due.run();
+            // Simulated time stands still during the sync, so replace what the broker measured.
+            activity.take_flush_time();
+            activity.flushed(time);
         });
     }
     pending().await
