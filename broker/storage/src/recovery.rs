@@ -174,9 +174,11 @@ impl<D: Dir> Recoverer<'_, D> {
         let epochs = epochs_file
             .as_deref()
             .and_then(|bytes| LeaderEpochs::from_text(str::from_utf8(bytes).ok()?));
+        let mut rebuilt = Vec::new();
         if epochs_file.is_some() && epochs.is_none() {
             // A log without batches has no epochs to write over the damaged file.
             dir.remove(EPOCHS)?;
+            rebuilt.push(EPOCHS.to_owned());
         }
         let mut recoverer = Recoverer {
             dir,
@@ -193,6 +195,7 @@ impl<D: Dir> Recoverer<'_, D> {
             names_dirty: false,
             recovery: Recovery {
                 cut_back_to: floor,
+                rebuilt,
                 ..Recovery::default()
             },
         };

@@ -370,3 +370,15 @@ fn retention_frees_an_active_segment_that_has_nothing_to_keep() {
         assert!(log.producers().get(ProducerId(1)).is_some(), "{row:?}");
     }
 }
+
+#[test]
+fn a_malformed_epoch_file_is_reported() {
+    let root = SimDir::new(1).subdirectory("a");
+    let mut node = Node::start(&root, true);
+    node.write(0..3);
+    node.stop();
+    let name = "leader-epoch-checkpoint";
+    write_atomically(&root.subdirectory("t-0"), name, b"junk").unwrap();
+    let rebuilt = Node::start(&root, true).dirs.rebuilt_files();
+    assert_eq!(rebuilt, [format!("/a/t-0/{name}")]);
+}
