@@ -207,7 +207,8 @@ type Read<D> = Result<(Directory<D>, Vec<FoundLog<D>>), LogDirsError>;
 #[must_use = "the log's files still exist"]
 pub struct PendingDeletion {
     directory: DirectoryId,
-    name: String,
+    /// The name of the renamed directory.
+    pub name: String,
 }
 
 impl<D: Dir> LogDirs<D> {

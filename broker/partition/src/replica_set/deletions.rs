@@ -14,11 +14,14 @@ impl<S: Shell> ReplicaSet<S> {
         if self.hangs(directory) || self.log_dirs.failure(directory).is_some() {
             return;
         }
-        let due = match is_short {
-            true => Timestamp(i64::MAX),
-            false => shell.now().wall,
+        let due_by = |time| self.log_dirs.next_deletion(directory, time);
+        let early = || {
+            let deletion = is_short.then_some(Timestamp(i64::MAX)).and_then(due_by)?;
+            warn!(target: LOGGER, log = deletion.name,
+                  "space is short: removing a deleted log before file.delete.delay.ms");
+            Some(deletion)
         };
-        while let Some(deletion) = self.log_dirs.next_deletion(directory, due) {
+        while let Some(deletion) = due_by(shell.now().wall).or_else(early) {
             if let Err(cause) = self.log_dirs.finish_deletion(&deletion) {
                 warn!(target: LOGGER, %cause, "a deleted log could not be removed");
                 return;

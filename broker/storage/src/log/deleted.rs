@@ -62,12 +62,12 @@ impl<D: Dir> Log<D> {
     pub fn begin_purge(&mut self, now: Timestamp, is_short: bool) -> Result<(), LogError> {
         self.finish_jobs()?;
         let delay = self.config.file_delete_delay_ms;
-        let is_due = move |since| is_short || delay.is_some_and(|it| now.millis_since(since) >= it);
+        let is_due = move |since| delay.is_some_and(|it| now.millis_since(since) >= it);
         match self.deleted {
             DeletedFiles::None => {}
-            DeletedFiles::Since(oldest) if !is_due(oldest) => {}
+            DeletedFiles::Since(oldest) if !is_short && !is_due(oldest) => {}
             _ => self.defer("remove deleted segments", move |dir| {
-                let left = match purge(dir, now, is_due) {
+                let left = match purge(dir, now, is_short, is_due) {
                     Err(cause) if is_transient(&cause) => DeletedFiles::Unknown,
                     left => left?,
                 };
@@ -81,6 +81,7 @@ impl<D: Dir> Log<D> {
 fn purge<D: Dir>(
     dir: &D,
     now: Timestamp,
+    is_short: bool,
     is_due: impl Fn(Timestamp) -> bool,
 ) -> io::Result<DeletedFiles> {
     let mut kept = Vec::new();
@@ -88,8 +89,16 @@ fn purge<D: Dir>(
         let Some((base, since)) = parse_deleted_name(&entry.name) else {
             continue;
         };
+        let is_due = is_due(since.unwrap_or(now));
+        if is_short && !is_due {
+            tracing::warn!(
+                dir = dir.path(),
+                file = entry.name,
+                "space is short: removing a deleted segment before file.delete.delay.ms"
+            );
+        }
         // An operator may move the files away at any time.
-        if is_due(since.unwrap_or(now)) {
+        if is_short || is_due {
             ignore_missing(dir.open(&entry.name).and_then(|file| {
                 file.retire();
                 dir.remove(&entry.name)
