@@ -2,7 +2,7 @@
 //! includes the segments that `file.delete.delay.ms` has kept.
 //!
 //! Invariant: only committed transactions are restored, and each offset at most once. Nothing is
-//! written unless all files are valid.
+//! written unless all batches from `--from-offset` on are valid.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::fs;
@@ -54,7 +54,7 @@ impl Restore {
             .get::<Partition>(&format!("/topics/{topic}/partitions/{partition}"))
             .await?;
         let files = segments(&self.from)?;
-        let (uncommitted, end) = uncommitted(&files)?;
+        let (uncommitted, end) = uncommitted(&files, self.from_offset)?;
         // A hard link to the active segment keeps growing, with records of unknown outcome.
         self.before_offset = Some(self.before_offset.map_or(end.0, |it| it.min(end.0)));
         let mut config = global.producer_config(self.bootstrap.servers(global)?, "kuorum-cli")?;
@@ -87,7 +87,7 @@ impl Restore {
         let wanted = self.from_offset..self.before_offset.unwrap_or(i64::MAX);
         let (mut next, mut in_flight) = (None, VecDeque::new());
         for file in files {
-            for bytes in batches(file, &mut next)? {
+            for bytes in batches(file, self.from_offset, &mut next)? {
                 let batch = view(file, &bytes)?;
                 if batch.is_control() || uncommitted.contains(&batch.base_offset()) {
                     continue;
@@ -150,22 +150,28 @@ fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(files.into_iter().map(|(_, path)| path).collect())
 }
 
-/// Reads the batches of a segment that lie after offset `next`, and advances that.
-fn batches(file: &Path, next: &mut Option<Offset>) -> Result<Vec<Bytes>, Failure> {
+/// Reads the batches of a segment that lie after offset `next`, and advances that. Those before
+/// offset `from` may be damaged or missing, since they decide nothing about later records.
+fn batches(file: &Path, from: i64, next: &mut Option<Offset>) -> Result<Vec<Bytes>, Failure> {
     let mut rest = Bytes::from(fs::read(file).map_err(|error| unreadable(file, &error))?);
     let mut found = Vec::new();
     while rest.iter().any(|byte| *byte != 0) {
         let bytes = rest.split_to(view(file, &rest)?.size());
         let batch = view(file, &bytes)?;
         let base = batch.base_offset();
+        if !batch.crc_is_valid() && (1..=from).contains(&batch.next_offset().0) {
+            // If the damaged header understates the offsets, the next batch shows a gap.
+            next.get_or_insert(Offset(from));
+            continue;
+        }
         if !batch.crc_is_valid() {
             return Err(unreadable(
                 file,
-                &format!("the batch at offset {base} is damaged"),
+                &format!("the batch at offset {base} is damaged; --from-offset can skip it"),
             ));
         }
         // The missing batches could hold the marker that aborts an earlier transaction.
-        if let Some(next) = next.filter(|next| *next < base) {
+        if let Some(next) = next.filter(|next| *next < base && from < base.0) {
             return Err(unreadable(
                 file,
                 &format!("the offsets from {next} to {base} are missing"),
@@ -181,11 +187,11 @@ fn batches(file: &Path, next: &mut Option<Offset>) -> Result<Vec<Bytes>, Failure
 
 /// Returns the base offsets of the batches whose transactions were aborted or never ended, and the
 /// offset at which the files end.
-fn uncommitted(files: &[PathBuf]) -> Result<(BTreeSet<Offset>, Offset), Failure> {
+fn uncommitted(files: &[PathBuf], from: i64) -> Result<(BTreeSet<Offset>, Offset), Failure> {
     let mut open: HashMap<ProducerId, Vec<Offset>> = HashMap::new();
     let (mut next, mut uncommitted) = (None, BTreeSet::new());
     for file in files {
-        for bytes in batches(file, &mut next)? {
+        for bytes in batches(file, from, &mut next)? {
             let batch = view(file, &bytes)?;
             if let Some(marker) = EndMarker::of(&batch) {
                 let ended = open.remove(&batch.producer_id());
@@ -213,4 +219,35 @@ fn view<'a>(file: &Path, bytes: &'a [u8]) -> Result<BatchView<'a>, Failure> {
 
 fn unreadable(path: &Path, cause: &dyn std::fmt::Display) -> Failure {
     Failure::usage(format!("cannot read {}: {cause}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_protocol::LeaderEpoch;
+    use kuorum_protocol::record::filler;
+
+    use super::*;
+
+    #[test]
+    fn damage_counts_only_from_the_first_wanted_offset() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (damaged, from, is_read) in [
+            (0, 0, false),
+            (0, 9, false),
+            (0, 10, true),
+            (1, 10, false),
+            (1, 20, true),
+        ] {
+            let mut stored =
+                [0, 10, 20].map(|base| filler(Offset(base), Offset(base + 10), LeaderEpoch(0)));
+            stored[damaged][30] ^= 1;
+            fs::write(&file, stored.concat()).unwrap();
+            let found = batches(file.path(), from, &mut None).ok();
+            assert_eq!(
+                found.map(|it| it.len()),
+                is_read.then_some(2),
+                "batch {damaged}, from {from}"
+            );
+        }
+    }
 }
