@@ -19,6 +19,12 @@ BIN_DIR ?= $(TARGET_DIR)/$(PROFILE_OF_$(PROGRAMS))
 SET_CLEARED := $(if $(SET),,$(findstring command line,$(origin SET)))
 export CLUSTER_DIR PORT_BASE SET SET_CLEARED SECURE BIN_DIR
 
+# Link the system's OpenSSL if it is recent enough, which saves minutes. With 0, cargo compiles its own.
+ifndef OPENSSL_NO_VENDOR
+OPENSSL_NO_VENDOR := $(shell pkg-config --atleast-version=3 openssl 2>/dev/null && echo 1 || echo 0)
+endif
+export OPENSSL_NO_VENDOR
+
 CLUSTER := deploy/cluster.sh
 
 .PHONY: help
@@ -94,7 +100,7 @@ install: $(if $(FROM),,product) ## programs, completions and manual pages: PREFI
 
 # Naming the target keeps the flag away from procedural macros, which cannot be linked statically.
 static: ## the programs, optimised and without shared libraries
-	RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static $(SMALLER)" cargo build --profile shipped --locked \
+	OPENSSL_NO_VENDOR=0 RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static $(SMALLER)" cargo build --profile shipped --locked \
 		-p kuorum-controller -p kuorum-broker -p kuorum-server -p kuorum-cli --target $(STATIC_TARGET) $(STATIC_BINS)
 	install -D -t $(TARGET_DIR)/$(STATIC_TARGET)/release $(addprefix $(TARGET_DIR)/$(STATIC_TARGET)/shipped/,$(filter-out --bin,$(STATIC_BINS)))
 
@@ -108,7 +114,7 @@ dist-check: $(STATIC) ## the README's example, from the installed archive and pa
 	@chaos-tests/packages/installed.sh "$(STATIC_DIR)"
 
 cargo-install-check: ## the same after `cargo install` from a clone
-	@chaos-tests/packages/installed.sh --cargo
+	@OPENSSL_NO_VENDOR=0 chaos-tests/packages/installed.sh --cargo
 
 image-check: $(STATIC) ## the images under buildah, with the variables of the Compose files and of Testcontainers; needs root
 	@chaos-tests/packages/run.sh images "$(STATIC_DIR)"

@@ -39,7 +39,7 @@ source_date() {
 # Lists the crates that the programs are built from, with their versions and licences.
 list_dependencies() {
     echo "# Statically linked: Rust's standard library (MIT OR Apache-2.0), the GNU C library (LGPL-2.1-or-later),"
-    echo "# and these crates."
+    echo "# OpenSSL $(sed -n '/^name = "openssl-src"/{n;s/.*+\(.*\)"/\1/p}' "$checkout/Cargo.lock") (Apache-2.0), and these crates."
     cargo tree --manifest-path "$checkout/Cargo.toml" --locked --quiet --edges normal --prefix none --format '{p} {l}' \
         -p kuorum-cli -p kuorum-server -p kuorum-broker -p kuorum-controller |
         sed -E '/^kuorum-/d; /^$/d; s/ \((\*|proc-macro)\)//g' | LC_ALL=C sort -u
