@@ -15,11 +15,11 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
-use super::certificate::Certificate;
 use super::error::{TlsError, explain};
 use super::load::Side;
 use super::stores::Stores;
 use super::stream::Stream;
+use super::subject;
 use crate::tcp::linger;
 
 /// The first byte of a TLS handshake. It cannot be confused with plaintext Kafka: a length prefix
@@ -100,10 +100,10 @@ impl Acceptor {
             .1
             .peer_certificates()
             .and_then(<[_]>::first);
-        let certificate = certificate.map(|der| Certificate::parse(der)).transpose();
-        let certificate =
-            certificate.map_err(|error| format!("the peer's certificate is malformed: {error}"))?;
-        let subject = certificate.map(|certificate| certificate.subject().into());
+        let subject = certificate
+            .map(|der| subject::format(der).ok_or("the peer's certificate has a malformed subject"))
+            .transpose()?
+            .map(Arc::from);
         Ok(Some((Stream::Tls(Box::new(stream.into())), subject)))
     }
 }

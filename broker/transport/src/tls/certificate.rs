@@ -1,105 +1,174 @@
-//! Reads the fields of an X.509 certificate. Rustls verifies certificates; this does not.
+//! An X.509 certificate, and Java's rules for what a single certificate may be used for.
 
+use std::cmp::Ordering;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rustls::pki_types::CertificateDer;
-use x509_cert::attr::AttributeTypeAndValue;
-use x509_cert::der::oid::ObjectIdentifier;
-use x509_cert::der::{self, Decode, Encode, Tag, Tagged};
-use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, SubjectAltName};
-use x509_cert::{TbsCertificate, Version};
+use openssl::asn1::{Asn1Time, Asn1TimeRef};
+use openssl::nid::Nid;
+use openssl::x509::{X509, X509ExtendedKeyUsage, X509KeyUsage, X509NameRef};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use x509_cert::der::asn1::BitStringRef;
+use x509_cert::der::{AnyRef, Decode, Tag, Tagged};
 
-use super::error::{IS_AUTHORITY, VERSION_1};
-
-const KEY_USAGES: [(&str, ObjectIdentifier); 2] = [
-    (
-        "serverAuth",
-        ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1"),
-    ),
-    (
-        "clientAuth",
-        ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2"),
-    ),
-];
+use super::load::Side;
+use super::{fields, host_name, subject};
 
 #[derive(Clone, Debug)]
 pub(super) struct Certificate {
     pub(super) der: CertificateDer<'static>,
-    fields: TbsCertificate,
+    pub(super) x509: X509,
+    start: Duration,
+    expiry: Duration,
 }
 
 impl Certificate {
-    pub(super) fn parse(der: &[u8]) -> Result<Self, der::Error> {
-        let fields = x509_cert::Certificate::from_der(der)?
-            .tbs_certificate()
-            .clone();
-        let der = der.to_vec().into();
-        Ok(Self { der, fields })
+    pub(super) fn parse(der: &[u8]) -> Option<Self> {
+        // OpenSSL also accepts BER and trailing bytes, in which `fields` would find no extension.
+        fields::subject(der)?;
+        let x509 = X509::from_der(der).ok()?;
+        Some(Self {
+            der: der.to_vec().into(),
+            start: since_epoch(x509.not_before())?,
+            expiry: since_epoch(x509.not_after())?,
+            x509,
+        })
+    }
+
+    /// Returns the start of the validity period, as time since the Unix epoch.
+    pub(super) fn start(&self) -> Duration {
+        self.start
     }
 
     /// Returns the end of the validity period, as time since the Unix epoch.
     pub(super) fn expiry(&self) -> Duration {
-        self.fields.validity().not_after.to_unix_duration()
+        self.expiry
     }
 
-    pub(super) fn has_public_key(&self, key: &[u8]) -> bool {
-        self.fields
-            .subject_public_key_info()
-            .to_der()
-            .is_ok_and(|own| own == key)
+    pub(super) fn is_valid_at(&self, time: UnixTime) -> bool {
+        (self.start..self.expiry).contains(&Duration::from_secs(time.as_secs()))
     }
 
-    /// Whether this certificate names `other` as its issuer. The signature is not checked.
+    /// Whether `other` signed this certificate, regardless of whether it is an authority.
     pub(super) fn is_issued_by(&self, other: &Self) -> bool {
-        self.fields.issuer() == other.fields.subject()
+        is_same_name(self.x509.issuer_name(), other.x509.subject_name())
+            && other
+                .x509
+                .public_key()
+                .and_then(|key| self.x509.verify(&key))
+                .unwrap_or(false)
     }
 
-    /// Returns the subject as Java's `X500Principal.getName` does. ACLs and mapping rules written
-    /// for Kafka depend on that exact form.
-    pub(super) fn subject(&self) -> String {
-        let mut parts = Vec::new();
-        for part in self.fields.subject().iter_rdn() {
-            parts.push(part.iter().map(attribute).collect::<Vec<_>>().join("+"));
+    /// Whether this certificate may issue others when it is in the trust store.
+    pub(super) fn is_authority(&self) -> bool {
+        const VERSION_3: i32 = 2;
+        // Earlier versions have no extensions, so a root can be recognized only by its signature.
+        if self.x509.version() < VERSION_3 {
+            return self.is_issued_by(self);
         }
-        parts.reverse();
-        parts.join(",")
+        let is_ca = fields::extension(&self.der, fields::BASIC_CONSTRAINTS)
+            .and_then(|value| Vec::<AnyRef<'_>>::from_der(value).ok()?.first().copied())
+            .is_some_and(|flag| flag.tag() == Tag::Boolean && flag.value() != [0]);
+        is_ca && self.allows(X509KeyUsage::KEY_CERT_SIGN)
     }
 
-    /// Returns the DNS names and IP addresses among the subject alternative names.
+    fn allows(&self, usage: X509KeyUsage) -> bool {
+        self.x509
+            .key_usage()
+            .is_none_or(|usages| usages.contains(usage))
+    }
+
+    pub(super) fn subject(&self) -> String {
+        subject::format(&self.der).unwrap_or_else(|| format!("{:?}", self.x509.subject_name()))
+    }
+
+    /// Returns the DNS names and IP addresses among the subject alternative names or, if there are
+    /// none, the common name.
     pub(super) fn names(&self) -> Vec<String> {
-        let Ok(Some((_, SubjectAltName(names)))) = self.fields.get_extension() else {
-            return Vec::new();
+        let mut names = self.dns_names();
+        names.extend(self.addresses().map(|address| address.to_string()));
+        if names.is_empty() {
+            names.extend(self.common_name());
+        }
+        names
+    }
+
+    pub(super) fn dns_names(&self) -> Vec<String> {
+        let names = self.x509.subject_alt_names().into_iter().flatten();
+        names
+            .filter_map(|name| name.dnsname().map(str::to_owned))
+            .collect()
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let names = self.x509.subject_alt_names().into_iter().flatten();
+        names.filter_map(|name| {
+            let bytes = name.ipaddress()?;
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            let v6 = <[u8; 16]>::try_from(bytes).map(IpAddr::from);
+            v4.or(v6).ok()
+        })
+    }
+
+    /// Returns the most specific common name, unless it is an IP address: those never match.
+    fn common_name(&self) -> Option<String> {
+        let entry = self
+            .x509
+            .subject_name()
+            .entries_by_nid(Nid::COMMONNAME)
+            .last()?;
+        let name = entry.data().to_string().ok()?;
+        name.parse::<IpAddr>().is_err().then_some(name)
+    }
+
+    /// Whether this certificate names `host`. The common name counts only if there is no DNS name.
+    pub(super) fn is_valid_for(&self, host: &str) -> bool {
+        if let Ok(host) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
+            return self
+                .addresses()
+                .any(|address| address.to_canonical() == host.to_canonical());
+        }
+        let mut patterns = self.dns_names();
+        if patterns.is_empty() {
+            patterns.extend(self.common_name());
+        }
+        patterns
+            .iter()
+            .any(|pattern| host_name::matches(pattern, host))
+    }
+
+    /// Returns the reason, if any, why this certificate's extensions forbid its use by `role`.
+    pub(super) fn usage_problem(&self, role: Side) -> Option<String> {
+        use X509ExtendedKeyUsage as Usage;
+        let (name, sufficient, netscape_bit) = match role {
+            Side::Client => ("client", Usage::SSL_CLIENT, 0),
+            Side::Server => ("server", Usage::SSL_SERVER | Usage::SGC, 1),
         };
-        let text = |name: &GeneralName| match name {
-            GeneralName::DnsName(name) => Some(name.to_string()),
-            GeneralName::IpAddress(bytes) => {
-                let v4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
-                let v6 = <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from);
-                v4.or(v6).ok().map(|address| address.to_string())
-            }
-            _ => None,
-        };
-        names.iter().filter_map(text).collect()
+        if !self.allows(X509KeyUsage::DIGITAL_SIGNATURE) {
+            return Some(
+                "does not allow signatures; reissue it with keyUsage=digitalSignature".to_owned(),
+            );
+        }
+        if let Some(usages) = self.x509.extended_key_usage()
+            && !usages.intersects(sufficient | Usage::ANYEKU)
+        {
+            return Some(format!(
+                "does not allow {name}Auth; reissue it with extendedKeyUsage=serverAuth,clientAuth"
+            ));
+        }
+        let types = BitStringRef::from_der(fields::extension(&self.der, fields::NETSCAPE_TYPE)?);
+        let is_allowed = types.is_ok_and(|types| types.bits().nth(netscape_bit) == Some(true));
+        (!is_allowed)
+            .then(|| format!("is not of the Netscape type {name}; reissue it without nsCertType"))
     }
 
     /// Returns the reason, if any, why other brokers or controllers would reject this certificate.
     /// It must be valid for both server and client authentication, because nodes connect to each
     /// other in both directions.
     pub(super) fn node_problem(&self, needs_names: bool) -> Option<String> {
-        if self.fields.version() != Version::V3 {
-            return Some(VERSION_1.to_owned());
-        }
-        if let Ok(Some((_, BasicConstraints { ca: true, .. }))) = self.fields.get_extension() {
-            return Some(IS_AUTHORITY.to_owned());
-        }
-        if let Ok(Some((_, ExtendedKeyUsage(usages)))) = self.fields.get_extension()
-            && let Some((name, _)) = KEY_USAGES.iter().find(|(_, oid)| !usages.contains(oid))
-        {
-            return Some(format!(
-                "does not allow {name}; reissue it with extendedKeyUsage=serverAuth,clientAuth"
-            ));
+        let roles = [Side::Server, Side::Client];
+        if let Some(problem) = roles.into_iter().find_map(|role| self.usage_problem(role)) {
+            return Some(problem);
         }
         (needs_names && self.names().is_empty()).then(|| {
             "has no subject alternative names; reissue it with subjectAltName=DNS:HOST, or set \
@@ -109,56 +178,14 @@ impl Certificate {
     }
 }
 
-fn attribute(attribute: &AttributeTypeAndValue) -> String {
-    let oid = attribute.oid.to_string();
-    let keyword = match oid.as_str() {
-        "2.5.4.3" => Some("CN"),
-        "2.5.4.6" => Some("C"),
-        "2.5.4.7" => Some("L"),
-        "2.5.4.8" => Some("ST"),
-        "2.5.4.9" => Some("STREET"),
-        "2.5.4.10" => Some("O"),
-        "2.5.4.11" => Some("OU"),
-        "0.9.2342.19200300.100.1.1" => Some("UID"),
-        "0.9.2342.19200300.100.1.25" => Some("DC"),
-        _ => None,
-    };
-    let bytes = attribute.value.value();
-    let text = match attribute.value.tag() {
-        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => {
-            str::from_utf8(bytes).ok().map(str::to_owned)
-        }
-        Tag::TeletexString => Some(bytes.iter().copied().map(char::from).collect()),
-        Tag::BmpString => match bytes.as_chunks() {
-            (pairs, []) => char::decode_utf16(pairs.iter().copied().map(u16::from_be_bytes))
-                .map(Result::ok)
-                .collect(),
-            _ => None,
-        },
-        _ => None,
-    };
-    if let (Some(keyword), Some(text)) = (keyword, text) {
-        return format!("{keyword}={}", escape(&text));
-    }
-    let encoded = attribute.value.to_der().unwrap_or_default();
-    let hex: String = encoded.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{}=#{hex}", keyword.unwrap_or(&oid))
+/// Compares names regardless of case, spacing and string encoding.
+pub(super) fn is_same_name(one: &X509NameRef, other: &X509NameRef) -> bool {
+    one.try_cmp(other).is_ok_and(Ordering::is_eq)
 }
 
-fn escape(text: &str) -> String {
-    const BLANK: [char; 2] = [' ', '\r'];
-    let inner =
-        text.len() - text.trim_start_matches(BLANK).len()..text.trim_end_matches(BLANK).len();
-    let mut escaped = String::new();
-    for (at, character) in text.char_indices() {
-        if character == '\0' {
-            escaped.push_str("\\00");
-            continue;
-        }
-        if ",=+<>#;\"\\".contains(character) || !inner.contains(&at) {
-            escaped.push('\\');
-        }
-        escaped.push(character);
-    }
-    escaped
+/// Returns `None` for a malformed time, and zero for a time before the Unix epoch.
+pub(super) fn since_epoch(time: &Asn1TimeRef) -> Option<Duration> {
+    let elapsed = Asn1Time::from_unix(0).ok()?.diff(time).ok()?;
+    let seconds = i64::from(elapsed.days) * 86_400 + i64::from(elapsed.secs);
+    Some(Duration::from_secs(seconds.try_into().unwrap_or(0)))
 }

@@ -3,10 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use kuorum_security::TlsOptions;
+use kuorum_security::{TlsOptions, TlsVersion};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
@@ -15,9 +14,11 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::certificate::Certificate;
 use super::error::{TlsError, explain};
 use super::load::Side;
 use super::provider::with_versions;
+use super::signatures;
 use super::stores::Stores;
 use super::stream::Stream;
 use crate::connection::{AuthenticationError, CallError, Connection};
@@ -36,7 +37,6 @@ impl Connector {
         let stores = Stores::open(options, Side::Client)?;
         let current = Arc::new(CurrentStores {
             stores: stores.clone(),
-            algorithms: stores.provider().signature_verification_algorithms,
             verify_host_name: options.verify_host_name,
         });
         let builder = ClientConfig::builder_with_provider(Arc::clone(stores.provider()));
@@ -111,8 +111,16 @@ impl Dialing for Connector {
 #[derive(Debug)]
 struct CurrentStores {
     stores: Stores,
-    algorithms: WebPkiSupportedAlgorithms,
     verify_host_name: bool,
+}
+
+impl CurrentStores {
+    fn parse(&self, der: &[u8]) -> Result<Certificate, CertificateError> {
+        match &self.stores.current().trust {
+            Some(trust) => trust.parse(der),
+            None => Certificate::parse(der).ok_or(CertificateError::BadEncoding),
+        }
+    }
 }
 
 impl ResolvesClientCert for CurrentStores {
@@ -131,20 +139,19 @@ impl ServerCertVerifier for CurrentStores {
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(verifier) = self.stores.current().server_verifier.clone() else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        match verifier.verify_server_cert(certificate, intermediates, name, ocsp_response, now) {
-            // Rustls checks the host name last, so a name error means that the certificate chain is
-            // valid. Accept it if host name verification is off.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if !self.verify_host_name => Ok(ServerCertVerified::assertion()),
-            result => result,
+        if let Some(trust) = &self.stores.current().trust {
+            let certificate = trust.verify(certificate, intermediates, Side::Server, now)?;
+            if self.verify_host_name && !certificate.is_valid_for(&name.to_str()) {
+                return Err(Error::from(CertificateError::NotValidForNameContext {
+                    expected: name.to_owned(),
+                    presented: certificate.names(),
+                }));
+            }
         }
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -153,7 +160,12 @@ impl ServerCertVerifier for CurrentStores {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        signatures::verify(
+            TlsVersion::Tls12,
+            message,
+            &self.parse(certificate)?,
+            signature,
+        )
     }
 
     fn verify_tls13_signature(
@@ -162,10 +174,15 @@ impl ServerCertVerifier for CurrentStores {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        signatures::verify(
+            TlsVersion::Tls13,
+            message,
+            &self.parse(certificate)?,
+            signature,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        signatures::schemes()
     }
 }

@@ -3,15 +3,11 @@
 use std::error::Error;
 use std::fmt::Display;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::{AlertDescription, CertificateError};
+use rustls::{AlertDescription, CertificateError, OtherError};
 use x509_cert::der::DateTime;
-
-pub(super) const VERSION_1: &str = "is X.509 version 1, which cannot be verified; reissue it with \
-    an extension: openssl x509 -req ... -extfile <(echo subjectAltName=DNS:HOST)";
-pub(super) const IS_AUTHORITY: &str = "is a certificate authority (CA:TRUE); use a certificate \
-    that the authority has signed, or one with basicConstraints=CA:FALSE";
 
 /// Why TLS cannot be set up from the given options and files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +19,11 @@ impl TlsError {
     pub(super) fn new(subject: impl Display, why: impl Display) -> Self {
         Self(format!("{subject}: {why}"))
     }
+}
+
+/// Returns a rejection for which rustls has no variant. `problem` continues "the certificate".
+pub(super) fn rejection(problem: impl Into<String>) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(TlsError(problem.into()))))
 }
 
 /// Describes the TLS failure that is `error` or one of its causes, if there is one.
@@ -91,7 +92,7 @@ fn certificate_alert(alert: AlertDescription) -> Option<&'static str> {
     })
 }
 
-fn certificate_problem(error: &CertificateError) -> String {
+pub(super) fn certificate_problem(error: &CertificateError) -> String {
     match error {
         CertificateError::UnknownIssuer => "has an unknown issuer; add its authority to the trust \
             store, or the missing intermediate certificate to the peer's key store"
@@ -116,18 +117,15 @@ fn certificate_problem(error: &CertificateError) -> String {
             expected,
             presented,
         } => format!(
-            "is not valid for {}; its subject alternative names are [{}]. Connect by one of those, \
+            "is not valid for {}; its names are [{}]. Connect by one of those, \
              reissue it, or set ssl.endpoint.identification.algorithm to an empty value",
             expected.to_str(),
             presented.join(", ")
         ),
-        // Match on the debug text, because rustls has no variants for these errors and does not
-        // export the type that it wraps.
-        CertificateError::Other(other) => match format!("{other:?}") {
-            text if text.contains("UnsupportedCertVersion") => VERSION_1.to_owned(),
-            text if text.contains("CaUsedAsEndEntity") => IS_AUTHORITY.to_owned(),
-            _ => format!("is invalid: {other}"),
-        },
+        CertificateError::BadEncoding => "is malformed".to_owned(),
+        CertificateError::Other(OtherError(problem)) if problem.is::<TlsError>() => {
+            problem.to_string()
+        }
         other => format!("is invalid: {other}"),
     }
 }

@@ -2,13 +2,14 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use kuorum_security::{KeyStore, Secret, TlsOptions};
+use kuorum_security::{Secret, TlsOptions};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::error::TlsError;
 use super::files::Files;
-use super::formats;
-use super::load::{exposed, load_identity, load_trusted};
+use super::identity::{load_identity, parse_key_store};
+use super::library;
+use super::load::load_trusted;
 use super::provider::provider;
 
 /// The contents of a key store and a trust store. A store that is not configured is empty.
@@ -25,6 +26,7 @@ pub struct PemStores {
 impl PemStores {
     /// Reads and checks the stores that `options` name, in any supported format. This blocks.
     pub fn read(options: &TlsOptions) -> Result<Self, TlsError> {
+        library::initialize()?;
         let files = Files::read(options)?;
         let mut stores = Self {
             trusted: certificates(&load_trusted(&files, options)?),
@@ -32,13 +34,7 @@ impl PemStores {
         };
         let identity = load_identity(&files, options, &*provider(options)?)?;
         if let (Some(identity), Some(file)) = (identity, files.key_store.last()) {
-            let password = match &options.key_store {
-                Some(KeyStore::Combined(store)) => exposed(store.password.as_ref()),
-                _ => None,
-            };
-            let key_password = exposed(options.key_password.as_ref());
-            let contents = formats::parse(file.bytes.expose(), password, key_password)
-                .map_err(|why| TlsError::new(&file.name, why))?;
+            let contents = parse_key_store(file, options)?;
             stores.chain = certificates(&identity.key.cert);
             stores.keys = Secret::new(contents.keys.iter().flatten().map(private_key).collect());
         }

@@ -8,8 +8,10 @@ mod pem;
 #[cfg(feature = "pkcs12")]
 mod pkcs12;
 
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use x509_cert::der::Decode;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_cert::der::{Reader, SliceReader};
+
+use super::fields;
 
 /// The first byte of every DER structure used here.
 const SEQUENCE: u8 = 0x30;
@@ -37,12 +39,10 @@ pub(super) fn parse(
         [0xce, 0xce, 0xce, 0xce, ..] => Err("JCEKS is not supported; convert it with keytool \
             -importkeystore -deststoretype PKCS12"
             .to_owned()),
-        [SEQUENCE, 0x80..=0x84, ..] if x509_cert::Certificate::from_der(bytes).is_ok() => {
-            Ok(Contents {
-                certificates: vec![bytes.to_vec().into()],
-                keys: Vec::new(),
-            })
-        }
+        [SEQUENCE, 0x80..=0x84, ..] if fields::subject(bytes).is_some() => Ok(Contents {
+            certificates: vec![bytes.to_vec().into()],
+            keys: Vec::new(),
+        }),
         #[cfg(feature = "pkcs12")]
         [SEQUENCE, 0x80..=0x84, ..] => pkcs12::parse(bytes, password.or(key_password)),
         #[cfg(not(feature = "pkcs12"))]
@@ -55,22 +55,29 @@ pub(super) fn parse(
     }
 }
 
-pub(super) fn parse_crls(
-    bytes: &[u8],
-) -> Result<Vec<CertificateRevocationListDer<'static>>, String> {
-    if let [SEQUENCE, 0x80..=0x84, ..] = bytes {
-        return Ok(vec![bytes.to_vec().into()]);
+/// Splits a file into DER revocation lists. The file may be any concatenation of DER and PEM.
+pub(super) fn parse_crls(mut bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    let mut lists = Vec::new();
+    while !bytes.is_empty() {
+        // These two bytes are not valid UTF-8, so they do not occur in the text around PEM blocks.
+        let start = bytes
+            .windows(2)
+            .position(|pair| matches!(pair, [SEQUENCE, 0x81..=0x84]));
+        let (text, rest) = bytes.split_at(start.unwrap_or(bytes.len()));
+        lists.extend(pem::crls(text)?);
+        if rest.is_empty() {
+            break;
+        }
+        let list = SliceReader::new(rest)
+            .and_then(|mut reader| reader.tlv_bytes())
+            .map_err(|_| "a list is truncated")?;
+        lists.push(list.to_vec());
+        bytes = &rest[list.len()..];
     }
-    let crls = pem::blocks(bytes)?
-        .into_iter()
-        .filter(|block| block.label == "X509 CRL");
-    let crls: Vec<_> = crls
-        .map(|block| block.decode().map(Into::into))
-        .collect::<Result<_, _>>()?;
-    if crls.is_empty() {
+    if lists.is_empty() {
         return Err("it contains no revocation list".to_owned());
     }
-    Ok(crls)
+    Ok(lists)
 }
 
 #[cfg(test)]
@@ -113,7 +120,7 @@ mod tests {
             let contents = parse(&bytes, None, Some("key-password")).unwrap_or_default();
             let size: usize = contents.certificates.iter().map(|der| der.len()).sum();
             prop_assert!(size <= bytes.len());
-            for certificate in contents.certificates.iter().flat_map(|der| Certificate::parse(der)) {
+            for certificate in contents.certificates.iter().filter_map(|der| Certificate::parse(der)) {
                 drop((certificate.subject(), certificate.node_problem(true)));
             }
             if store == 0 && bytes != STORES[0] {

@@ -5,6 +5,7 @@
 #[cfg(feature = "http")]
 mod http;
 mod limits;
+mod pki;
 mod sasl;
 mod stores;
 mod tls;

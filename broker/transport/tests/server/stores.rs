@@ -4,7 +4,6 @@ use std::fs;
 use std::path::PathBuf;
 
 use kuorum_security::{ClientAuth, KeyStore, Source, Store, TlsOptions};
-use kuorum_transport::tls::Acceptor;
 
 use super::tls::{assert_contains, connect};
 
@@ -62,9 +61,8 @@ async fn key_files() {
             None,
             "is encrypted; set ssl.key.password",
         ),
-        #[cfg(feature = "pkcs12")]
         ("ec-cert.pem", "ec-3des.pem", Some("changeit"), "CN=node"),
-        #[cfg(feature = "pkcs12")]
+        ("ec-cert.pem", "ec-rc2.pem", Some("changeit"), "CN=node"),
         (
             "ec-cert.pem",
             "ec-3des.pem",
@@ -81,7 +79,7 @@ async fn key_files() {
             "ec-cert.pem",
             "p521-key.pem",
             None,
-            "p521-key.pem: the private key's type is not supported",
+            "p521-key.pem: the private key does not belong",
         ),
         (
             "ec-cert.pem",
@@ -136,6 +134,8 @@ async fn key_stores() {
         ("keystore-rc2.p12", "changeit", None, "CN=node"),
         #[cfg(feature = "pkcs12")]
         ("keystore-pkcs12.jks", "changeit", None, "CN=node"),
+        #[cfg(feature = "pkcs12")]
+        ("keystore-rc4.p12", "changeit", None, "CN=node"),
         ("generate.sh", "", None, "it is not PEM, PKCS12 or JKS"),
     ] {
         let key_store = Some(KeyStore::Combined(store(fixture(name), Some(password))));
@@ -225,19 +225,21 @@ async fn pem_as_editors_and_settings_change_it() {
 }
 
 #[tokio::test]
-async fn a_version_1_certificate_is_served_but_not_accepted() {
+async fn a_version_1_certificate_is_accepted() {
     let old = pair("v1-cert.pem", "ec-sec1.pem", None);
-    let cure = "is X.509 version 1, which cannot be verified; reissue it";
-    let error = Acceptor::new(&old)
-        .unwrap()
-        .stores()
-        .check_node_certificate()
-        .unwrap_err();
-    assert_contains(&error.to_string(), cure);
-    assert_contains(
-        &connect(&old, &node()).await,
-        &format!("the peer's certificate {cure}"),
-    );
+    assert_eq!(connect(&node(), &old).await, "CN=old");
+}
+
+#[cfg(feature = "pkcs12")]
+#[tokio::test]
+async fn of_keytools_ec_keys_the_valid_one_is_served() {
+    let store = store(fixture("keystore-two-keys.p12"), Some("changeit"));
+    let options = TlsOptions {
+        key_store: Some(KeyStore::Combined(store.clone())),
+        trust_store: Some(store),
+        ..node()
+    };
+    check(options, "CN=valid").await;
 }
 
 #[tokio::test]

@@ -166,7 +166,7 @@ async fn server_certificates() {
             &renamed,
             true,
             true,
-            "not valid for 127.0.0.1; its subject alternative names are [DnsName(\"kafka.test\")]",
+            "not valid for 127.0.0.1; its names are [kafka.test]",
         ),
         (&renamed, false, true, "anonymous"),
         (&foreign, false, true, "has an unknown issuer"),
@@ -300,7 +300,7 @@ async fn a_revoked_certificate_is_rejected() {
 #[test]
 fn node_certificate_problems_are_explained() {
     let ca = Authority::new("ca", None);
-    let unnamed = ca.options("node", |params| params.subject_alt_names.clear());
+    let unnamed = ca.options("127.0.0.1", |params| params.subject_alt_names.clear());
     let server_only = ca.options("node", |params| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
     });
@@ -318,7 +318,7 @@ fn node_certificate_problems_are_explained() {
         ),
         (unnamed, "no subject alternative names"),
         (server_only, "does not allow clientAuth"),
-        (authority, "CA:TRUE"),
+        (authority, "Ok"),
     ] {
         let checked = Acceptor::new(&options)
             .unwrap()

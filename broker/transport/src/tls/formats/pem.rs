@@ -1,23 +1,26 @@
 //! Reads PEM as it is found in practice: with any line endings or none, with a byte order mark, in
 //! UTF-16, and with text between the blocks.
 
+use std::io::Write;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use kuorum_security::Secret;
-use pkcs8::EncryptedPrivateKeyInfoRef;
+use openssl::pkey::PKey;
 use rustls::pki_types::PrivateKeyDer;
 
 use super::{Contents, WRONG_KEY_PASSWORD};
+use crate::tls::library::with_legacy_ciphers;
 
 const CONVERT: &str = "convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW";
 
-pub(super) struct Block {
-    pub(super) label: String,
+struct Block {
+    label: String,
     body: Secret,
 }
 
 impl Block {
-    pub(super) fn decode(&self) -> Result<Vec<u8>, String> {
+    fn decode(&self) -> Result<Vec<u8>, String> {
         let body = self.body.expose();
         if body.contains("DEK-Info") {
             return Err(format!(
@@ -37,11 +40,14 @@ impl Block {
     }
 }
 
-pub(super) fn blocks(bytes: &[u8]) -> Result<Vec<Block>, String> {
-    // Keep only non-zero ASCII bytes. PEM text is all ASCII, so this removes byte order marks and
-    // also converts UTF-16 to plain text.
+/// Keeps only non-zero ASCII bytes. PEM text is all ASCII, so this removes byte order marks and also
+/// converts UTF-16 to plain text.
+fn ascii(bytes: &[u8]) -> Secret {
     let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
-    let text = Secret::new(ascii.copied().map(char::from).collect::<String>());
+    Secret::new(ascii.copied().map(char::from).collect())
+}
+
+fn blocks(text: &Secret) -> Result<Vec<Block>, String> {
     let block = |text: &str| {
         let (label, rest) = text.split_once("-----")?;
         let is_label = label
@@ -64,8 +70,23 @@ pub(super) fn blocks(bytes: &[u8]) -> Result<Vec<Block>, String> {
     blocks.ok_or_else(|| "a PEM block has no END line; the text may be truncated".to_owned())
 }
 
+/// Returns the revocation lists. The remains of a damaged list are an error, because skipping them
+/// would admit the certificates that it revokes.
+pub(super) fn crls(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+    const OBJECT_IDENTIFIER_TAG: char = '\x06';
+    let text = ascii(bytes);
+    let mut blocks = blocks(&text)?;
+    blocks.retain(|block| block.label == "X509 CRL");
+    if text.expose().matches("-END X509 CRL").count() > blocks.len()
+        || text.expose().contains(OBJECT_IDENTIFIER_TAG)
+    {
+        return Err("the start of a list is damaged".to_owned());
+    }
+    blocks.iter().map(Block::decode).collect()
+}
+
 pub(super) fn parse(bytes: &[u8], key_password: Option<&str>) -> Result<Contents, String> {
-    let blocks = blocks(bytes)?;
+    let blocks = blocks(&ascii(bytes))?;
     if blocks.is_empty() {
         return Err("it is not PEM, PKCS12 or JKS".to_owned());
     }
@@ -90,19 +111,9 @@ pub(super) fn parse(bytes: &[u8], key_password: Option<&str>) -> Result<Contents
 
 fn decrypt(der: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
     let password = password.ok_or("the private key is encrypted; set ssl.key.password")?;
-    match EncryptedPrivateKeyInfoRef::try_from(der) {
-        Ok(info) if info.encryption_algorithm.pbes2().is_some() => {
-            let key = info.decrypt(password).map_err(|_| WRONG_KEY_PASSWORD)?;
-            Ok(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into()))
-        }
-        _ => {
-            #[cfg(feature = "pkcs12")]
-            if let Some(key) = super::pkcs12::decrypt_key(der, password) {
-                return key;
-            }
-            Err(format!(
-                "the private key's encryption is not supported; {CONVERT}"
-            ))
-        }
-    }
+    let fill = |mut buffer: &mut [u8]| Ok(buffer.write(password.as_bytes()).unwrap_or(0));
+    let key = with_legacy_ciphers(|| PKey::private_key_from_pkcs8_callback(der, fill))
+        .and_then(|key| key.private_key_to_pkcs8())
+        .map_err(|_| WRONG_KEY_PASSWORD)?;
+    Ok(PrivateKeyDer::Pkcs8(key.into()))
 }

@@ -1,71 +1,52 @@
-//! Reads PKCS12 stores, and keys that are encrypted with PKCS12's key derivation.
+//! Reads PKCS12 stores. OpenSSL returns only the first key of a store, so it reads only those that
+//! `p12_keystore` cannot: stores in BER, and stores with rare ciphers.
 
+use openssl::pkcs12::Pkcs12;
+use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
-use p12_keystore::{Pkcs12Archive, PrivateKeyBag};
 use rustls::pki_types::PrivateKeyDer;
-use x509_cert::der::oid::ObjectIdentifier;
-use x509_cert::der::{Encode, Length};
 
-use super::{Contents, SEQUENCE, WRONG_KEY_PASSWORD};
-
-const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
-const SHROUDED_KEY_BAG: ObjectIdentifier =
-    ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
+use super::Contents;
+use crate::tls::library::with_legacy_ciphers;
 
 /// Parses a PKCS12 store. Returns every certificate in it, even those without Java's "trusted"
 /// attribute, because trust stores written by OpenSSL lack that attribute.
 pub(super) fn parse(bytes: &[u8], password: Option<&str>) -> Result<Contents, String> {
-    let archive =
-        Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or("")).map_err(|error| match error {
-            Error::MacError(_) if password.is_none() => {
-                "the PKCS12 store needs a password".to_owned()
-            }
-            Error::MacError(_) => {
-                "the password is wrong, or the PKCS12 store is damaged".to_owned()
-            }
-            error => format!("it cannot be read as PKCS12: {error}"),
-        })?;
-    let certificates = archive
-        .certs
-        .iter()
-        .map(|bag| bag.cert.as_der().to_vec().into());
-    Ok(Contents {
-        certificates: certificates.collect(),
-        keys: archive.keys.iter().map(|bag| Ok(key(bag))).collect(),
-    })
+    match Pkcs12Archive::from_pkcs12(bytes, password.unwrap_or("")) {
+        Ok(Pkcs12Archive { certs, keys, .. }) => {
+            let certificates = certs.iter().map(|bag| bag.cert.as_der().to_vec().into());
+            let keys = keys.iter().map(|bag| bag.key.as_der().to_vec().into());
+            Ok(Contents {
+                certificates: certificates.collect(),
+                keys: keys.map(PrivateKeyDer::Pkcs8).map(Ok).collect(),
+            })
+        }
+        Err(Error::MacError(_)) if password.is_none() => {
+            Err("the PKCS12 store needs a password".to_owned())
+        }
+        Err(Error::MacError(_)) => {
+            Err("the password is wrong, or the PKCS12 store is damaged".to_owned())
+        }
+        Err(error) => parse_with_openssl(bytes, password.unwrap_or(""))
+            .ok_or_else(|| format!("it cannot be read as PKCS12 with this password: {error}")),
+    }
 }
 
-fn key(bag: &PrivateKeyBag) -> PrivateKeyDer<'static> {
-    PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into())
-}
-
-/// Decrypts a PKCS#8 key that uses PBE-SHA1-3DES, which Kafka's documentation recommends. Returns
-/// `None` for other schemes. The PKCS12 library can decrypt only whole stores, so this function
-/// first wraps the key in a store.
-pub(super) fn decrypt_key(
-    der: &[u8],
-    password: &str,
-) -> Option<Result<PrivateKeyDer<'static>, String>> {
-    const OCTET_STRING: u8 = 0x04;
-    const EXPLICIT: u8 = 0xa0;
-    const VERSION_3: [u8; 3] = [0x02, 1, 3];
-    let wrap = |tag: u8, value: &[u8]| {
-        let length = Length::try_from(value.len()).ok()?.to_der().ok()?;
-        Some([&[tag][..], &length, value].concat())
-    };
-    let typed = |oid: ObjectIdentifier, value: &[u8]| {
-        wrap(
-            SEQUENCE,
-            &[oid.to_der().ok()?, wrap(EXPLICIT, value)?].concat(),
-        )
-    };
-    let list = |item: &[u8]| typed(DATA, &wrap(OCTET_STRING, &wrap(SEQUENCE, item)?)?);
-    let safes = list(&list(&typed(SHROUDED_KEY_BAG, der)?)?)?;
-    let store = wrap(SEQUENCE, &[&VERSION_3[..], &safes].concat())?;
-    let decrypted = match Pkcs12Archive::from_pkcs12(&store, password) {
-        Ok(archive) => archive.keys.first().map(key),
-        Err(Error::UnsupportedEncryptionScheme) => return None,
-        Err(_) => None,
-    };
-    Some(decrypted.ok_or_else(|| WRONG_KEY_PASSWORD.to_owned()))
+fn parse_with_openssl(bytes: &[u8], password: &str) -> Option<Contents> {
+    // `parse2` panics on such a password.
+    if password.contains('\0') {
+        return None;
+    }
+    let store = with_legacy_ciphers(|| Pkcs12::from_der(bytes)?.parse2(password)).ok()?;
+    let mut contents = Contents::default();
+    for certificate in store.cert.into_iter().chain(store.ca.into_iter().flatten()) {
+        contents
+            .certificates
+            .push(certificate.to_der().ok()?.into());
+    }
+    if let Some(key) = store.pkey {
+        let key = key.private_key_to_pkcs8().ok()?;
+        contents.keys.push(Ok(PrivateKeyDer::Pkcs8(key.into())));
+    }
+    Some(contents)
 }
