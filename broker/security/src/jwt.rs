@@ -37,6 +37,10 @@ pub enum TokenError {
     Audience,
     #[error("the token has no expiry time")]
     NoExpiry,
+    #[error("the token has no issue time (iat)")]
+    NoIssueTime,
+    #[error("the token's {0} claim has the wrong type or an impossible value")]
+    InvalidClaim(&'static str),
     #[error("the token has expired")]
     Expired,
     #[error("the token is not valid yet")]
@@ -124,30 +128,20 @@ impl KeySet {
         // signature was verified above.
         let claims: Value =
             dangerous::insecure_decode_claims(token).map_err(|_| TokenError::Malformed)?;
-        if claims["iss"].as_str() != Some(&options.issuer) {
-            return Err(TokenError::Issuer);
-        }
-        let audiences = match &claims["aud"] {
-            Value::Array(audiences) => audiences.as_slice(),
-            audience => std::slice::from_ref(audience),
-        };
-        if !audiences
-            .iter()
-            .any(|audience| options.audiences.iter().any(|a| audience == a))
-        {
-            return Err(TokenError::Audience);
-        }
-        let expiry = time_claim(&claims, "exp").ok_or(TokenError::NoExpiry)?;
+        check_parties(&claims, options)?;
+        let (start, expiry) = validity_period(&claims)?;
         let expiry_with_skew = expiry.saturating_add(options.clock_skew_ms);
         if now >= expiry_with_skew {
             return Err(TokenError::Expired);
         }
         let latest_start = now.saturating_add(options.clock_skew_ms);
-        if time_claim(&claims, "nbf").is_some_and(|start| start > latest_start) {
+        if start.is_some_and(|start| start > latest_start) {
             return Err(TokenError::NotYetValid);
         }
+        // Trim as Java does, so that the principal is the same as in Kafka.
         let subject = claims[&options.subject_claim]
             .as_str()
+            .map(|s| s.trim_matches(|c| c <= ' '))
             .filter(|s| !s.trim().is_empty());
         // The session ends when the token expires. A token that has only just expired is still
         // accepted, to allow for clock skew. For such a token, add the allowed skew to the expiry
@@ -191,6 +185,54 @@ impl KeySet {
             error = TokenError::Signature;
         }
         Err(error)
+    }
+}
+
+/// Checks who issued the token, and for whom.
+fn check_parties(claims: &Value, options: &OAuthOptions) -> Result<(), TokenError> {
+    let is_text = |claim: &Value| claim.is_string() || claim.is_null();
+    for name in ["iss", "sub", "jti"] {
+        if !is_text(&claims[name]) {
+            return Err(TokenError::InvalidClaim(name));
+        }
+    }
+    if options.issuer.is_some() && claims["iss"].as_str() != options.issuer.as_deref() {
+        return Err(TokenError::Issuer);
+    }
+    let Some(expected) = &options.audiences else {
+        return Ok(());
+    };
+    let audiences = match &claims["aud"] {
+        Value::Array(audiences) => audiences.as_slice(),
+        audience => std::slice::from_ref(audience),
+    };
+    if !audiences.iter().all(is_text) {
+        return Err(TokenError::InvalidClaim("aud"));
+    }
+    let is_expected = |audience: &Value| expected.iter().any(|it| audience == it);
+    match audiences.iter().any(is_expected) {
+        true => Ok(()),
+        false => Err(TokenError::Audience),
+    }
+}
+
+/// Returns the `nbf` and `exp` claims in milliseconds. As in Kafka, `iat` is required but is not
+/// compared with the clock.
+fn validity_period(claims: &Value) -> Result<(Option<i64>, i64), TokenError> {
+    let time = |name: &'static str| match time_claim(claims, name) {
+        None if claims[name].is_null() => Ok(None),
+        // The conversion to milliseconds saturates, so these two values mean an overflow.
+        None | Some(i64::MIN | i64::MAX) => Err(TokenError::InvalidClaim(name)),
+        time => Ok(time),
+    };
+    let expiry = time("exp")?.ok_or(TokenError::NoExpiry)?;
+    let issued = time("iat")?.ok_or(TokenError::NoIssueTime)?;
+    if !(0..=expiry).contains(&issued) {
+        return Err(TokenError::InvalidClaim("iat"));
+    }
+    match time("nbf")? {
+        Some(start) if start > expiry => Err(TokenError::InvalidClaim("nbf")),
+        start => Ok((start, expiry)),
     }
 }
 

@@ -156,9 +156,10 @@ pub enum JwksSource {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OAuthOptions {
     pub jwks: JwksSource,
-    pub issuer: String,
-    /// The accepted audiences. A token must name at least one of them.
-    pub audiences: Vec<String>,
+    /// The required issuer, or `None` to accept any.
+    pub issuer: Option<String>,
+    /// A token must name at least one of these audiences. `None` accepts any.
+    pub audiences: Option<Vec<String>>,
     pub subject_claim: String,
     pub clock_skew_ms: i64,
     pub refresh_ms: i64,

@@ -168,8 +168,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let options = OAuthOptions {
             jwks: JwksSource::File(file.path().to_owned()),
-            issuer: String::new(),
-            audiences: Vec::new(),
+            issuer: None,
+            audiences: None,
             subject_claim: String::new(),
             clock_skew_ms: 0,
             refresh_ms: 3_600_000,

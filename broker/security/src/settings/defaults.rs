@@ -17,6 +17,8 @@ pub const MECHANISMS: Key = key("sasl.enabled.mechanisms", "SCRAM-SHA-256,SCRAM-
 pub const MAX_REAUTH: Key = key("connections.max.reauth.ms", "0");
 pub const JWKS_REFRESH: Key = key("sasl.oauthbearer.jwks.endpoint.refresh.ms", "3600000");
 pub const SUBJECT_CLAIM: Key = key("sasl.oauthbearer.sub.claim.name", "sub");
+pub const ANY_AUDIENCE: Key = key("sasl.oauthbearer.allow.unverified.audience", "false");
+pub const ANY_ISSUER: Key = key("sasl.oauthbearer.allow.unverified.issuer", "false");
 pub const CLOCK_SKEW: Key = key("sasl.oauthbearer.clock.skew.seconds", "30");
 
 /// A setting that has a default.

@@ -13,6 +13,8 @@ const SUPPORTED: &[&str] = &[
     "sasl.jaas.file",
     "sasl.mechanism",
     "sasl.mechanisms",
+    defaults::ANY_AUDIENCE.name,
+    defaults::ANY_ISSUER.name,
     "sasl.oauthbearer.client.credentials.client.id",
     "sasl.oauthbearer.client.credentials.client.secret",
     "sasl.oauthbearer.client.id",

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use percent_encoding::percent_decode_str;
 
 use super::defaults::{
-    CLIENT_AUTH, CLOCK_SKEW, JWKS_REFRESH, MAPPING_RULES, MAX_REAUTH, MECHANISMS, SUBJECT_CLAIM,
+    ANY_AUDIENCE, ANY_ISSUER, CLIENT_AUTH, CLOCK_SKEW, JWKS_REFRESH, Key, MAPPING_RULES,
+    MAX_REAUTH, MECHANISMS, SUBJECT_CLAIM,
 };
 use super::keys::check_classes;
 use super::{Lookup, list, text, tls_options};
@@ -159,19 +160,32 @@ fn plain_users(modules: &[LoginModule]) -> BTreeMap<String, Secret> {
 pub fn oauth_options(get: Lookup<'_>) -> Result<OAuthOptions, ConfigError> {
     const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
     const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
-    let required = |key: &str| {
-        let reason =
-            "is required for OAUTHBEARER, which accepts only signed tokens meant for this cluster";
-        text(get, key).ok_or_else(|| ConfigError::new(key, reason))
-    };
-    let jwks = jwks_source(&required(URL)?).ok_or_else(|| {
+    const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+    let url = text(get, URL).ok_or_else(|| {
+        ConfigError::new(
+            URL,
+            "is required for OAUTHBEARER, which accepts only signed tokens",
+        )
+    })?;
+    let jwks = jwks_source(&url).ok_or_else(|| {
         ConfigError::new(URL, "must be an https: or file: URL, or http: on loopback")
     })?;
-    required(AUDIENCE)?;
+    // As in Kafka, an expected value is checked even if the opt-out is also set.
+    let require = |key: &str, is_set: bool, opt_out: Key| {
+        if opt_out.choice(get, &[("true", true), ("false", false)])? || is_set {
+            return Ok(());
+        }
+        let reason = format!("is required for OAUTHBEARER, unless {}=true", opt_out.name);
+        Err(ConfigError::new(key, reason))
+    };
+    let audiences = Some(list(get, AUDIENCE)).filter(|list| !list.is_empty());
+    require(AUDIENCE, audiences.is_some(), ANY_AUDIENCE)?;
+    let issuer = text(get, ISSUER);
+    require(ISSUER, issuer.is_some(), ANY_ISSUER)?;
     Ok(OAuthOptions {
         jwks,
-        issuer: required("sasl.oauthbearer.expected.issuer")?,
-        audiences: list(get, AUDIENCE),
+        issuer,
+        audiences,
         subject_claim: SUBJECT_CLAIM.text(get),
         clock_skew_ms: CLOCK_SKEW.number(get)?.saturating_mul(1000),
         refresh_ms: JWKS_REFRESH.number(get)?.max(1000),

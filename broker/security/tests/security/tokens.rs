@@ -12,8 +12,8 @@ pub const SIGNED_TOKENS: &str = include_str!("signed_tokens.json");
 pub fn options() -> OAuthOptions {
     OAuthOptions {
         jwks: JwksSource::File("jwks.json".into()),
-        issuer: "issuer".into(),
-        audiences: vec!["kuorum".into()],
+        issuer: Some("issuer".into()),
+        audiences: Some(vec!["kuorum".into()]),
         subject_claim: "sub".into(),
         clock_skew_ms: 30_000,
         refresh_ms: 3_600_000,
@@ -30,7 +30,8 @@ pub fn key_set() -> KeySet {
 }
 
 fn sign(header: &Value, changes: &Value) -> String {
-    let mut claims = json!({"iss": "issuer", "aud": "kuorum", "sub": "alice", "exp": 2000});
+    let mut claims =
+        json!({"iss": "issuer", "aud": "kuorum", "sub": "alice", "iat": 0, "exp": 2000});
     claims
         .as_object_mut()
         .unwrap()
@@ -89,6 +90,24 @@ fn claims_are_checked() {
         (json!({"exp": 970}), Err(TokenError::Expired)),
         (json!({"exp": null}), Err(TokenError::NoExpiry)),
         (json!({"nbf": 1031}), Err(TokenError::NotYetValid)),
+        (json!({"iat": 1500, "nbf": null}), Ok(2_000_000)),
+        (json!({"iat": null}), Err(TokenError::NoIssueTime)),
+        (json!({"iat": "900"}), Err(TokenError::InvalidClaim("iat"))),
+        (json!({"iat": -5}), Err(TokenError::InvalidClaim("iat"))),
+        (json!({"iat": 2001}), Err(TokenError::InvalidClaim("iat"))),
+        (json!({"nbf": "5000"}), Err(TokenError::InvalidClaim("nbf"))),
+        (json!({"nbf": [1]}), Err(TokenError::InvalidClaim("nbf"))),
+        (
+            json!({"nbf": 1020, "exp": 1010}),
+            Err(TokenError::InvalidClaim("nbf")),
+        ),
+        (json!({"exp": "2000"}), Err(TokenError::InvalidClaim("exp"))),
+        (json!({"exp": 1e30}), Err(TokenError::InvalidClaim("exp"))),
+        (
+            json!({"aud": ["kuorum", 1]}),
+            Err(TokenError::InvalidClaim("aud")),
+        ),
+        (json!({"jti": 1}), Err(TokenError::InvalidClaim("jti"))),
         (json!({"iss": "other"}), Err(TokenError::Issuer)),
         (json!({"iss": null}), Err(TokenError::Issuer)),
         (json!({"aud": ["other"]}), Err(TokenError::Audience)),
@@ -106,8 +125,35 @@ fn claims_are_checked() {
         subject_claim: "azp".into(),
         ..options()
     };
-    let login = key_set().validate(&token(&json!({"azp": "app"})), &options, NOW);
+    let login = key_set().validate(&token(&json!({"azp": " app "})), &options, NOW);
     assert_eq!(login.unwrap().principal.name(), "app");
+}
+
+#[test]
+fn a_claim_is_unverified_only_if_that_is_allowed_and_no_value_is_expected() {
+    for (name, claim, other) in [
+        ("audience", "aud", "issuer=issuer"),
+        ("issuer", "iss", "audience=kuorum"),
+    ] {
+        // `None` means that the settings are refused.
+        for (expected, is_allowed, logs_in) in [
+            ("", false, None),
+            ("", true, Some(true)),
+            ("x", true, Some(false)),
+        ] {
+            let text = format!(
+                "sasl.enabled.mechanisms=OAUTHBEARER|sasl.oauthbearer.jwks.endpoint.url=file:k|\
+                 sasl.oauthbearer.expected.{other}|sasl.oauthbearer.expected.{name}={expected}|\
+                 sasl.oauthbearer.allow.unverified.{name}={is_allowed}"
+            );
+            let found = crate::settings::listener(&text, None).ok().map(|listener| {
+                let options = listener.sasl.unwrap().oauth.unwrap();
+                let token = token(&json!({claim: "other"}));
+                key_set().validate(&token, &options, NOW).is_ok()
+            });
+            assert_eq!(found, logs_in, "{text}");
+        }
+    }
 }
 
 #[test]

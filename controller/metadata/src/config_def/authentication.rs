@@ -3,8 +3,8 @@
 
 use kuorum_security::settings;
 use kuorum_security::settings::defaults::{
-    CIPHER_SUITES, CLIENT_AUTH, CLOCK_SKEW, HOST_NAME_CHECK, JWKS_REFRESH, MAPPING_RULES,
-    MAX_REAUTH, MECHANISMS, SUBJECT_CLAIM, TLS_VERSIONS,
+    ANY_AUDIENCE, ANY_ISSUER, CIPHER_SUITES, CLIENT_AUTH, CLOCK_SKEW, HOST_NAME_CHECK,
+    JWKS_REFRESH, MAPPING_RULES, MAX_REAUTH, MECHANISMS, SUBJECT_CLAIM, TLS_VERSIONS,
 };
 
 use super::error::ConfigError;
@@ -76,6 +76,10 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Process;
     "sasl.oauthbearer.expected.issuer", Text, Null, "The `iss` claim that tokens must have. Required for OAUTHBEARER.";
     "sasl.oauthbearer.expected.audience", List, Null,
         "A token's `aud` claim must contain one of these. Required for OAUTHBEARER.";
+    ANY_AUDIENCE.name, Boolean, (ANY_AUDIENCE.default),
+        "Lets `sasl.oauthbearer.expected.audience` be unset. Tokens meant for other services then log in too.";
+    ANY_ISSUER.name, Boolean, (ANY_ISSUER.default),
+        "Lets `sasl.oauthbearer.expected.issuer` be unset. Tokens of any issuer that uses the same keys then log in.";
     SUBJECT_CLAIM.name, Text, (SUBJECT_CLAIM.default),
         "The claim that holds the user name.";
     CLOCK_SKEW.name, int(0), (CLOCK_SKEW.default),

@@ -315,7 +315,8 @@ async fn a_token_is_checked_against_keys_that_are_loaded_on_demand() {
         (2, i64::from(u32::MAX), Err(58)),
         (1, 1, Err(58)),
     ] {
-        let claims = json!({ "iss": "i", "aud": "a", "sub": "carol", "exp": exp }).to_string();
+        let claims =
+            json!({ "iss": "i", "aud": "a", "sub": "carol", "iat": 0, "exp": exp }).to_string();
         let signed = format!(
             "{}.{}",
             encode(br#"{"alg":"EdDSA"}"#),
