@@ -146,10 +146,26 @@ impl Default for SaslServerOptions {
 }
 
 /// The location of the issuer's public keys.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JwksSource {
-    Url(String),
+    /// A URL, with the TLS options for connecting to it.
+    Url(String, Box<TlsOptions>),
     File(PathBuf),
+}
+
+/// Leaves out a URL's user and query, which may carry credentials.
+impl fmt::Display for JwksSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Url(url, _) => {
+                let (scheme, rest) = url.split_once("://").unwrap_or_default();
+                let rest = rest.split('?').next().unwrap_or_default();
+                let rest = rest.rsplit('@').next().unwrap_or_default();
+                write!(f, "{scheme}://{rest}")
+            }
+            Self::File(path) => write!(f, "file:{}", path.display()),
+        }
+    }
 }
 
 /// The settings that decide which bearer tokens a listener accepts.

@@ -2,11 +2,10 @@
 //!
 //! Invariant: a failed load leaves the previous keys in use.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -34,37 +33,70 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// the loaded keys.
 #[derive(Clone, Debug)]
 pub struct KeySets {
-    issuers: Arc<HashMap<JwksSource, Issuer>>,
+    issuers: Arc<[Issuer]>,
     clock: Clock,
 }
 
 #[derive(Debug)]
 struct Issuer {
-    keys: Mutex<Option<Arc<KeySet>>>,
+    source: JwksSource,
+    keys: Mutex<Keys>,
     /// Decides when the keys may be loaded again. The lock is held during a load, so that
     /// concurrent logins wait for its result.
     policy: tokio::sync::Mutex<RefreshPolicy>,
+}
+
+#[derive(Debug, Default)]
+enum Keys {
+    /// The first load has not ended.
+    #[default]
+    Pending,
+    /// No load has succeeded. Holds the last error.
+    Missing(String),
+    Loaded(Arc<KeySet>),
+}
+
+impl Issuer {
+    fn keys(&self) -> MutexGuard<'_, Keys> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl KeySets {
     /// Creates an empty cache for the issuers in `options`. No keys are loaded until [`Self::run`]
     /// or [`Self::refresh`] is called.
     pub fn new<'a>(options: impl IntoIterator<Item = &'a OAuthOptions>, clock: Clock) -> Self {
-        let issuers = options.into_iter().map(|options| {
-            let issuer = Issuer {
-                keys: Mutex::default(),
-                policy: RefreshPolicy::new(options.refresh_ms).into(),
-            };
-            (options.jwks.clone(), issuer)
-        });
-        let issuers = Arc::new(issuers.collect());
+        let mut issuers: Vec<Issuer> = Vec::new();
+        for options in options {
+            if issuers.iter().all(|it| it.source != options.jwks) {
+                issuers.push(Issuer {
+                    source: options.jwks.clone(),
+                    keys: Mutex::default(),
+                    policy: RefreshPolicy::new(options.refresh_ms).into(),
+                });
+            }
+        }
+        let issuers = issuers.into();
         Self { issuers, clock }
     }
 
     /// Returns the last key set that was loaded from `source`.
     pub fn get(&self, source: &JwksSource) -> Option<Arc<KeySet>> {
-        let keys = self.issuers.get(source)?.keys.lock();
-        keys.unwrap_or_else(PoisonError::into_inner).clone()
+        match &*self.issuer(source)?.keys() {
+            Keys::Loaded(keys) => Some(Arc::clone(keys)),
+            Keys::Pending | Keys::Missing(_) => None,
+        }
+    }
+
+    /// Names the issuers for which every load has failed, each with its last error. All their
+    /// tokens are refused. Returns `None` if there is no such issuer.
+    pub fn missing(&self) -> Option<String> {
+        let describe = |issuer: &Issuer| match &*issuer.keys() {
+            Keys::Missing(why) => Some(format!("{}: {why}", issuer.source)),
+            Keys::Pending | Keys::Loaded(_) => None,
+        };
+        let missing: Vec<_> = self.issuers.iter().filter_map(describe).collect();
+        (!missing.is_empty()).then(|| missing.join("; "))
     }
 
     /// Reloads the public keys from `source`, unless they were loaded moments ago. Called when a
@@ -77,11 +109,15 @@ impl KeySets {
     pub async fn run(self, stop: CancellationToken) {
         let all: Vec<_> = self
             .issuers
-            .keys()
-            .map(|it| self.keep_current(it))
+            .iter()
+            .map(|it| self.keep_current(&it.source))
             .collect();
         stop.run_until_cancelled(join_all(all)).await;
         stop.cancelled().await;
+    }
+
+    fn issuer(&self, source: &JwksSource) -> Option<&Issuer> {
+        self.issuers.iter().find(|it| it.source == *source)
     }
 
     async fn keep_current(&self, source: &JwksSource) {
@@ -92,7 +128,7 @@ impl KeySets {
     }
 
     async fn load_if_due(&self, source: &JwksSource, unknown_key: bool) {
-        let Some(issuer) = self.issuers.get(source) else {
+        let Some(issuer) = self.issuer(source) else {
             return;
         };
         let mut policy = issuer.policy.lock().await;
@@ -102,13 +138,19 @@ impl KeySets {
         let loaded = tokio::time::timeout(LOAD_TIMEOUT, load(source)).await;
         match loaded.unwrap_or_else(|_| Err(format!("timed out after {LOAD_TIMEOUT:?}").into())) {
             Ok(keys) => {
-                *issuer.keys.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(keys));
+                *issuer.keys() = Keys::Loaded(Arc::new(keys));
                 policy.succeeded(self.clock.now().wall.0);
             }
-            Err(error) => tracing::warn!(
-                ?source,
-                "cannot load the keys from sasl.oauthbearer.jwks.endpoint.url: {error}"
-            ),
+            Err(error) => {
+                tracing::warn!(
+                    %source,
+                    "cannot load the keys from sasl.oauthbearer.jwks.endpoint.url: {error}"
+                );
+                let mut keys = issuer.keys();
+                if !matches!(*keys, Keys::Loaded(_)) {
+                    *keys = Keys::Missing(error.to_string());
+                }
+            }
         }
     }
 }
@@ -116,7 +158,7 @@ impl KeySets {
 async fn load(source: &JwksSource) -> Result<KeySet, BoxError> {
     let document = match source.clone() {
         JwksSource::File(path) => spawn_blocking(move || read_file(&path)).await??.into(),
-        JwksSource::Url(url) => download(url.parse()?).await?,
+        JwksSource::Url(url, tls) => download(url.parse()?, tls).await?,
     };
     Ok(KeySet::parse(&document)?)
 }
@@ -130,14 +172,13 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(document)
 }
 
-/// Downloads a key set, verifying an https server against the system's trust store. Redirects are
-/// not followed, because one could lead from https to http.
-async fn download(url: Uri) -> Result<bytes::Bytes, BoxError> {
+/// Downloads a key set. Redirects are not followed, because one could lead from https to http.
+async fn download(url: Uri, tls: Box<TlsOptions>) -> Result<bytes::Bytes, BoxError> {
     let authority = url.authority().ok_or("the URL has no host")?;
     let (tls, default_port) = if url.scheme() == Some(&Scheme::HTTP) {
         (None, 80)
     } else {
-        let connector = spawn_blocking(|| Connector::new(&TlsOptions::default())).await??;
+        let connector = spawn_blocking(move || Connector::new(&tls)).await??;
         (Some(connector), 443)
     };
     let port = authority.port_u16().unwrap_or(default_port);
@@ -175,6 +216,7 @@ mod tests {
             refresh_ms: 3_600_000,
         };
         let (sets, source) = (KeySets::new([&options], Clock::seeded(1)), &options.jwks);
+        assert_eq!(sets.missing(), None);
         let mut previous = None;
         // Each row is (content of the key file, whether a reload is due, whether the refresh is
         // expected to replace the keys).
@@ -187,12 +229,14 @@ mod tests {
         ] {
             std::fs::write(&file, document).unwrap();
             if is_due {
-                *sets.issuers[source].policy.lock().await = RefreshPolicy::new(options.refresh_ms);
+                *sets.issuers[0].policy.lock().await = RefreshPolicy::new(options.refresh_ms);
             }
             sets.refresh(source).await;
             let keys = sets.get(source);
             let changed = keys.as_ref().map(Arc::as_ptr) != previous.as_ref().map(Arc::as_ptr);
             assert_eq!(changed, changes, "{document} {is_due}");
+            let is_explained = sets.missing().map(|why| why.contains("jwks_uri"));
+            assert_eq!(is_explained, keys.is_none().then_some(true));
             previous = keys;
         }
     }
@@ -212,7 +256,8 @@ mod tests {
             ("moved", "303"),
             ("large", "longer than"),
         ] {
-            let loaded = load(&JwksSource::Url(format!("http://{address}/{path}"))).await;
+            let source = JwksSource::Url(format!("http://{address}/{path}"), Box::default());
+            let loaded = load(&source).await;
             let loaded = format!("{:?}", loaded.map_err(|error| error.to_string()));
             assert!(loaded.contains(expected), "{path}: {loaded}");
         }

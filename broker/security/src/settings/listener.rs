@@ -13,7 +13,7 @@ use super::{Lookup, list, text, tls_options};
 use crate::jaas::{self, LoginModule};
 use crate::{
     ClientAuth, ConfigError, JwksSource, ListenerSecurity, Mechanism, OAuthOptions,
-    SaslServerOptions, Secret, SecurityProtocol, is_loopback_host,
+    SaslServerOptions, Secret, SecurityProtocol, TlsOptions, is_loopback_host,
 };
 
 pub(super) const JAAS_KEY: &str = "sasl.jaas.config";
@@ -85,7 +85,7 @@ fn read(
         let modules = login_modules(name, &get, jaas_file)?;
         match mechanism {
             Mechanism::Plain => sasl.plain_users = plain_users(&modules),
-            Mechanism::OAuthBearer => sasl.oauth = Some(oauth_options(&get)?),
+            Mechanism::OAuthBearer => sasl.oauth = Some(oauth_options(&get, &modules)?),
             Mechanism::Scram(_) => {}
         }
     }
@@ -157,7 +157,7 @@ fn plain_users(modules: &[LoginModule]) -> BTreeMap<String, Secret> {
 }
 
 /// Reads the `sasl.oauthbearer.*` settings of a server.
-pub fn oauth_options(get: Lookup<'_>) -> Result<OAuthOptions, ConfigError> {
+fn oauth_options(get: Lookup<'_>, modules: &[LoginModule]) -> Result<OAuthOptions, ConfigError> {
     const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
     const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
     const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
@@ -167,7 +167,7 @@ pub fn oauth_options(get: Lookup<'_>) -> Result<OAuthOptions, ConfigError> {
             "is required for OAUTHBEARER, which accepts only signed tokens",
         )
     })?;
-    let jwks = jwks_source(&url).ok_or_else(|| {
+    let jwks = jwks_source(&url, issuer_tls(modules)?).ok_or_else(|| {
         ConfigError::new(URL, "must be an https: or file: URL, or http: on loopback")
     })?;
     // As in Kafka, an expected value is checked even if the opt-out is also set.
@@ -192,7 +192,17 @@ pub fn oauth_options(get: Lookup<'_>) -> Result<OAuthOptions, ConfigError> {
     })
 }
 
-fn jwks_source(url: &str) -> Option<JwksSource> {
+/// Reads the TLS options for connecting to the issuer. As in Kafka, they are options of the login
+/// module, and the listener's own `ssl.*` settings do not apply.
+fn issuer_tls(modules: &[LoginModule]) -> Result<TlsOptions, ConfigError> {
+    let module = modules
+        .iter()
+        .find(|module| module.class.ends_with(".OAuthBearerLoginModule"));
+    tls_options(&|key| Some(module?.options.get(key)?.expose().clone()))
+        .map_err(|error| ConfigError::new(JAAS_KEY, error.to_string()))
+}
+
+fn jwks_source(url: &str, tls: TlsOptions) -> Option<JwksSource> {
     if let Some(path) = url.strip_prefix("file:") {
         let path = percent_decode_str(path.strip_prefix("//").unwrap_or(path))
             .decode_utf8()
@@ -207,5 +217,5 @@ fn jwks_source(url: &str) -> Option<JwksSource> {
     };
     let trusted = scheme.eq_ignore_ascii_case("https")
         || (scheme.eq_ignore_ascii_case("http") && is_loopback_host(host));
-    trusted.then(|| JwksSource::Url(url.to_owned()))
+    trusted.then(|| JwksSource::Url(url.to_owned(), Box::new(tls)))
 }

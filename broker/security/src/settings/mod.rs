@@ -14,7 +14,7 @@ use std::str::FromStr;
 pub use add_scram::parse_add_scram;
 pub use client::client_security;
 pub use keys::{check_key, is_secret_key, is_security_key};
-pub use listener::{listener_security, oauth_options};
+pub use listener::listener_security;
 pub use providers::{External, Provider, substitute};
 pub use tls::tls_options;
 

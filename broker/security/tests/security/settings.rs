@@ -2,8 +2,8 @@ use kuorum_security::settings::{
     client_security, is_secret_key, is_security_key, listener_security, parse_add_scram, substitute,
 };
 use kuorum_security::{
-    ClientAuth, ClientSasl, ClientSecurity, ConfigError, KeyStore, ListenerSecurity, MappingRules,
-    ScramCredential, SecurityProtocol, Source, TlsVersion,
+    ClientAuth, ClientSasl, ClientSecurity, ConfigError, JwksSource, KeyStore, ListenerSecurity,
+    MappingRules, ScramCredential, SecurityProtocol, Source, TlsVersion,
 };
 
 pub const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
@@ -243,6 +243,31 @@ fn keys_must_come_from_a_trusted_source() {
             accepted,
             "{url}"
         );
+    }
+}
+
+#[test]
+fn the_issuer_is_verified_with_the_stores_of_the_login_module() {
+    let base = "sasl.enabled.mechanisms=OAUTHBEARER|ssl.truststore.location=clients.pem|\
+        sasl.oauthbearer.expected.audience=a|sasl.oauthbearer.expected.issuer=i|\
+        sasl.oauthbearer.jwks.endpoint.url=https://u:hunter2@idp.invalid/keys?hunter2";
+    let module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+        ssl.truststore.location=\"idp.jks\";";
+    let line = format!("{base}|listener.name.out.oauthbearer.sasl.jaas.config={module}");
+    let file = format!("KafkaServer {{ {PLAIN} required; {module} }};");
+    for (text, file, expected) in [
+        (base, None, None),
+        (line.as_str(), None, Some("idp.jks")),
+        (base, Some(file.as_str()), Some("idp.jks")),
+    ] {
+        let sasl = listener(text, file).unwrap().sasl.unwrap();
+        let source = sasl.oauth.unwrap().jwks;
+        assert_eq!(source.to_string(), "https://idp.invalid/keys");
+        let JwksSource::Url(_, tls) = source else {
+            panic!("{source}");
+        };
+        let expected = expected.map(|path| Source::File(path.into()));
+        assert_eq!(tls.trust_store.map(|store| store.source), expected);
     }
 }
 
