@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use kuorum_security::settings::is_security_key;
+use kuorum_security::settings::{edit_jaas_options, is_security_key};
 use kuorum_security::{
     ClientSasl, ClientSecurity, KeyStore, Secret, Source, TlsOptions, TokenEndpoint,
 };
@@ -15,6 +15,7 @@ use kuorum_transport::tls::PemStores;
 
 use crate::{ClientConfig, Cluster, ConfigError, SecuritySettings};
 
+const JAAS: &str = "sasl.jaas.config";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
 
 /// The prefixes of the settings that name, describe or unlock a key store or a trust store.
@@ -59,11 +60,20 @@ pub fn inline_properties<'a>(
         stores.push(("ssl.keystore.certificate.chain", pem.chain.into()));
         stores.push(("ssl.keystore.key", pem.keys));
     }
-    if inline.remove("https.ca.location").is_some()
-        && let Some(endpoint) = token_endpoint(&security)
-    {
-        let pem = read("https.ca.location", &endpoint.tls)?;
+    inline.remove("https.ca.location");
+    if let Some(endpoint) = token_endpoint(&security).filter(|it| names_file(&it.tls)) {
+        let pem = read(TOKEN_URL, &endpoint.tls)?;
         stores.push(("https.ca.pem", pem.trusted.into()));
+        if let Some(config) = inline.get_mut(JAAS) {
+            let edited = edit_jaas_options(config, |options| {
+                options.retain(|name, _| !is_store(name));
+                if !pem.chain.is_empty() {
+                    options.insert("ssl.keystore.certificate.chain".into(), pem.chain.into());
+                    options.insert("ssl.keystore.key".into(), pem.keys);
+                }
+            });
+            *config = edited.map_err(|error| invalid(JAAS, error.reason))?;
+        }
     }
     let stores = stores.into_iter();
     let stores = stores.filter(|(_, text): &(_, Secret)| !text.expose().is_empty());
@@ -205,6 +215,26 @@ mod tests {
             let security = inline_settings(inline).unwrap().resolve().unwrap();
             Connector::new(&security.tls).expect(row);
         }
+    }
+
+    #[test]
+    fn the_stores_in_a_jaas_line_become_usable_pem() {
+        let file = format!(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+             {TOKEN_URL}=https://localhost\n\
+             {JAAS}=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+             clientId=a clientSecret='b\"\\\\' ssl.truststore.location='{FIXTURES}/truststore.jks' \
+             ssl.keystore.location='{FIXTURES}/keystore.p12' ssl.keystore.password=changeit;"
+        );
+        let inline = inline_properties(pairs(&file)).unwrap();
+        let inline = inline
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.expose().as_str()));
+        let security = inline_settings(inline).unwrap().resolve().unwrap();
+        let endpoint = token_endpoint(&security).unwrap();
+        assert_eq!(endpoint.client_secret.expose(), "b\"\\");
+        assert!(endpoint.tls.trust_store.is_some() && endpoint.tls.key_store.is_some());
+        Connector::new(&endpoint.tls).unwrap();
     }
 
     #[test]

@@ -13,6 +13,21 @@ pub(crate) struct LoginModule {
     pub options: BTreeMap<String, Secret>,
 }
 
+impl LoginModule {
+    /// Writes the module as a value of `sasl.jaas.config`.
+    pub fn to_config(&self) -> Secret {
+        let quoted = |text: &str| {
+            let text = text.replace('\\', r"\\").replace('"', "\\\"");
+            format!("\"{}\"", text.replace('\n', r"\n").replace('\r', r"\r"))
+        };
+        let mut config = format!("{} required", self.class);
+        for (key, value) in &self.options {
+            config.extend([" ", &quoted(key), "=", &quoted(value.expose())]);
+        }
+        Secret::new(config + ";")
+    }
+}
+
 /// Reads the value of `sasl.jaas.config`.
 pub(crate) fn parse_config(text: &str) -> Result<Vec<LoginModule>, String> {
     let mut parser = Parser::new(text)?;

@@ -51,7 +51,8 @@ fn client_sasl(get: Lookup<'_>) -> Result<ClientSasl, ConfigError> {
         let reason = "is required; use SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER";
         ConfigError::new("sasl.mechanism", reason)
     })?;
-    let options = jaas_options(get)?;
+    let module = login_module(&Secret::new(get(JAAS_KEY).unwrap_or_default()))?;
+    let options = module.map(|module| module.options).unwrap_or_default();
     // Reads a required setting from the property `key`, or else from the JAAS option `option`. The
     // value is not trimmed, because spaces are part of a password in librdkafka and in quoted JAAS
     // values.
@@ -95,8 +96,7 @@ fn client_sasl(get: Lookup<'_>) -> Result<ClientSasl, ConfigError> {
     })
 }
 
-fn jaas_options(get: Lookup<'_>) -> Result<BTreeMap<String, Secret>, ConfigError> {
-    let config = Secret::new(get(JAAS_KEY).unwrap_or_default());
+fn login_module(config: &Secret) -> Result<Option<jaas::LoginModule>, ConfigError> {
     let modules = jaas::parse_config(config.expose()).and_then(check_modules);
     let mut modules = modules.map_err(|reason| ConfigError::new(JAAS_KEY, reason))?;
     if modules.len() > 1 {
@@ -105,10 +105,19 @@ fn jaas_options(get: Lookup<'_>) -> Result<BTreeMap<String, Secret>, ConfigError
             "a client takes exactly one login module",
         ));
     }
-    Ok(modules
-        .pop()
-        .map(|module| module.options)
-        .unwrap_or_default())
+    Ok(modules.pop())
+}
+
+/// Returns a client's `sasl.jaas.config` with the options of its login module changed by `edit`.
+pub fn edit_jaas_options(
+    config: &Secret,
+    edit: impl FnOnce(&mut BTreeMap<String, Secret>),
+) -> Result<Secret, ConfigError> {
+    let Some(mut module) = login_module(config)? else {
+        return Ok(config.clone());
+    };
+    edit(&mut module.options);
+    Ok(module.to_config())
 }
 
 fn token_endpoint(

@@ -12,7 +12,7 @@ mod tls;
 use std::str::FromStr;
 
 pub use add_scram::parse_add_scram;
-pub use client::client_security;
+pub use client::{client_security, edit_jaas_options};
 pub use keys::{check_key, is_secret_key, is_security_key};
 pub use listener::listener_security;
 pub use providers::{External, Provider, substitute};
