@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
+use super::providers::{NOT_REPLACED, has_variable};
 use crate::credential::{DEFAULT_ITERATIONS, random_salt};
 use crate::{ConfigError, ScramCredential, ScramMechanism, Secret};
 
@@ -28,6 +29,9 @@ fn parse(text: &str) -> Result<(String, ScramMechanism, ScramCredential), String
         .strip_prefix('[')
         .and_then(|body| body.strip_suffix(']'));
     let fields = body.and_then(fields).ok_or(SYNTAX)?;
+    if let Some((key, _)) = fields.iter().find(|(_, value)| has_variable(value)) {
+        return Err(format!("{key}: {NOT_REPLACED}"));
+    }
 
     let name = fields
         .get("name")

@@ -1,6 +1,6 @@
 //! Which security settings exist, which have no effect and which are refused.
 
-use super::{Lookup, defaults};
+use super::{Lookup, check_not_variable, defaults};
 use crate::ConfigError;
 
 const SUPPORTED: &[&str] = &[
@@ -158,6 +158,9 @@ pub fn is_secret_key(key: &str) -> bool {
 pub fn check_key(key: &str, value: &str) -> Result<(), ConfigError> {
     let value = value.trim();
     let refuse = |reason: &str| Err(ConfigError::new(key, reason));
+    if is_secret_key(key) {
+        check_not_variable(value).or_else(refuse)?;
+    }
     if let Some((_, built_in)) = CLASSES.iter().find(|(name, _)| *name == key) {
         let class = value
             .strip_prefix("org.apache.kafka.")

@@ -9,7 +9,8 @@ use super::defaults::{
     MAX_REAUTH, MECHANISMS, SUBJECT_CLAIM,
 };
 use super::keys::check_classes;
-use super::{Lookup, list, text, tls_options};
+use super::providers::NOT_REPLACED;
+use super::{Lookup, check_not_variable, list, text, tls_options};
 use crate::jaas::{self, LoginModule};
 use crate::{
     ClientAuth, ConfigError, JwksSource, ListenerSecurity, Mechanism, OAuthOptions,
@@ -107,13 +108,25 @@ fn login_modules(
                     .or_else(|| sections.remove("KafkaServer"))
                     .ok_or_else(|| "the file has no KafkaServer section".to_owned())
             });
-            ("sasl.jaas.file", section)
+            ("sasl.jaas.file", section.and_then(check_no_variables))
         }
         (None, None) => return Ok(Vec::new()),
     };
     modules
         .and_then(check_modules)
         .map_err(|reason| ConfigError::new(key, reason))
+}
+
+/// In a JAAS file, Java replaces every `${…}` with a system property, or fails. So such text is
+/// never meant as a password.
+fn check_no_variables(modules: Vec<LoginModule>) -> Result<Vec<LoginModule>, String> {
+    for (key, value) in modules.iter().flat_map(|module| &module.options) {
+        let variable = value.expose().split_once("${");
+        if variable.is_some_and(|(_, rest)| rest.contains('}')) {
+            return Err(format!("{key}: {NOT_REPLACED}, or use {JAAS_KEY}"));
+        }
+    }
+    Ok(modules)
 }
 
 pub(super) fn check_modules(modules: Vec<LoginModule>) -> Result<Vec<LoginModule>, String> {
@@ -136,6 +149,9 @@ pub(super) fn check_modules(modules: Vec<LoginModule>) -> Result<Vec<LoginModule
                 "{problem}; use one of org.apache.kafka.common.security.{{{}}}",
                 SUPPORTED.join(", ")
             ));
+        }
+        for (key, value) in &module.options {
+            check_not_variable(value.expose()).map_err(|why| format!("{key}: {why}"))?;
         }
     }
     Ok(modules)

@@ -15,7 +15,7 @@ pub use add_scram::parse_add_scram;
 pub use client::{client_security, edit_jaas_options};
 pub use keys::{check_key, is_secret_key, is_security_key};
 pub use listener::listener_security;
-pub use providers::{External, Provider, substitute};
+pub use providers::{External, Provider, check_not_variable, has_variable, substitute};
 pub use tls::tls_options;
 
 use crate::ConfigError;

@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+pub(super) const NOT_REPLACED: &str =
+    "a ${…} variable is not replaced here, and would become the secret; give the value itself";
+
 /// A file or environment variable that the config file refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum External<'a> {
@@ -38,4 +41,25 @@ pub fn substitute(value: &str, provider: Provider<'_>) -> Result<String, String>
         rest = after;
     }
     Ok(result + rest)
+}
+
+/// Whether `text` contains a `${provider:…}` variable. For Kafka's own providers, one without its
+/// closing brace counts too.
+pub fn has_variable(text: &str) -> bool {
+    let is_name = |c: char| c.is_alphanumeric() || "._- ".contains(c);
+    let mut variables = text.split("${").skip(1).filter_map(|it| it.split_once(':'));
+    variables.any(|(name, rest)| {
+        ["env", "file", "directory"].contains(&name)
+            || (name.chars().all(is_name) && rest.contains('}'))
+    })
+}
+
+/// Refuses a password that consists of a variable. One that merely contains such text passes,
+/// because a generated password may.
+pub fn check_not_variable(password: &str) -> Result<(), &'static str> {
+    let password = password.trim();
+    match password.starts_with("${") && password.ends_with('}') && has_variable(password) {
+        true => Err(NOT_REPLACED),
+        false => Ok(()),
+    }
 }

@@ -359,3 +359,26 @@ fn variables_are_replaced_once() {
     assert_eq!(result.unwrap(), "a ${env:A} ${x:y} ${z} ${");
     assert_eq!(substitute("${env:B}", &provider), Err("not set".into()));
 }
+
+#[test]
+fn a_variable_never_becomes_a_password() {
+    for (password, is_refused) in [
+        ("${env:hunter2}", true),
+        ("${vault:a/b:hunter2}", true),
+        ("a${b:hunter2", false),
+        ("$hunter2:{}", false),
+    ] {
+        let module = format!("{PLAIN} required user_a=\"{password}\";");
+        for error in [
+            listener(&format!("sasl.jaas.config={module}"), None).err(),
+            listener("", Some(&format!("KafkaServer {{ {module} }};"))).err(),
+            jaas(&format!("required username=a password=\"{password}\";")).err(),
+            client(&format!("sasl.oauthbearer.client.secret={password}")).err(),
+            parse_add_scram(&format!("SCRAM-SHA-256=[name=a,password={password}]")).err(),
+        ] {
+            let error = format!("{error:?}");
+            assert_eq!(error.contains("not replaced"), is_refused, "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+}

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use kuorum_admin_api::{Password, SetPassword, User};
 use kuorum_protocol::text;
+use kuorum_security::settings::check_not_variable;
 use kuorum_security::{ClientSasl, ScramMechanism, Secret};
 use reqwest::Method;
 use serde_json::json;
@@ -225,7 +226,10 @@ fn read_password(source: impl Read) -> Result<Secret, String> {
         line if line.contains(char::is_control) => {
             Err("the password must be one line, without control characters".to_owned())
         }
-        line => Ok(line.into()),
+        line => {
+            check_not_variable(line)?;
+            Ok(line.into())
+        }
     }
 }
 
@@ -254,9 +258,10 @@ mod tests {
 
     #[test]
     fn a_password_is_one_line_however_it_was_saved() {
-        let rows: [(&[u8], Result<&str, &str>); 6] = [
+        let rows: [(&[u8], Result<&str, &str>); 7] = [
             (b"a b", Ok("a b")),
             (b"\xef\xbb\xbf a \r\n\r\n", Ok(" a ")),
+            (b"${env:A}\n", Err("not replaced")),
             (b"\n", Err("empty")),
             (b"a\nb\n", Err("one line")),
             (b"\xff\xfea\0b\0", Err("UTF-16")),

@@ -99,9 +99,27 @@ impl<'a> Providers<'a> {
     /// the text that it refers to.
     pub fn substitute(&self, key: &str, value: &str) -> Result<Secret, ConfigError> {
         let lookup = |name: &str, path: Option<&str>, item: &str| self.lookup(name, path, item);
-        settings::substitute(value, &lookup)
+        self.check_resolvable(key, value)
+            .and_then(|()| settings::substitute(value, &lookup))
             .map(Secret::new)
             .map_err(|why| ConfigError::new(key, format!("{key}: {why}")))
+    }
+
+    /// Refuses a secret with a reference that no provider resolves. Kafka keeps such a reference
+    /// as the password, so anyone who has seen the config file's template can log in.
+    fn check_resolvable(&self, key: &str, value: &str) -> Result<(), String> {
+        let remove =
+            |name: &str, _: Option<&str>, _: &str| Ok(self.names.get(name).map(|_| String::new()));
+        let rest = Secret::new(settings::substitute(value, &remove)?);
+        if !settings::is_secret_key(key) || !settings::has_variable(rest.expose()) {
+            return Ok(());
+        }
+        let names = Vec::from_iter(self.names.keys().copied()).join(", ");
+        Err(format!(
+            "a ${{provider:…}} variable is unresolved, and would become the secret; check its \
+             braces, and use one of the providers {names}. If the secret really contains this \
+             text, supply it through a provider"
+        ))
     }
 
     fn lookup(&self, name: &str, path: Option<&str>, item: &str) -> Result<Option<String>, String> {

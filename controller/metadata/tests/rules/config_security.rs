@@ -35,6 +35,7 @@ const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginMod
 fn read(external: External<'_>) -> io::Result<Vec<u8>> {
     let text = match external {
         External::Env("PASSWORD") => "env-hunter2".to_owned(),
+        External::Env("GENERATED") => "hunter2${other:x}$".to_owned(),
         External::File(path) => match path.to_str().unwrap() {
             "/secrets.properties" => "\u{feff}# stores\r\nstore = file-hunter2\r\n".to_owned(),
             "/run/secrets/store" => "directory-hunter2\n".to_owned(),
@@ -377,7 +378,8 @@ fn secrets_come_from_config_providers() {
         ("${vault:/secrets.properties:store}", "file-hunter2"),
         ("${directory:/run/secrets:store}", "directory-hunter2"),
         ("<${env:PASSWORD}>", "<env-hunter2>"),
-        ("hunter2${other:x}$", "hunter2${other:x}$"),
+        ("hunter2${other}$", "hunter2${other}$"),
+        ("${env:GENERATED}", "hunter2${other:x}$"),
     ] {
         let config = broker(&format!(
             "{STORES}\n{declared}\nlistener.security.protocol.map=CLIENT:SSL\nssl.keystore.password={value}"
@@ -533,6 +535,16 @@ fn a_mistake_is_reported_once_with_its_cause() {
         (
             "ssl.key.password=${file:/secrets.properties:other}",
             "has no readable key other",
+        ),
+        ("ssl.key.password=${vault:a:hunter2}", "unresolved"),
+        (
+            "ssl.key.password=a${hunter2:b}${env:PASSWORD}",
+            "unresolved",
+        ),
+        ("ssl.truststore.password=${env:hunter2", "unresolved"),
+        (
+            "listener.name.client.plain.sasl.jaas.config=M required user_a=\"${ENV:hunter2}\";",
+            "unresolved",
         ),
         ("sasl.jaas.file=/missing", "cannot read /missing"),
     ];
