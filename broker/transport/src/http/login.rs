@@ -32,6 +32,8 @@ const MAX_DERIVATIONS: usize = 1;
 /// How long a password login may wait for other logins to finish their CPU-intensive key
 /// derivation.
 const DERIVATION_WAIT: Duration = Duration::from_secs(5);
+/// The maximum number of colons in a user name that is sent by HTTP Basic.
+const MAX_COLONS: usize = 16;
 
 /// Looks up a user's SCRAM credential.
 pub type Users<'a> = &'a (dyn Fn(&str, ScramMechanism) -> Option<ScramCredential> + Sync);
@@ -76,6 +78,8 @@ pub enum LoginError {
     NotEnabled(&'static str),
     #[error("the client certificate has no principal: {0}")]
     Certificate(String),
+    #[error("this user:password text is valid for two users; change the password of one")]
+    Ambiguous,
     #[error("too many logins are in progress; retry later")]
     Overloaded,
     #[error(transparent)]
@@ -129,7 +133,11 @@ impl Authenticator {
         let sasl = self.sasl(peer);
         let authorization = sasl.and(headers.get(header::AUTHORIZATION));
         let (mechanism, result) = match (authorization.map(parse), &peer.subject) {
-            (Some(Some(credential)), _) => return self.log_in(peer, credential, users).await,
+            (Some(Some(credential)), _) => {
+                let mut readings = self.readings(&credential, users);
+                let credential = readings.pop().unwrap_or(credential);
+                return self.log_in_as_one(peer, credential, readings, users).await;
+            }
             (Some(None), _) => ("none", Err(LoginError::Malformed)),
             (None, Some(subject)) => {
                 let mapped = self.options.security.mapping_rules.apply(subject);
@@ -155,6 +163,43 @@ impl Authenticator {
         credential: Credential,
         users: Users<'_>,
     ) -> Result<Identity, LoginError> {
+        self.log_in_as_one(peer, credential, Vec::new(), users)
+            .await
+    }
+
+    /// HTTP Basic joins the user and the password with a colon, but both may contain colons.
+    /// Returns each way to split the text that names an existing user, the longest name last.
+    fn readings(&self, credential: &Credential, users: Users<'_>) -> Vec<Credential> {
+        let (Credential::Password { user, password }, Some(sasl)) =
+            (credential, &self.options.security.sasl)
+        else {
+            return Vec::new();
+        };
+        let exists = |user: &str| {
+            let has_credential = |mechanism| users(user, mechanism).is_some();
+            sasl.plain_users.contains_key(user)
+                || ScramMechanism::ALL.into_iter().any(has_credential)
+        };
+        let text = Secret::new(format!("{user}:{}", password.expose()));
+        let text = text.expose();
+        text.match_indices(':')
+            .take(MAX_COLONS + 1)
+            .filter(|(colon, _)| exists(&text[..*colon]))
+            .map(|(colon, _)| Credential::Password {
+                user: text[..colon].to_owned(),
+                password: text[colon + 1..].into(),
+            })
+            .collect()
+    }
+
+    /// Logs in if exactly one of `credential` and `alternatives` is valid.
+    async fn log_in_as_one(
+        &self,
+        peer: &Peer,
+        credential: Credential,
+        alternatives: Vec<Credential>,
+        users: Users<'_>,
+    ) -> Result<Identity, LoginError> {
         // Before checking the credential, fix the time at which a failure would be reported. The
         // response time then does not reveal how long the check took.
         let refuse_at = Instant::now() + self.options.failed_login_delay;
@@ -162,7 +207,16 @@ impl Authenticator {
             Credential::Password { .. } => "Basic",
             Credential::Token(_) => "Bearer",
         };
-        let result = self.verify(peer, credential, users).await;
+        let mut result = self.verify(peer, credential, users).await;
+        for alternative in alternatives {
+            result = match (result, self.verify(peer, alternative, users).await) {
+                (Ok(_), Ok(_)) => Err(LoginError::Ambiguous),
+                (result, Err(LoginError::Rejected(_))) | (Err(LoginError::Rejected(_)), result) => {
+                    result
+                }
+                (Err(error), _) | (_, Err(error)) => Err(error),
+            };
+        }
         let principal = result.as_ref().map(|login| &login.principal);
         self.record(peer, mechanism, principal);
         if result.is_err() {
@@ -385,9 +439,13 @@ mod tests {
             headers.insert(header::AUTHORIZATION, authorization.parse().unwrap());
         }
         let users = |user: &str, mechanism| {
-            let salt = [1; 16];
-            let stored = || ScramCredential::from_password(mechanism, &"pä:ss".into(), &salt, 4096);
-            (user == "alice").then(|| stored().unwrap())
+            let password = match user {
+                "alice" | "urn:app:1" | "team" | "team:bob" | "twin" => "pä:ss",
+                "team:pä" => "other",
+                "twin:pä" => "ss",
+                _ => return None,
+            };
+            ScramCredential::from_password(mechanism, &password.into(), &[1; 16], 4096).ok()
         };
         let start = Instant::now();
         let text = match authenticator.authenticate(&peer, &headers, &users).await {
@@ -424,6 +482,21 @@ mod tests {
             let case = format!("{protocol} {connection} {authorization}: {text}");
             assert!(text.contains(expected), "{case}");
             assert_eq!(was_delayed, is_delayed, "{case}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_user_name_may_contain_colons() {
+        for (pair, expected) in [
+            ("urn:app:1:pä:ss", "User:urn:app:1"),
+            ("team:bob:pä:ss", "User:team:bob"),
+            ("team:pä:ss", "User:team"),
+            ("team:pä:other", "User:team:pä"),
+            ("team:bob:other", "Invalid username or password"),
+            ("twin:pä:ss", "change the password of one"),
+        ] {
+            let (text, _) = outcome(SaslSsl, "tls", &basic(pair)).await;
+            assert!(text.ends_with(expected), "{pair}: {text}");
         }
     }
 
