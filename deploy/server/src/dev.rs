@@ -1,6 +1,8 @@
 //! The settings of a single-node cluster on loopback, for `kuorum dev` and for [`crate::TestNode`].
 
+use std::fs::Permissions;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -49,7 +51,10 @@ impl DevNode {
         let (directory, temporary) = match data {
             Some(data) => (data.to_owned(), None),
             None => {
-                let temporary = TempDir::with_prefix("kuorum-dev-")
+                let temporary = tempfile::Builder::new()
+                    .prefix("kuorum-dev-")
+                    .permissions(Permissions::from_mode(0o700))
+                    .tempdir()
                     .context("cannot create a temporary directory")?;
                 (temporary.path().to_owned(), Some(temporary))
             }

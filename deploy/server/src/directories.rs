@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use kuorum_controller::format::FormatOptions;
-use kuorum_storage::{META_PROPERTIES, MetaProperties};
+use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties, RealDir};
 use rustix::fs::Access;
 
 use crate::settings::{METADATA_DIRECTORY, Settings};
@@ -73,12 +73,22 @@ pub fn format(settings: &Settings, options: &FormatOptions) -> Result<Vec<String
         "this controller is its own only bootstrap server, so nobody would add it to a quorum; add --standalone"
     );
     let cluster_id = options.cluster_id_or_new();
+    let mut empty = Vec::new();
     for (path, state) in Survey::take(settings, Some(&cluster_id))?.0 {
         match state {
-            State::Empty => check_writable(&path)?,
+            State::Empty => {
+                check_writable(&path)?;
+                empty.push(volume(&path).to_owned());
+            }
             State::Formatted(_) => {}
             State::Unreadable(cause) => return Err(unusable(&path, &cause)),
         }
+    }
+    // Create outer directories first. One that was created as the parent of another would not be
+    // private.
+    empty.sort();
+    for path in &empty {
+        create(path).with_context(|| format!("cannot create {}", path.display()))?;
     }
     let mut lines = Vec::new();
     match &settings.controller {
@@ -145,6 +155,22 @@ impl Survey {
     }
 }
 
+/// Returns the directory that the operator named: `path`, or its parent if `path` is the default
+/// metadata directory.
+fn volume(path: &Path) -> &Path {
+    path.parent()
+        .filter(|parent| path.ends_with(METADATA_DIRECTORY) && *parent != Path::new(""))
+        .unwrap_or(path)
+}
+
+fn create(path: &Path) -> io::Result<()> {
+    let dir = RealDir::new(path);
+    if dir.create()? {
+        dir.sync_parent()?;
+    }
+    Ok(())
+}
+
 fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
     let names = std::fs::read_dir(path).and_then(|entries| {
         let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
@@ -155,13 +181,7 @@ fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(cause) => return Ok(State::Unreadable(cause)),
     };
-    // Check for data left by Apache Kafka. If `path` is the default metadata directory, look in its
-    // parent instead. The parent is the mounted volume, which is where Kafka would have stored its
-    // data.
-    let volume = path
-        .parent()
-        .filter(|_| path.ends_with(METADATA_DIRECTORY))
-        .unwrap_or(path);
+    let volume = volume(path);
     ensure!(
         !volume.join(KAFKA_QUORUM_STATE).exists(),
         "{} holds the data of Apache Kafka, which Kuorum cannot open; use a new volume",

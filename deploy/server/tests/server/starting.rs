@@ -74,6 +74,23 @@ async fn kafkas_server_properties_works_after_format_standalone() {
     assert_eq!(log.matches("socket.send.buffer.bytes").count(), 1, "{log}");
 }
 
+#[test]
+fn format_creates_private_directories_and_leaves_existing_ones_alone() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let sandbox = Sandbox::new();
+    let [file, new, old] = ["server.properties", "new", "old"].map(|name| sandbox.path(name));
+    std::fs::create_dir(&old).unwrap();
+    std::fs::set_permissions(&old, PermissionsExt::from_mode(0o750)).unwrap();
+    let dirs = format!("\nlog.dirs={},{}\n", new.display(), old.display());
+    std::fs::write(&file, sandbox.localize(SERVER_PROPERTIES) + &dirs).unwrap();
+    let mut command = sandbox.command("", "");
+    command.args(["format", "--standalone", "-t", "a-cluster", "-c"]);
+    Process::spawn(command.arg(&file)).exits_with(0);
+    let modes = [new, old].map(|dir| dir.metadata().unwrap().permissions().mode() & 0o777);
+    assert_eq!(modes, [0o700, 0o750]);
+}
+
 #[tokio::test]
 async fn a_killed_node_that_founded_its_quorum_with_cluster_id_loses_nothing() {
     let sandbox = Sandbox::new();
