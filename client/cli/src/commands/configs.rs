@@ -44,7 +44,7 @@ pub(crate) struct Configs {
     /// Use the Kafka protocol with these brokers instead of the admin API. Settings of a single
     /// broker or group always use the Kafka protocol, by default with the brokers of the profile,
     /// KUORUM_BOOTSTRAP or the local cluster
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(short, long, value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
     /// The type of entity
     #[arg(long, value_enum)]
