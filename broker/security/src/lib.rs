@@ -16,6 +16,7 @@ pub mod quota;
 pub mod sasl;
 mod secret;
 pub mod settings;
+pub mod stray;
 mod tls;
 
 pub use credential::{ScramCredential, ScramMechanism};

@@ -10,7 +10,7 @@ use kuorum_metadata::image::MetadataImage;
 use kuorum_security::jwt::KeySet;
 use kuorum_security::sasl::{AuthError, Credentials, Derivation, Login, Verifier};
 use kuorum_security::{
-    JwksSource, Principal, SaslServerOptions, ScramCredential, ScramMechanism, Secret, audit,
+    JwksSource, Principal, SaslServerOptions, ScramCredential, ScramMechanism, Secret, audit, stray,
 };
 use kuorum_transport::audit::AuditLog;
 use kuorum_transport::jwks::KeySets;
@@ -39,6 +39,13 @@ pub struct Authenticator {
 
 impl Authenticator {
     pub(crate) fn new(config: &BrokerConfig, clock: &Clock, processors: usize) -> Self {
+        for listener in &config.listeners {
+            for (user, password) in listener.security.sasl.iter().flat_map(|it| &it.plain_users) {
+                if let Some(problem) = stray::describe(password.expose()) {
+                    tracing::warn!(listener = %listener.name, "the password of {user} {problem}");
+                }
+            }
+        }
         let listeners = config.listeners.iter().map(|listener| {
             Arc::new(Listener {
                 config: listener.clone(),

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use kuorum_client::{ClientConfig, ConfigError, SecuritySettings};
 use kuorum_metadata::config_def::{RawConfig, ReadExternal, resolve_providers};
-use kuorum_security::ClientSecurity;
 use kuorum_security::settings::client_security;
+use kuorum_security::{ClientSasl, ClientSecurity, stray};
 use kuorum_transport::read_external;
 
 use crate::failure::Failure;
@@ -64,6 +64,25 @@ impl CommandConfig {
             bootstrap_servers: bootstrap_servers(&raw).map(str::to_owned),
             has_client_id: raw.get("client.id").is_some(),
         })
+    }
+
+    /// If `failure` is a refused login, adds any stray character in the user name or password.
+    pub(crate) fn explain(&self, mut failure: Failure) -> Failure {
+        if let Some(
+            ClientSasl::Plain { username, password }
+            | ClientSasl::Scram {
+                username, password, ..
+            },
+        ) = &self.security.sasl
+            && failure.message.contains("Authentication failed")
+        {
+            for (what, text) in [("user name", username), ("password", password.expose())] {
+                if let Some(problem) = stray::describe(text) {
+                    failure.message = format!("{}\nThe {what} {problem}.", failure.message);
+                }
+            }
+        }
+        failure
     }
 
     /// Returns the URL scheme for admin addresses that lack one: `https` if `security.protocol`
@@ -132,7 +151,6 @@ mod tests {
     use std::io;
 
     use kuorum_metadata::config_def::External;
-    use kuorum_security::ClientSasl;
 
     use super::*;
 

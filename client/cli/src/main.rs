@@ -333,7 +333,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
     ) {
         global.load()?;
     }
-    match cli.command {
+    let result = match cli.command {
         Command::Dev(command) => Err(command.exec()),
         Command::Produce(command) => Box::pin(command.run(&global)).await,
         Command::Consume(command) => Box::pin(command.run(&global)).await,
@@ -362,7 +362,8 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Security(command) => command.run(global.output),
         Command::Profiles => profiles::list(&global),
         Command::Completion(command) => command.run(),
-    }
+    };
+    result.map_err(|failure| global.config.explain(failure))
 }
 
 #[cfg(test)]

@@ -1,15 +1,20 @@
 //! The `format` command, which `kuorum-controller` and `kuorum-server` share.
 
 use std::convert::Infallible;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use kuorum_metadata::config_def::ControllerConfig;
 use kuorum_metadata::record::UserCredential;
-use kuorum_security::Secret;
+use kuorum_protocol::text;
+use kuorum_security::settings::{add_scram_warning, parse_add_scram};
+use kuorum_security::{Secret, SecretBytes, stray};
 
 use super::{identity, initial_users};
+
+/// The prefix of the output lines that are warnings.
+pub const WARNING: &str = "warning: ";
 
 /// The options of `format`.
 #[derive(Debug, Default, Args)]
@@ -56,7 +61,12 @@ impl FormatOptions {
 
     /// Formats the metadata directory and stores the initial users. Returns the lines to print.
     pub fn format(&self, config: &ControllerConfig, cluster_id: &str) -> Result<Vec<String>> {
-        let users = self.read_users()?;
+        let mut given = self.add_scram.clone();
+        if let Some(path) = &self.add_scram_file {
+            given.extend(read_users(path)?);
+        }
+        let given = given.iter().map(|it| it.expose().as_str());
+        let users = initial_users::parse(given.clone()).map_err(anyhow::Error::msg)?;
         let (path, node) = (&config.metadata_log_dir, config.node_id);
         ensure!(
             !self.standalone || config.voters.iter().all(|voter| voter.id == node),
@@ -74,33 +84,29 @@ impl FormatOptions {
         if !users.is_empty() {
             lines.push(store_users(config, &users)?);
         }
+        let warnings = given.filter_map(add_scram_warning);
+        lines.extend(warnings.map(|warning| format!("{WARNING}{warning}")));
         Ok(lines)
     }
+}
 
-    /// Returns the users from `--add-scram` and `--add-scram-file`.
-    fn read_users(&self) -> Result<Vec<UserCredential>> {
-        let file: Secret = match &self.add_scram_file {
-            Some(path) => std::fs::read_to_string(path)
-                .with_context(|| format!("cannot read {}", path.display()))?
-                .into(),
-            None => "".into(),
-        };
-        let lines = file
-            .expose()
-            .trim_start_matches('\u{feff}')
-            .lines()
-            .map(str::trim);
-        let lines: Vec<_> = lines
-            .filter(|line| !line.is_empty() && !line.starts_with('#'))
-            .collect();
-        if let Some(path) = &self.add_scram_file
-            && lines.is_empty()
-        {
-            bail!("{} contains no user", path.display());
+/// Returns the `--add-scram` values in a users file.
+fn read_users(path: &Path) -> Result<Vec<Secret>> {
+    let name = path.display();
+    let context = || format!("cannot read {name}");
+    let bytes = SecretBytes::new(std::fs::read(path).with_context(context)?);
+    let file = text::read(bytes.expose()).with_context(context)?;
+    let mut users = Vec::new();
+    for (index, line) in file.lines().flat_map(|line| line.split('\r')).enumerate() {
+        let line = line.trim_matches(stray::is_invisible);
+        if !line.is_empty() && !line.starts_with('#') {
+            parse_add_scram(line)
+                .map_err(|error| anyhow!("{name}, line {}: {}", index + 1, error.reason))?;
+            users.push(line.into());
         }
-        let arguments = self.add_scram.iter().map(|it| it.expose().as_str());
-        initial_users::parse(arguments.chain(lines)).map_err(anyhow::Error::msg)
     }
+    ensure!(!users.is_empty(), "{name} contains no user");
+    Ok(users)
 }
 
 /// Stores the initial SCRAM users, and returns a status message to print.

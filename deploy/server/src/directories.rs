@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use kuorum_controller::format::FormatOptions;
+use kuorum_controller::format::{FormatOptions, WARNING};
 use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties, RealDir};
 use rustix::fs::Access;
 
@@ -60,7 +60,10 @@ pub(crate) fn prepare(settings: &Settings) -> Result<()> {
         ..FormatOptions::default()
     };
     for line in format(settings, &options)? {
-        tracing::info!("{line}");
+        match line.strip_prefix(WARNING) {
+            Some(warning) => tracing::warn!("{warning}"),
+            None => tracing::info!("{line}"),
+        }
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 
 use super::providers::{NOT_REPLACED, has_variable};
 use crate::credential::{DEFAULT_ITERATIONS, random_salt};
+use crate::stray::{self, is_invisible};
 use crate::{ConfigError, ScramCredential, ScramMechanism, Secret};
 
 const FIELDS: [&str; 5] = ["name", "password", "salt", "saltedpassword", "iterations"];
@@ -21,14 +22,18 @@ pub fn parse_add_scram(
     parse(text).map_err(|reason| ConfigError::new("--add-scram", reason))
 }
 
+/// Returns a warning if the name or the password seems to have a stray character.
+pub fn add_scram_warning(text: &str) -> Option<String> {
+    let (_, fields) = split(text)?;
+    let name = fields.get("name")?;
+    ["name", "password"].into_iter().find_map(|key| {
+        let problem = stray::describe(fields.get(key)?)?;
+        Some(format!("the {key} of user {name:?} {problem}"))
+    })
+}
+
 fn parse(text: &str) -> Result<(String, ScramMechanism, ScramCredential), String> {
-    let (mechanism, body) = text.split_once('=').ok_or(SYNTAX)?;
-    let mechanism = ScramMechanism::from_name(mechanism.trim()).ok_or(SYNTAX)?;
-    let body = body
-        .trim()
-        .strip_prefix('[')
-        .and_then(|body| body.strip_suffix(']'));
-    let fields = body.and_then(fields).ok_or(SYNTAX)?;
+    let (mechanism, fields) = split(text).ok_or(SYNTAX)?;
     if let Some((key, _)) = fields.iter().find(|(_, value)| has_variable(value)) {
         return Err(format!("{key}: {NOT_REPLACED}"));
     }
@@ -78,20 +83,41 @@ fn parse(text: &str) -> Result<(String, ScramMechanism, ScramCredential), String
     ))
 }
 
-fn fields(mut rest: &str) -> Option<BTreeMap<&str, &str>> {
+fn split(text: &str) -> Option<(ScramMechanism, BTreeMap<&str, &str>)> {
+    let (mechanism, body) = text.split_once('=')?;
+    let mut rest = trim(body).strip_prefix('[')?.strip_suffix(']')?;
     let mut fields = BTreeMap::new();
-    while !rest.is_empty() {
+    while !trim(rest).is_empty() {
         let (key, tail) = rest.split_once('=')?;
-        let value;
-        (value, rest) = match tail.strip_prefix('"') {
-            Some(quoted) => quoted
-                .split_once("\",")
-                .or_else(|| Some((quoted.strip_suffix('"')?, "")))?,
-            None => tail.split_once(',').unwrap_or((tail, "")),
-        };
-        if !FIELDS.contains(&key.trim()) || fields.insert(key.trim(), value).is_some() {
+        let key = trim(key);
+        let mut value;
+        if let Some(quoted) = tail.trim_start_matches(is_invisible).strip_prefix('"') {
+            (value, rest) = split_quoted(quoted)?;
+        } else {
+            (value, rest) = tail.split_once(',').unwrap_or((tail, ""));
+            if key != "password" {
+                value = trim(value);
+            }
+        }
+        if !FIELDS.contains(&key) || fields.insert(key, value).is_some() {
             return None;
         }
     }
-    Some(fields)
+    Some((ScramMechanism::from_name(trim(mechanism))?, fields))
+}
+
+/// Splits `text` into a quoted value and the fields after it. A value may contain quotes, so the
+/// closing one is the first that is followed by a comma or by nothing.
+fn split_quoted(text: &str) -> Option<(&str, &str)> {
+    text.match_indices('"').find_map(|(quote, _)| {
+        let rest = match text[quote + 1..].trim_start_matches(is_invisible) {
+            "" => "",
+            rest => rest.strip_prefix(',')?,
+        };
+        Some((&text[..quote], rest))
+    })
+}
+
+fn trim(text: &str) -> &str {
+    text.trim_matches(is_invisible)
 }

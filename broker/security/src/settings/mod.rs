@@ -11,7 +11,7 @@ mod tls;
 
 use std::str::FromStr;
 
-pub use add_scram::parse_add_scram;
+pub use add_scram::{add_scram_warning, parse_add_scram};
 pub use client::{client_security, edit_jaas_options};
 pub use keys::{check_key, is_secret_key, is_security_key};
 pub use listener::listener_security;

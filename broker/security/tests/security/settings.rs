@@ -1,5 +1,6 @@
 use kuorum_security::settings::{
-    client_security, is_secret_key, is_security_key, listener_security, parse_add_scram, substitute,
+    add_scram_warning, client_security, is_secret_key, is_security_key, listener_security,
+    parse_add_scram, substitute,
 };
 use kuorum_security::{
     ClientAuth, ClientSasl, ClientSecurity, ConfigError, JwksSource, KeyStore, ListenerSecurity,
@@ -344,6 +345,26 @@ fn add_scram_takes_a_password_or_a_salted_one() {
     ] {
         let error = parse_add_scram(&format!("SCRAM-SHA-512=[{fields}]")).unwrap_err();
         assert!(!error.reason.contains("hunter2"));
+    }
+}
+
+#[test]
+fn a_stray_character_in_add_scram_is_ignored_or_named() {
+    for (fields, password, warning) in [
+        ("name=a ,password=p", "p", "None"),
+        (" name =\u{a0}a\t, password=p, ", "p", "None"),
+        (r#"name= "a" , password= "p"q" "#, "p\"q", "None"),
+        (r#"name="a",password=p "#, "p ", "ends with a space"),
+        ("password= p,name=a", " p", "begins with a space"),
+        ("name=a,password=p\u{200b}", "p\u{200b}", "U+200B"),
+        ("name=a,password='p'", "'p'", "quotation marks"),
+    ] {
+        let text = format!("SCRAM-SHA-256 = [salt=c2FsdA== ,{fields}]");
+        let (name, mechanism, credential) = parse_add_scram(&text).expect(fields);
+        let expected = ScramCredential::from_password(mechanism, &password.into(), b"salt", 4096);
+        assert_eq!((name.as_str(), credential), ("a", expected.unwrap()));
+        let found = format!("{:?}", add_scram_warning(&text));
+        assert!(found.contains(warning), "{fields}: {found}");
     }
 }
 

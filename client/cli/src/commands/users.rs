@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use kuorum_admin_api::{Password, SetPassword, User};
 use kuorum_protocol::text;
 use kuorum_security::settings::check_not_variable;
-use kuorum_security::{ClientSasl, ScramMechanism, Secret};
+use kuorum_security::{ClientSasl, ScramMechanism, Secret, stray};
 use reqwest::Method;
 use serde_json::json;
 
@@ -137,6 +137,9 @@ impl Credentials {
             return Err(Failure::refused(format!("user {name} {problem}")));
         }
         let password = self.password()?;
+        if let Some(problem) = stray::describe(password.expose()) {
+            note(&format!("warning: the password {problem}"));
+        }
         let mechanism = self.mechanism.as_deref().map(str::to_uppercase);
         // Default to the SCRAM mechanism that this command itself logged in with, because that one
         // is known to be enabled on the brokers.
