@@ -174,6 +174,10 @@ impl Membership {
         }
     }
 
+    pub(super) fn set_lacks_descriptors(&self, lacks: bool) {
+        self.condition.lock().lacks_descriptors = lacks;
+    }
+
     /// Returns what the next heartbeat reports about this broker's replicas, disks and links.
     pub fn condition(&self) -> Condition {
         self.condition.lock().clone()

@@ -3,10 +3,13 @@
 //!
 //! Any progress, however slow, counts as alive. The watchdog counts its own periodic checks rather
 //! than elapsed time, so a process that was paused as a whole is not mistaken for stuck.
+//!
+//! It also reports a lack of file descriptors, which established connections would not reveal.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_transport::descriptors;
 use prometheus_client::metrics::counter::Counter;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -20,6 +23,18 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// After this many checks in a row without progress, the runtime is stuck.
 const CHECKS: u32 = 10;
 
+/// The last eight checks for free descriptors, with a bit set for each that failed.
+#[derive(Default)]
+struct Shortages(u8);
+
+impl Shortages {
+    /// Returns whether the shortage lasts. One descriptor that is briefly free does not end it.
+    fn record(&mut self, is_short: bool) -> bool {
+        self.0 = (self.0 << 1) | u8::from(is_short);
+        self.0.count_ones() >= 3
+    }
+}
+
 /// Checks from another Tokio runtime that `runtime` is making progress, until this future is
 /// dropped.
 ///
@@ -30,9 +45,11 @@ pub(crate) async fn run(runtime: Handle, produce_requests: Counter, membership: 
     let spawn_probe = || AbortOnDropHandle::new(runtime.spawn(async {}));
     let mut probe = spawn_probe();
     let mut missed = 0_u32;
+    let mut shortages = Shortages::default();
     loop {
         let produced = produce_requests.get();
         sleep(INTERVAL).await;
+        membership.set_lacks_descriptors(shortages.record(descriptors::are_exhausted()));
         if probe.is_finished() {
             probe = spawn_probe();
         } else if produce_requests.get() == produced {
@@ -62,6 +79,17 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+
+    #[test]
+    fn only_a_lasting_lack_of_descriptors_is_reported() {
+        for (checks, expected) in [("xx", false), ("xx.x.", true), ("xxxx......", false)] {
+            let mut shortages = Shortages::default();
+            let lasts = checks
+                .chars()
+                .fold(false, |_, it| shortages.record(it == 'x'));
+            assert_eq!(lasts, expected, "{checks}");
+        }
+    }
 
     #[test]
     fn only_a_runtime_without_any_progress_is_fenced() {

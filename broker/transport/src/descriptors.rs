@@ -3,6 +3,7 @@
 //! Invariant: connections never use the descriptors that files need, so a client that opens too
 //! many connections cannot make a disk appear to have failed.
 
+use rustix::io::Errno;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// If the process's limit on open files is below this number, a warning is logged, because a broker
@@ -38,6 +39,12 @@ pub fn for_connections() -> usize {
 /// limit. That is safe because only the most recently used replicas keep their files open.
 pub fn for_replicas() -> u32 {
     u32::try_from(limit() / 2).unwrap_or(u32::MAX)
+}
+
+/// Whether the process or the machine has no descriptor left.
+pub fn are_exhausted() -> bool {
+    std::fs::File::open("/dev/null")
+        .is_err_and(|it| matches!(Errno::from_io_error(&it), Some(Errno::MFILE | Errno::NFILE)))
 }
 
 /// How many files this process may have open.

@@ -32,6 +32,8 @@ pub enum Impairment {
     Unreachable,
     Damaged,
     Full,
+    /// Its broker has run out of file descriptors.
+    NoDescriptors,
     /// It would coordinate transactions, which takes a working link to and from every broker.
     LinkDown,
 }
@@ -43,6 +45,7 @@ impl Impairment {
             Self::Unreachable => "leader unreachable",
             Self::Damaged => "leader's log damaged",
             Self::Full => "leader's disk full",
+            Self::NoDescriptors => "leader out of file descriptors",
             Self::LinkDown => "coordinator's link down",
         }
     }
@@ -65,7 +68,9 @@ impl Impairments {
         let (sender, condition) = (beat.broker_id, &beat.condition);
         let before = self.conditions.insert(sender, condition.clone());
         let is_same = before.is_some_and(|before| {
-            before.damaged == condition.damaged && full(&before).eq(full(condition))
+            before.damaged == condition.damaged
+                && before.lacks_descriptors == condition.lacks_descriptors
+                && full(&before).eq(full(condition))
         });
         self.heard_at.insert(sender, now);
         self.heard_at.retain(|id, at| {
@@ -80,8 +85,9 @@ impl Impairments {
             || !is_same
         {
             self.version += 1;
-            let unsound = (self.conditions.iter())
-                .filter(|(_, it)| !it.damaged.is_empty() || full(it).next().is_some());
+            let unsound = (self.conditions.iter()).filter(|(_, it)| {
+                !it.damaged.is_empty() || it.lacks_descriptors || full(it).next().is_some()
+            });
             let ends = self.links.down().iter().flat_map(|(from, to)| [*from, *to]);
             self.affected = unsound.map(|(id, _)| *id).chain(ends).collect();
         }
@@ -115,6 +121,8 @@ impl Impairments {
             Some(Impairment::Damaged)
         } else if is_full {
             Some(Impairment::Full)
+        } else if condition.lacks_descriptors {
+            Some(Impairment::NoDescriptors)
         } else if coordinates() && self.links.unexplained().any(is_end) {
             Some(Impairment::LinkDown)
         } else {
@@ -157,6 +165,12 @@ impl Impairments {
             let topics = condition.damaged.iter();
             topics.flat_map(move |(topic, all)| all.iter().map(move |index| (*id, *topic, *index)))
         })
+    }
+
+    /// Returns the brokers that have run out of file descriptors.
+    pub fn without_descriptors(&self) -> impl Iterator<Item = BrokerId> + '_ {
+        let conditions = self.conditions.iter();
+        conditions.filter_map(|(id, it)| it.lacks_descriptors.then_some(*id))
     }
 
     /// Returns the disk of each log directory.

@@ -20,6 +20,8 @@ pub struct Condition {
     pub unreachable: BTreeSet<BrokerId>,
     pub disks: BTreeMap<DirectoryId, DiskCondition>,
     pub unverified: UnverifiedLogs,
+    /// Whether the broker can neither open files nor accept connections.
+    pub lacks_descriptors: bool,
 }
 
 /// The condition of the disk that holds one of a node's directories.

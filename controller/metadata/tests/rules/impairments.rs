@@ -32,6 +32,7 @@ fn report(world: &mut World, broker: i32, faults: &str) {
                 condition.damaged = [(world.image.topic("a").unwrap().id, [0].into())].into()
             }
             "full" => condition.disks.entry(home(broker)).or_default().is_full = true,
+            "no-files" => condition.lacks_descriptors = true,
             "drained" => {
                 let drained = brokers::drain(&world.image, &world.soft, beat.broker_id, true);
                 assert!(world.commit(drained).is_ok());
@@ -64,6 +65,8 @@ fn the_most_suitable_replica_leads() {
         (3, "1,2,3", "1:full 2:damaged", 3, ""),
         (3, "1,2,3", "1:full 2:full 3:full", 1, ""),
         (3, "1,2,3", "1:full 2:drained 3:full", 2, ""),
+        (3, "1,2,3", "1:no-files", 2, ""),
+        (3, "1", "1:no-files", 1, ""),
         (3, "1", "1:damaged", 1, ""),
         (3, "1,2,3", "2:1 3:1", 2, "1"),
         (3, "1,2,3", "1:2,3", 2, "1"),

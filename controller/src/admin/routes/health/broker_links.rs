@@ -1,4 +1,4 @@
-//! Health checks for the links between running brokers.
+//! Health checks for the links between running brokers, and their ability to accept connections.
 
 use kuorum_metadata::control::links::Links;
 use kuorum_protocol::BrokerId;
@@ -25,6 +25,13 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
             "a link between two running brokers is down, so replicas that need it fall out of sync",
             "check the network from the first broker to the INTERNAL listener of the second; the \
              log of the first has the error",
+        ),
+        Finding::problem(
+            "OUT_OF_FILE_DESCRIPTORS",
+            impairments.without_descriptors().map(Item::broker),
+            "a broker cannot open files or accept connections, so it leads only as a last resort",
+            "raise its limit on open files or the machine's (fs.file-max), or stop the process \
+             that uses them up; it leads again by itself",
         ),
     ]
 }
