@@ -74,7 +74,7 @@ pub enum Repaired {
 /// Why a [`step`] has to be tried again later.
 #[derive(Debug, Error)]
 pub enum RepairError {
-    #[error("broker {0} is down, or does not serve its replica on its http.listener")]
+    #[error("broker {0} is down, runs 0.3.0, or does not serve its replica on its http.listener")]
     NoResponse(BrokerId),
     #[error("no other replica can supply the records yet")]
     NoSource,
