@@ -21,6 +21,7 @@ use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use kuorum_metadata::config_def::{self, ListenAddress};
 use kuorum_metadata::rpc::is_cluster_id;
+use kuorum_metadata::rpc::security::accepts_http_tls;
 use kuorum_protocol::{DirectoryId, IncarnationId};
 use kuorum_storage::{AnyDir, Dir, Flusher, LogDirs, META_PROPERTIES, MetaProperties, RealDir};
 use kuorum_transport::http::client::Client;
@@ -158,7 +159,7 @@ impl Broker {
             network,
             certificates,
             http,
-            broker_http,
+            mut broker_http,
             heartbeat_runtime,
             metadata_runtime,
             supervisor,
@@ -185,6 +186,11 @@ impl Broker {
             Arc::clone(&network),
             &metrics,
         );
+        if config.security.implied_http_tls().is_some() {
+            let metadata = Arc::clone(&cluster.metadata);
+            let lacks_tls = move |address: &str| !accepts_http_tls(&metadata.image(), address);
+            broker_http = broker_http.or_for(http_client(None), lacks_tls);
+        }
         let replicas = ReplicaServices::new(
             &config,
             &clock,

@@ -30,6 +30,10 @@ impl Certificates {
             let acceptor = Acceptor::new(options)?;
             acceptors.insert(listener.name.clone(), acceptor);
         }
+        let implied = config.security.implied_http_tls();
+        if let Some(options) = &implied {
+            acceptors.insert(config.http.name.clone(), Acceptor::new(options)?);
+        }
         let connector = |options: &Option<TlsOptions>| -> Result<_, TlsError> {
             let connector = options.as_ref().map(Connector::new).transpose()?;
             if let Some(connector) = &connector {
@@ -42,7 +46,7 @@ impl Certificates {
             acceptors,
             controllers: connector(&node_tls.controllers)?,
             brokers: connector(&node_tls.brokers)?,
-            broker_http: connector(&node_tls.broker_http)?,
+            broker_http: connector(&implied.or_else(|| node_tls.broker_http.clone()))?,
         };
         certificates.check_inter_broker(config)?;
         Ok(certificates)

@@ -14,6 +14,7 @@ use axum::routing::get;
 use futures_util::future::LocalBoxFuture;
 use kuorum_metadata::config_def::{ControllerConfig, ListenAddress, ListenerConfig};
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
+use kuorum_metadata::rpc::security::accepts_http_tls;
 use kuorum_storage::{AnyDir, RealDir};
 use kuorum_transport::audit::AuditLog;
 use kuorum_transport::http::client::Client;
@@ -188,7 +189,12 @@ impl Controller {
                 interval: config.leader_imbalance_check_interval,
                 return_delay: config.leader_return_delay,
             });
-        let broker_http = http_client(certificates.to_broker_http.clone());
+        let mut broker_http = http_client(certificates.to_broker_http.clone());
+        if config.security.implied_http_tls().is_some() {
+            let quorum = quorum.clone();
+            let lacks_tls = move |address: &str| !accepts_http_tls(&quorum.image(), address);
+            broker_http = broker_http.or_for(http_client(None), lacks_tls);
+        }
         let broker_client = BrokerClient::new(broker_http, clock.clone());
         let broker_dialer: Arc<dyn Dialing> = match certificates.to_brokers.clone() {
             Some(connector) => Arc::new(connector),

@@ -35,12 +35,13 @@ impl Certificates {
         let connector =
             |options: &Option<TlsOptions>| options.as_ref().map(Connector::new).transpose();
         let node_tls = &config.security.node_tls;
+        let implied = config.security.implied_http_tls();
         let certificates = Self {
             controller: acceptor(&config.controller)?,
             admin: acceptor(&config.admin)?,
             to_controllers: connector(&node_tls.controllers)?,
             to_brokers: connector(&node_tls.brokers)?,
-            to_broker_http: connector(&node_tls.broker_http)?,
+            to_broker_http: connector(&implied.or_else(|| node_tls.broker_http.clone()))?,
         };
         for (_, stores) in certificates.node_stores() {
             stores.check_node_certificate()?;

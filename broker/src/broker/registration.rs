@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_metadata::config_def::ListenAddress;
+use kuorum_metadata::control::features;
+use kuorum_metadata::rpc::security::HTTP_TLS;
 use kuorum_partition::replica_set::Opened;
 use kuorum_transport::descriptors;
 use tokio_util::sync::CancellationToken;
@@ -38,6 +40,10 @@ pub(super) async fn run(
     let config = &services.config;
     let membership = Arc::clone(&services.membership);
     let clock_watch = clock_watch::run(services.clock.clone(), controllers.clone(), &membership);
+    let mut features = features::supported();
+    if config.security.has_http_tls() {
+        features.insert(HTTP_TLS.to_owned(), 1);
+    }
     let lifecycle = Lifecycle {
         controllers,
         cache: Arc::clone(&services.metadata),
@@ -52,6 +58,7 @@ pub(super) async fn run(
                 .map(|(directory, _)| directory)
                 .collect(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            features,
             file: config.cluster_values(),
             logs,
             some_offline,

@@ -13,6 +13,7 @@ use kuorum_metadata::command::{Command, CommandReply, MeteredCommand, MeteredRep
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::mirror::{AlterMirrorsReply, AlterMirrorsRequest, PATH_ALTER_MIRRORS};
 use kuorum_metadata::rpc::presence::{ControllerRole, PATH_PRESENCE, PATH_TIME, PresenceRequest};
+use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_metadata::rpc::{
     self, AllocateProducerIdsReply, AllocateProducerIdsRequest, AlterPartitionReply,
     AlterPartitionRequest, AssignDirectoriesRequest, ControllerName, HeartbeatReply,
@@ -198,6 +199,18 @@ impl ControllerClient {
     /// Returns the newest set of voters that this broker has learnt.
     pub fn voters(&self) -> Option<VoterSet> {
         self.shared.known.lock().recorded().cloned()
+    }
+
+    /// Asks the controller at `address` how it is secured. The caller sets the deadline.
+    pub(crate) async fn security_report(&self, address: &str) -> Option<SecurityReport> {
+        let sent = self
+            .http
+            .get(address, rpc::internal::PATH_SECURITY)
+            .send()
+            .await;
+        let response = sent.ok().filter(|it| it.status().is_success())?;
+        let body = read_body(response.into_body(), IDENTITY_BYTES).await;
+        serde_json::from_slice(&body.ok()?).ok()
     }
 
     /// Picks the controller on which to open a long-lived stream, such as the metadata feed. `turn`

@@ -12,7 +12,6 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use kuorum_metadata::LogStates;
 use kuorum_metadata::control::config_files::File;
-use kuorum_metadata::control::features;
 use kuorum_metadata::record::Listener;
 use kuorum_metadata::rpc::condition::{Condition, DiskCondition, MAX_DAMAGED};
 use kuorum_metadata::rpc::presence::ClockSkew;
@@ -250,6 +249,8 @@ pub struct RegistrationInfo {
     /// The online log directories.
     pub directories: Vec<DirectoryId>,
     pub version: String,
+    /// The highest level of each feature that this broker supports.
+    pub features: BTreeMap<String, i16>,
     /// The values in the config file that all nodes must agree on.
     pub file: File,
     /// The state of the replica logs at startup.
@@ -353,7 +354,7 @@ impl Lifecycle {
             logs: self.registration.logs.clone(),
             some_offline: self.registration.some_offline || !offline.is_empty(),
             replica_limit: self.registration.replica_limit,
-            features: features::supported(),
+            features: self.registration.features.clone(),
         };
         let mut complaints = 0_u32;
         loop {

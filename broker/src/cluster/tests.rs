@@ -299,6 +299,7 @@ impl Story {
             cache: Arc::clone(&cache),
             membership: Arc::clone(&membership),
             registration: RegistrationInfo {
+                features: features::supported(),
                 listeners: Vec::new(),
                 http: String::new(),
                 rack: None,

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::group_watch::GroupWatch;
 use super::in_sync::InSync;
+use super::plaintext::PlaintextNodes;
 use crate::api::services::BrokerServices;
 
 /// The components that the routes use.
@@ -19,6 +20,7 @@ pub(crate) struct HttpServices {
     pub broker: Arc<BrokerServices>,
     pub group_watch: Arc<GroupWatch>,
     pub in_sync: InSync,
+    pub plaintext_nodes: Option<Arc<PlaintextNodes>>,
 }
 
 impl Deref for HttpServices {

@@ -15,13 +15,17 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use kuorum_metadata::config_def::{AuthorizerMode, BrokerConfig};
+use kuorum_security::MappingRules;
 use kuorum_transport::Peer;
 use kuorum_transport::http::login::{Authenticator, LoginError, LoginOptions};
 
 use super::common::{HttpServices, shutting_down};
+use super::plaintext::PlaintextNodes;
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::Context;
 use crate::config;
+
+const NOT_A_NODE: &str = "this route requires a certificate whose principal is in node.principals";
 
 pub(super) fn authenticator(services: &HttpServices) -> Arc<Authenticator> {
     let listener = &services.config.http;
@@ -107,11 +111,20 @@ fn not_caught_up() -> Response {
 
 /// Middleware that responds with 403 unless the request comes from a node.
 pub(super) async fn nodes_only(
-    State(config): State<Arc<config::BrokerConfig>>,
+    State((config, plaintext_nodes)): State<(
+        Arc<config::BrokerConfig>,
+        Option<Arc<PlaintextNodes>>,
+    )>,
     Extension(peer): Extension<Peer>,
     request: Request,
     next: Next,
 ) -> Response {
+    if !peer.encrypted
+        && let Some(nodes) = plaintext_nodes
+        && nodes.find().await.is_none()
+    {
+        return (StatusCode::FORBIDDEN, format!("{NOT_A_NODE}\n")).into_response();
+    }
     match check(&config, &peer, request.headers()) {
         Ok(()) => next.run(request).await,
         Err(reason) => (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response(),
@@ -128,16 +141,23 @@ fn check(config: &BrokerConfig, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     if !matches!(host, Some(Ok(host)) if is_own_host(config, host.host())) {
         return Err("the Host header is not this broker's advertised host");
     }
-    // A plaintext request gets this far only if the listener is configured without security. There
-    // is then no certificate to check, so allow it.
+    // A plaintext request gets this far only where plaintext is allowed.
     if !peer.encrypted {
         return Ok(());
     }
-    let rules = &config.http.security.mapping_rules;
-    match peer.subject.as_deref().map(|subject| rules.apply(subject)) {
-        Some(Ok(principal)) if config.security.node_principals.contains(&principal) => Ok(()),
-        _ => Err("this route requires a certificate whose principal is in node.principals"),
-    }
+    let (subject, security) = (peer.subject.as_deref().ok_or(NOT_A_NODE)?, &config.security);
+    let maps_to_node = |rules: &MappingRules| {
+        let principal = rules.apply(subject);
+        principal.is_ok_and(|it| security.node_principals.contains(&it))
+    };
+    let is_node = if config.http.security.tls.is_some() {
+        maps_to_node(&config.http.security.mapping_rules)
+    } else {
+        let mut listeners = config.listeners.iter();
+        maps_to_node(&security.node_tls.controller_rules)
+            || listeners.any(|it| it.inter_broker && maps_to_node(&it.security.mapping_rules))
+    };
+    is_node.then_some(()).ok_or(NOT_A_NODE)
 }
 
 /// Whether `host`, from a request's `Host` header, is an IP address or one of this broker's names.

@@ -12,6 +12,7 @@ mod inspection;
 mod inventory;
 pub(crate) mod metrics;
 mod mirrors;
+mod plaintext;
 mod repair;
 mod salvage;
 mod scrub;
@@ -44,6 +45,7 @@ use crate::api::services::BrokerServices;
 use common::{HttpServices, WeakServices, shutting_down};
 use group_watch::GroupWatch;
 use in_sync::InSync;
+use plaintext::PlaintextNodes;
 use transaction_watch::producers::silent_transactions;
 
 /// Maximum number of open connections; further ones wait. Controllers, Prometheus and operators
@@ -75,6 +77,7 @@ pub(crate) fn start<L: Accepting>(
         broker: Arc::clone(services),
         group_watch,
         in_sync: InSync::default(),
+        plaintext_nodes: PlaintextNodes::new(services),
     });
     let listener = &services.config.http;
     for warning in security_report(&services).warnings(services.clock.wall()) {
@@ -82,7 +85,7 @@ pub(crate) fn start<L: Accepting>(
     }
     let options = ServeOptions {
         tls,
-        plaintext_allowed: listener.plaintext_allowed,
+        plaintext_allowed: listener.plaintext_allowed || listener.security.tls.is_none(),
         header_timeout: services.config.security.http_header_timeout,
         ..ServeOptions::new(&listener.name, MAX_CONNECTIONS)
     };
@@ -95,7 +98,11 @@ pub(crate) fn start<L: Accepting>(
 
 /// Builds the router with all routes.
 fn router(services: &Arc<HttpServices>, shutdown: CancellationToken) -> Router {
-    let nodes_only = from_fn_with_state(Arc::clone(&services.config), guard::nodes_only);
+    let state = (
+        Arc::clone(&services.config),
+        services.plaintext_nodes.clone(),
+    );
+    let nodes_only = from_fn_with_state(state, guard::nodes_only);
     let internal = Router::new()
         .route(PATH_PARTITIONS, get(partitions))
         .route(PATH_EPOCHS, get(epochs))
@@ -195,10 +202,17 @@ async fn audit(State(services): WeakServices) -> Response {
 /// Reports how this broker's listeners are secured and the state of its TLS certificates, for the
 /// controllers' health check.
 async fn security(State(services): WeakServices) -> Response {
-    match services.upgrade() {
-        Some(services) => Json(security_report(&services)).into_response(),
-        None => shutting_down(),
+    let read = |it: Arc<HttpServices>| (security_report(&it), it.plaintext_nodes.clone());
+    let Some((mut report, plaintext_nodes)) = services.upgrade().map(read) else {
+        return shutting_down();
+    };
+    if let Some(nodes) = plaintext_nodes
+        && let Some(node) = nodes.find().await
+    {
+        let listener = format!("HTTP, until {node} is upgraded and has a certificate,");
+        report.open_listeners.push(listener);
     }
+    Json(report).into_response()
 }
 
 fn security_report(services: &BrokerServices) -> SecurityReport {

@@ -9,7 +9,7 @@ use kuorum_admin_api::{
     ConfigEntry, ConfigSource, ConnectedClients, Failover, GroupLags, Page, Rates,
     RecordTransaction, Sizes, TopicRecord, TopicRecords,
 };
-use kuorum_chaos_tests::admin::Admin;
+use kuorum_chaos_tests::admin::{Admin, http_client};
 use kuorum_chaos_tests::brokers::Brokers;
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 use kuorum_chaos_tests::transactional_producer::TransactionalProducer;
@@ -32,7 +32,11 @@ async fn the_admin_api_shows_what_a_cluster_holds_and_what_happened_to_it() -> R
         LocalCluster::built_binaries()?,
     );
     let cluster = cluster.secure(true).for_test();
-    cluster.up("broker.session.timeout.ms=9000")?;
+    // Like settings that were copied from Kafka, these do not mention the brokers' HTTP port.
+    cluster.up(
+        "broker.session.timeout.ms=9000 metrics.authentication=false \
+         listener.security.protocol.map=CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL,ADMIN:SASL_SSL",
+    )?;
     let admin = cluster.admin_client()?;
     let producer = Producer::new(cluster.clients()?.producer()?)?;
     admin.create_topic("orders", 3, &[]).await?;
@@ -42,11 +46,30 @@ async fn the_admin_api_shows_what_a_cluster_holds_and_what_happened_to_it() -> R
         producer.send(record).await?.await?;
     }
 
+    strangers_get_only_probes_and_metrics(&admin).await?;
     records_are_paged_and_searched(&admin).await?;
     transactions_are_marked_and_truncation_deletes(&cluster, &admin).await?;
     settings_sizes_and_clients_are_listed(&admin).await?;
     every_monitored_metric_exists(&cluster, &admin).await?;
     a_failover_is_measured(&cluster, &admin, &producer).await
+}
+
+async fn strangers_get_only_probes_and_metrics(admin: &Admin) -> Result<()> {
+    let (client, address) = (
+        http_client().build()?,
+        admin.brokers().await?.remove(0).http,
+    );
+    let internal = "/internal/v1/partitions";
+    for (path, expected) in [("/readyz", 200), ("/metrics", 200), (internal, 403)] {
+        let response = client.get(format!("http://{address}{path}")).send().await?;
+        assert_eq!(response.status(), expected, "{path}");
+    }
+    let with_password = admin.text(&(admin.url(&address) + internal)).await;
+    assert!(
+        format!("{with_password:?}").contains("403"),
+        "{with_password:?}"
+    );
+    Ok(())
 }
 
 /// Returns the records of all pages.

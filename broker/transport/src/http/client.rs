@@ -131,6 +131,21 @@ impl Client {
         }
     }
 
+    /// Returns a client that uses `other` for each `host:port` that `selects`, and this one for the
+    /// rest.
+    #[must_use]
+    pub fn or_for(
+        self,
+        other: Self,
+        selects: impl Fn(&str) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self::with_transport(ByAddress {
+            usual: self,
+            other,
+            selects,
+        })
+    }
+
     /// Returns the resolver through which this client connects.
     pub fn resolver(&self) -> &Resolver {
         self.transport.resolver()
@@ -236,6 +251,29 @@ pub async fn read_body(mut body: Body, max_bytes: usize) -> Result<Bytes, Error>
         bytes.extend_from_slice(&chunk);
     }
     Ok(bytes.into())
+}
+
+struct ByAddress<F> {
+    usual: Client,
+    other: Client,
+    selects: F,
+}
+
+impl<F> Debug for ByAddress<F> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ByAddress").finish_non_exhaustive()
+    }
+}
+
+impl<F: Fn(&str) -> bool + Send + Sync + 'static> Transport for ByAddress<F> {
+    fn send(&self, request: Request<Bytes>) -> BoxFuture<'static, Result<Response<Body>, Error>> {
+        let address = request.uri().authority().map_or("", |it| it.as_str());
+        let client = match (self.selects)(address) {
+            true => &self.other,
+            false => &self.usual,
+        };
+        client.transport.send(request)
+    }
 }
 
 /// The transport over the system's network.

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kuorum_security::{ClientAuth, ListenerSecurity, SecurityProtocol, TlsOptions, settings};
+use kuorum_security::{
+    ClientAuth, ListenerSecurity, MappingRules, SecurityProtocol, TlsOptions, settings,
+};
 
 use super::address::ListenAddress;
 use super::key::Kind::{Boolean, List, Text};
@@ -20,7 +22,7 @@ pub const CLIENT: &str = "CLIENT";
 pub const INTERNAL: &str = "INTERNAL";
 pub(super) const ADMIN: &str = "ADMIN";
 pub(crate) const HTTP: &str = "HTTP";
-const CONTROLLER: &str = "CONTROLLER";
+pub(crate) const CONTROLLER: &str = "CONTROLLER";
 const PLAINTEXT: &str = "PLAINTEXT";
 
 /// The listener names that default to plaintext if `listener.security.protocol.map` has no entry
@@ -174,6 +176,15 @@ impl<'a> Prefixed<'a> {
         };
         let options = settings::tls_options(&get);
         self.values.or_reject(options)
+    }
+
+    /// Returns the listener's `ssl.principal.mapping.rules`, or the default if they are invalid.
+    /// The node that binds the listener reports that.
+    pub fn mapping_rules(&self) -> MappingRules {
+        let text = self
+            .values
+            .explicit(&self.key("ssl.principal.mapping.rules"));
+        text.and_then(|it| it.parse().ok()).unwrap_or_default()
     }
 
     fn security(&mut self, endpoint: &Endpoint) -> ListenerSecurity {

@@ -36,8 +36,8 @@ pub use keys::{
     broker_keys, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, file_keys, nearest,
     topic_key, topic_keys, unknown_key,
 };
-pub(crate) use listeners::HTTP;
 pub use listeners::{CLIENT, INTERNAL, ListenerConfig};
+pub(crate) use listeners::{CONTROLLER, HTTP};
 pub(crate) use load::BROKER_RETENTION_KEYS;
 pub use node::LogFormat;
 pub use properties::{RawConfig, parse_properties, read_properties};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kuorum_security::{Principal, SecurityProtocol, TlsOptions};
+use kuorum_security::{ClientAuth, MappingRules, Principal, SecurityProtocol, TlsOptions};
 
 use super::key::Kind::{Boolean, Text};
 use super::key::{int, long};
@@ -40,6 +40,8 @@ pub struct NodeTls {
     pub brokers: Option<TlsOptions>,
     /// The options for connecting to a broker's `http.listener`.
     pub broker_http: Option<TlsOptions>,
+    /// The rules by which controllers map a certificate to a principal.
+    pub controller_rules: MappingRules,
 }
 
 settings! {
@@ -132,8 +134,9 @@ impl NodeTls {
     /// name that it connects to. If those settings have no key store, it uses the settings of
     /// `own_listener`, the listener on which this node accepts connections from other nodes.
     fn read(values: &mut Values, own_listener: &str) -> Self {
+        let controller_name = listeners::controller_name(values);
         let names = [
-            listeners::controller_name(values),
+            controller_name.clone(),
             listeners::inter_broker_name(values),
             HTTP.to_owned(),
         ];
@@ -159,11 +162,34 @@ impl NodeTls {
             controllers,
             brokers,
             broker_http,
+            controller_rules: Prefixed::new(values, &controller_name).mapping_rules(),
         }
     }
 }
 
 impl SecurityConfig {
+    /// Returns the options for both ends of a connection between nodes to an `http.listener` that
+    /// has no TLS of its own. Kafka has no such listener, so settings copied from it omit it.
+    pub fn implied_http_tls(&self) -> Option<TlsOptions> {
+        let tls = &self.node_tls;
+        if tls.broker_http.is_some() || self.node_principals.is_empty() {
+            return None;
+        }
+        // The stores for the controllers come first, because every kind of node relies on them.
+        let mut candidates = tls.controllers.iter().chain(&tls.brokers);
+        Some(TlsOptions {
+            client_auth: ClientAuth::Requested,
+            // The certificate was not issued for the host of `http.listener`.
+            verify_host_name: false,
+            ..candidates.find(|it| it.trust_store.is_some())?.clone()
+        })
+    }
+
+    /// Whether this node can use its certificate on the brokers' `http.listener`.
+    pub fn has_http_tls(&self) -> bool {
+        self.node_tls.broker_http.is_some() || self.implied_http_tls().is_some()
+    }
+
     /// Checks the rules that involve several keys. `node_listeners` are the listeners that other
     /// nodes connect to, and `metrics` is the one that serves `/metrics`.
     pub(super) fn check<'a>(

@@ -6,7 +6,19 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use kuorum_protocol::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::config_def::{AuthorizerMode, HTTP, ListenerConfig, SecurityConfig};
+use crate::MetadataImage;
+use crate::config_def::{AuthorizerMode, CONTROLLER, HTTP, ListenerConfig, SecurityConfig};
+
+/// A broker registers with this among its features if [`SecurityConfig::has_http_tls`]. It is never
+/// finalized, so it does not prevent a rollback.
+pub const HTTP_TLS: &str = "kuorum.http.tls";
+
+/// Whether the broker whose `http.listener` is at `address` accepts TLS there.
+pub fn accepts_http_tls(image: &MetadataImage, address: &str) -> bool {
+    let brokers = image.brokers().filter(|it| it.http == address);
+    let latest = brokers.max_by_key(|it| it.epoch.0);
+    latest.is_none_or(|it| it.features.contains_key(HTTP_TLS))
+}
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// A warning is raised when a TLS certificate will expire within this many milliseconds.
@@ -18,6 +30,10 @@ const EXPIRY_WARNING_MS: i64 = 30 * DAY_MS;
 pub struct SecurityReport {
     /// The listeners that other machines can use without authenticating, as `NAME at host:port`.
     pub open_listeners: Vec<String>,
+    /// Those of them on which anybody can act as a node, although ACLs are enforced.
+    pub open_node_ports: Vec<String>,
+    /// See [`SecurityConfig::has_http_tls`].
+    pub has_http_tls: bool,
     pub certificates: Vec<CertificateReport>,
     /// Whether `authorizer.class.name` is set.
     pub has_authorizer: bool,
@@ -53,6 +69,7 @@ impl CertificateReport {
 /// What a [`Warning`] is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WarningKind {
+    OpenNodePort,
     OpenListener,
     CertificateExpiring,
     CertificateNotReloaded,
@@ -64,9 +81,21 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
+    /// Returns the cause to report, if this kind of warning makes the cluster unhealthy.
+    pub fn problem(self) -> Option<&'static str> {
+        match self {
+            Self::OpenNodePort => Some(
+                "ACLs are enforced, but whoever reaches these ports can read or change records \
+                 without a login",
+            ),
+            _ => None,
+        }
+    }
+
     /// Returns the code that identifies this kind of warning in the health report.
     pub fn code(self) -> &'static str {
         match self {
+            Self::OpenNodePort => "NODE_PORTS_OPEN",
             Self::OpenListener => "OPEN_LISTENERS",
             Self::CertificateExpiring => "CERTIFICATES_EXPIRING",
             Self::CertificateNotReloaded => "CERTIFICATES_NOT_RELOADED",
@@ -78,6 +107,11 @@ impl WarningKind {
     /// Returns a text for the operator: what this kind of warning means, and how to fix its cause.
     pub fn meaning(self) -> &'static str {
         match self {
+            Self::OpenNodePort => {
+                "give the nodes certificates with `kuorum security init`, and map CONTROLLER and \
+                 the inter-broker listener to SSL without plaintext.allowed, which also closes \
+                 http.listener (docs/security.md). On a single machine, bind them to loopback"
+            }
             Self::OpenListener => {
                 "whoever reaches an open listener can use it without authenticating. \
                  docs/security.md shows how to secure a running cluster"
@@ -122,11 +156,16 @@ impl SecurityReport {
         security: &SecurityConfig,
         certificates: Vec<CertificateReport>,
     ) -> Self {
-        let open = listeners.into_iter().filter(|it| is_exposed(it));
+        let open = Vec::from_iter(listeners.into_iter().filter(|it| is_exposed(it, security)));
+        let describe = |it: &&ListenerConfig| format!("{} at {}", it.name, it.address);
+        let is_enforced = security.authorizer == Some(AuthorizerMode::Enforce);
+        let bypasses = open
+            .iter()
+            .filter(|it| is_enforced && takes_all_for_nodes(it));
         Self {
-            open_listeners: open
-                .map(|it| format!("{} at {}", it.name, it.address))
-                .collect(),
+            open_listeners: open.iter().map(describe).collect(),
+            open_node_ports: bypasses.map(describe).collect(),
+            has_http_tls: security.has_http_tls(),
             certificates,
             has_authorizer: security.authorizer.is_some(),
             audit_mode: security.authorizer == Some(AuthorizerMode::Audit),
@@ -136,6 +175,12 @@ impl SecurityReport {
     pub fn warnings(&self, now: Timestamp) -> Vec<Warning> {
         let mut warnings = Vec::new();
         let mut warn = |kind, detail| warnings.push(Warning { kind, detail });
+        for listener in &self.open_node_ports {
+            warn(
+                WarningKind::OpenNodePort,
+                format!("{listener} bypasses ACLs"),
+            );
+        }
         for listener in &self.open_listeners {
             warn(WarningKind::OpenListener, format!("{listener} is open"));
         }
@@ -163,12 +208,21 @@ impl SecurityReport {
     }
 }
 
-fn is_exposed(listener: &ListenerConfig) -> bool {
-    // `http.listener` does not count as exposed if it accepts only TLS. Anyone may be able to
-    // connect to it, but with TLS its internal endpoints require the client certificate of a broker
-    // or controller.
-    let is_closed_http = listener.name == HTTP
-        && listener.security.protocol.uses_tls()
-        && !listener.plaintext_allowed;
-    listener.is_open() && !is_closed_http && !listener.address.is_loopback()
+fn accepts_plaintext(listener: &ListenerConfig) -> bool {
+    !listener.security.protocol.uses_tls() || listener.plaintext_allowed
+}
+
+fn takes_all_for_nodes(listener: &ListenerConfig) -> bool {
+    let serves_nodes = listener.inter_broker || [CONTROLLER, HTTP].contains(&&*listener.name);
+    serves_nodes && accepts_plaintext(listener)
+}
+
+fn is_exposed(listener: &ListenerConfig, security: &SecurityConfig) -> bool {
+    // Anyone may connect to `http.listener`. What counts is whether `/internal/v1` requires a
+    // node's certificate.
+    let is_open = match listener.name == HTTP {
+        true => accepts_plaintext(listener) && security.implied_http_tls().is_none(),
+        false => listener.is_open(),
+    };
+    is_open && !listener.address.is_loopback()
 }

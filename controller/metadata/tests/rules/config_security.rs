@@ -325,6 +325,39 @@ fn a_node_dials_with_its_own_listeners_store_if_the_target_has_none() {
 }
 
 #[test]
+fn node_certificates_close_the_http_listener_and_open_node_ports_are_named() {
+    use kuorum_metadata::rpc::security::SecurityReport;
+
+    for (map, more, is_implied, open) in [
+        ("INTERNAL:SSL,CONTROLLER:SSL", "", true, ""),
+        ("INTERNAL:SASL_SSL,HTTP:PLAINTEXT", "", true, ""),
+        ("CONTROLLER:SSL", "", true, "INTERNAL"),
+        ("INTERNAL:SSL,HTTP:SSL", "", false, ""),
+        ("CLIENT:SASL_SSL", "", false, "INTERNAL HTTP"),
+        ("CLIENT:SASL_SSL", "authorizer.mode=audit", false, ""),
+        (
+            "INTERNAL:SSL",
+            "plaintext.allowed=true\nnode.tls.dial=false",
+            false,
+            "INTERNAL HTTP",
+        ),
+    ] {
+        let config = broker(&format!(
+            "{STORES}\n{more}\nlistener.security.protocol.map={map}
+             listeners=CLIENT://b1:1,INTERNAL://b1:2\nhttp.listener=b1:3
+             authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
+        ))
+        .unwrap();
+        let implied = config.security.implied_http_tls();
+        assert_eq!(implied.is_some(), is_implied, "{map} {more}");
+        let listeners = config.listeners.iter().chain([&config.http]);
+        let ports = SecurityReport::new(listeners, &config.security, Vec::new()).open_node_ports;
+        let names = Vec::from_iter(ports.iter().filter_map(|it| it.split(' ').next()));
+        assert_eq!(names.join(" "), open, "{map} {more}");
+    }
+}
+
+#[test]
 fn each_step_from_open_to_secured_is_valid() {
     let acls = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
     let audit =

@@ -118,7 +118,7 @@ pub(super) fn complete(
         }
         draft.raw.set(LISTENERS, join(&listeners));
         advertise(draft, &listeners, advertised, host_name);
-        default_http_listener(draft, &listeners, quorum.is_alone)?;
+        default_http_listener(draft, &listeners, quorum.is_alone);
     }
     Ok(quorum)
 }
@@ -199,9 +199,9 @@ fn advertise(
 /// Defaults the host of `http.listener` to that of the inter-broker listener, because the
 /// controllers must be able to reach it. The default is never more exposed than the inter-broker
 /// listener, because the HTTP listener also serves record data.
-fn default_http_listener(draft: &mut Draft, listeners: &[Endpoint], is_alone: bool) -> Result<()> {
+fn default_http_listener(draft: &mut Draft, listeners: &[Endpoint], is_alone: bool) {
     if draft.raw.get("http.listener").is_some() {
-        return Ok(());
+        return;
     }
     let chosen = draft
         .get(INTER_BROKER_NAME)
@@ -227,13 +227,8 @@ fn default_http_listener(draft: &mut Draft, listeners: &[Endpoint], is_alone: bo
             let uses_tls = protocol(&listener.name)
                 .unwrap_or(&listener.name)
                 .ends_with("SSL");
-            let would_be_open = uses_tls && protocol("HTTP").is_none();
-            ensure!(
-                !would_be_open || is_alone,
-                "the inter-broker listener uses TLS, but http.listener, which the controllers call, would not; add \
-                 HTTP:SSL to {PROTOCOL_MAP} on all nodes, or set http.listener"
-            );
-            match would_be_open {
+            // A single secured node has no reason to offer its metrics to others in plaintext.
+            match is_alone && uses_tls && protocol("HTTP").is_none() {
                 true => LOOPBACK.to_owned(),
                 false => or_host(&listener.address, ANY).host,
             }
@@ -242,7 +237,6 @@ fn default_http_listener(draft: &mut Draft, listeners: &[Endpoint], is_alone: bo
     draft
         .raw
         .set("http.listener", address(&host, 9112).to_string());
-    Ok(())
 }
 
 /// Rejects an advertised address that nobody can connect to, and warns about an address that only

@@ -150,9 +150,17 @@ fn what_has_no_effect_is_named_once() {
 }
 
 #[test]
+fn kafkas_security_lines_are_enough_for_the_http_listener() {
+    let tls = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SSL,PLAINTEXT_HOST:SSL\n\
+               KAFKA_SSL_KEYSTORE_LOCATION=/k.jks\nKAFKA_SSL_TRUSTSTORE_LOCATION=/t.jks\n\
+               KAFKA_SUPER_USERS=User:CN=node";
+    let settings = load(APACHE, &format!("{tls}\n{THREE_VOTERS}")).unwrap();
+    assert!(settings.broker.unwrap().security.has_http_tls());
+    assert!(settings.controller.unwrap().security.has_http_tls());
+}
+
+#[test]
 fn bad_settings_name_their_cause() {
-    let tls = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SSL,PLAINTEXT_HOST:SSL";
-    let tls = format!("{tls}\n{THREE_VOTERS}");
     let rows = [
         (
             "KAFKA_NUM_PARTITIONS=x",
@@ -212,7 +220,6 @@ fn bad_settings_name_their_cause() {
             "KAFKA_OPTS=-Xmx1G -Djava.security.auth.login.config=/missing",
             "cannot read /missing",
         ),
-        (&tls, "add HTTP:SSL"),
     ];
     for (more, cause) in rows {
         let error = load(APACHE, more).unwrap_err();

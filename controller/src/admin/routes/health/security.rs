@@ -1,6 +1,4 @@
-//! Health checks for listeners without authentication, certificates and the authorizer. Their
-//! findings are only notes and do not make the cluster unhealthy, because it still serves its
-//! clients as configured.
+//! Health checks for listeners without authentication, certificates and the authorizer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_REPORT_BYTES: usize = 1024 * 1024;
 
 /// Asks every node for a report on its listeners, certificates and authorizer, and turns the
-/// reports into health notes. Nodes that are down or run an older release report nothing.
+/// reports into findings. Nodes that are down or run an older release report nothing.
 pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
     let Context { admin, image } = *cx;
     let mut addresses = BTreeMap::from([(admin.config.node_id, String::new())]);
@@ -39,7 +37,7 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
         admin.broker_client.security_reports(image)
     );
     let reports = controllers.into_iter().flatten().chain(brokers);
-    notes(reports, admin.clock.now().wall)
+    findings(reports, admin.clock.now().wall)
 }
 
 async fn fetch(admin: &Admin, address: &str) -> Option<SecurityReport> {
@@ -52,7 +50,10 @@ async fn fetch(admin: &Admin, address: &str) -> Option<SecurityReport> {
     tokio::time::timeout(TIMEOUT, exchange).await.ok()?
 }
 
-fn notes(reports: impl Iterator<Item = (String, SecurityReport)>, now: Timestamp) -> Vec<Finding> {
+fn findings(
+    reports: impl Iterator<Item = (String, SecurityReport)>,
+    now: Timestamp,
+) -> Vec<Finding> {
     let mut found: BTreeMap<WarningKind, Vec<String>> = BTreeMap::new();
     let reports: Vec<_> = reports.collect();
     let uses_acls = reports.iter().any(|(_, report)| report.has_authorizer);
@@ -66,14 +67,14 @@ fn notes(reports: impl Iterator<Item = (String, SecurityReport)>, now: Timestamp
             found.entry(warning.kind).or_default().push(entry);
         }
     }
-    let notes = found.into_iter().map(|(kind, entries)| {
-        Finding::note(
-            kind.code(),
-            entries.into_iter().map(Item::cluster),
-            kind.meaning(),
-        )
+    let findings = found.into_iter().map(|(kind, entries)| {
+        let items = entries.into_iter().map(Item::cluster);
+        match kind.problem() {
+            Some(cause) => Finding::problem(kind.code(), items, cause, kind.meaning()),
+            None => Finding::note(kind.code(), items, kind.meaning()),
+        }
     });
-    notes.collect()
+    findings.collect()
 }
 
 #[cfg(test)]
@@ -103,7 +104,9 @@ mod tests {
                 };
                 (node.to_owned(), report)
             });
-            let notes = unfiltered(notes(reports, Timestamp(0))).notes.into_iter();
+            let notes = unfiltered(findings(reports, Timestamp(0)))
+                .notes
+                .into_iter();
             let samples: String = notes.flat_map(|note| note.sample).collect();
             assert_eq!(samples, expected);
         }
@@ -129,7 +132,7 @@ mod tests {
                 ..SecurityReport::default()
             };
             let reports = [("broker-1".to_owned(), report)];
-            let mut notes = unfiltered(notes(reports.into_iter(), Timestamp(100 * DAY))).notes;
+            let mut notes = unfiltered(findings(reports.into_iter(), Timestamp(100 * DAY))).notes;
             let expected =
                 expected.map(|when| vec![format!("broker-1: the certificate for CLIENT {when}")]);
             assert_eq!(notes.pop().map(|note| note.sample), expected);
