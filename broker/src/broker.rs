@@ -263,6 +263,11 @@ impl Broker {
             &supervisor,
             &close_listeners,
         ));
+        let (me, metadata, controllers) = (config.node_id, cluster.metadata, cluster.controllers);
+        let targets =
+            move || certificates.probe_targets(me, &metadata.image(), controllers.voters());
+        let probes = services.metrics.listeners.probes.clone();
+        supervisor.spawn_until_shutdown("connection probes", probes.run(targets));
         Ok(Self {
             services,
             addresses,

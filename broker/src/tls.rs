@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use kuorum_metadata::config_def::BrokerConfig;
-use kuorum_security::TlsOptions;
-use kuorum_transport::tls::{Acceptor, Connector, Stores, TlsError};
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::config_def::{BrokerConfig, INTERNAL, ListenAddress};
+use kuorum_metadata::rpc::{PATH_IDENTITY, VoterSet};
+use kuorum_protocol::BrokerId;
+use kuorum_security::{MappingRules, TlsOptions};
+use kuorum_transport::tls::{Acceptor, Connector, ProbeTarget, Purpose, Stores, TlsError};
 
 /// The broker's TLS configuration for its listeners and for its connections to other nodes. The
 /// default value uses no TLS at all.
@@ -49,7 +52,91 @@ impl Certificates {
             broker_http: connector(&implied.or_else(|| node_tls.broker_http.clone()))?,
         };
         certificates.check_inter_broker(config)?;
+        certificates.set_purposes(config);
         Ok(certificates)
+    }
+
+    /// Tells each store what a renewed certificate must be good for.
+    fn set_purposes(&self, config: &BrokerConfig) {
+        let security = &config.security;
+        let nodes = |rules: &MappingRules| Some((rules.clone(), security.node_principals.clone()));
+        let inter_broker = config.listeners.iter().find(|it| it.inter_broker);
+        let primary = inter_broker.and_then(|it| self.acceptors.get(&it.name));
+        let primary = primary.map(Acceptor::stores);
+        let primary = primary.or(self.controllers.as_ref().map(Connector::stores));
+        let advertised = |name: &str| {
+            let listeners = config.advertised_listeners.iter();
+            Vec::from_iter(
+                listeners
+                    .filter(|it| it.name == name)
+                    .map(|it| it.host.clone()),
+            )
+        };
+        let set = |listener: &str, connector: Option<&Connector>, purpose: Purpose| {
+            let accepting = self.acceptors.get(listener).map(Acceptor::stores);
+            for stores in accepting
+                .into_iter()
+                .chain(connector.map(Connector::stores))
+            {
+                stores.used_for(purpose.clone(), primary);
+            }
+        };
+        for listener in &config.listeners {
+            let purpose = Purpose {
+                hosts: advertised(&listener.name),
+                nodes: nodes(&listener.security.mapping_rules).filter(|_| listener.inter_broker),
+            };
+            let connector = self.brokers.as_ref().filter(|_| listener.inter_broker);
+            set(&listener.name, connector, purpose);
+        }
+        let (http, controller_rules) = (&config.http, &security.node_tls.controller_rules);
+        let purpose = Purpose {
+            hosts: match http.address.is_unspecified() {
+                true => advertised(INTERNAL),
+                false => vec![http.address.host.clone()],
+            },
+            nodes: match http.security.tls {
+                Some(_) => nodes(&http.security.mapping_rules),
+                None => nodes(controller_rules),
+            },
+        };
+        set(&http.name, self.broker_http.as_ref(), purpose);
+        if let Some(connector) = &self.controllers {
+            let (hosts, nodes) = (Vec::new(), nodes(controller_rules));
+            connector
+                .stores()
+                .used_for(Purpose { hosts, nodes }, primary);
+        }
+    }
+
+    /// Returns the TLS listeners that broker `me` must be able to connect to.
+    pub(crate) fn probe_targets(
+        &self,
+        me: BrokerId,
+        image: &MetadataImage,
+        voters: Option<VoterSet>,
+    ) -> Vec<ProbeTarget> {
+        let voters = voters.into_iter().flat_map(|it| it.voters);
+        let controllers = voters.filter_map(|voter| {
+            Some(ProbeTarget {
+                connector: self.controllers.clone()?,
+                node: format!("controller-{}", voter.id),
+                address: voter.address,
+                path: Some(PATH_IDENTITY),
+            })
+        });
+        let others = image.brokers().filter(|it| it.id != me && !it.fenced);
+        let brokers = others.filter_map(|broker| {
+            let (connector, listener) = (self.brokers.clone()?, broker.listener(INTERNAL)?);
+            let (host, port) = (listener.host.clone(), listener.port);
+            Some(ProbeTarget {
+                connector,
+                node: format!("broker-{}", broker.id),
+                address: ListenAddress { host, port }.to_string(),
+                path: None,
+            })
+        });
+        controllers.chain(brokers).collect()
     }
 
     /// Checks that other brokers would accept this broker's certificate on the inter-broker

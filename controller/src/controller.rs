@@ -211,6 +211,12 @@ impl Controller {
             "token key refresh",
             security.key_sets.clone().run(going_down.clone()),
         );
+        let (connectors, member) = (certificates.clone(), quorum.clone());
+        let targets = move || connectors.probe_targets(&member);
+        supervisor.spawn_until_shutdown(
+            "connection probes",
+            certificates.probes.clone().run(targets),
+        );
         let activity = Activity::default();
         supervisor.spawn_until_shutdown(
             "broker activity",
@@ -251,7 +257,7 @@ impl Controller {
         // Besides the RPCs, the quorum listener serves this controller's security report and the
         // admin requests that other controllers forward. Only cluster nodes may use it.
         let reporter = admin.clone();
-        let report = move || ready(Json(reporter.certificates.report(&reporter.config)));
+        let report = move || ready(Json(reporter.security_report()));
         let rpc_router =
             rpc::router(rpc, admin::relayed(admin.clone())).route(PATH_SECURITY, get(report));
         for (what, listener, options, router) in [

@@ -2,9 +2,14 @@
 //! connections to other nodes.
 
 use kuorum_metadata::config_def::{ControllerConfig, ListenerConfig};
-use kuorum_metadata::rpc::security::{CertificateReport, SecurityReport};
+use kuorum_metadata::rpc::internal::PATH_LISTENERS;
+use kuorum_metadata::rpc::security::{
+    CertificateReport, FailedConnection, HTTP_TLS, SecurityReport,
+};
 use kuorum_security::TlsOptions;
-use kuorum_transport::tls::{Acceptor, Connector, Stores, TlsError};
+use kuorum_transport::tls::{Acceptor, Connector, ProbeTarget, Probes, Purpose, Stores, TlsError};
+
+use crate::quorum::{PATH_IDENTITY, Quorum, controller_name};
 
 /// The controller's TLS acceptors and connectors. A field that is `None` means plaintext.
 #[derive(Clone, Debug)]
@@ -19,6 +24,7 @@ pub struct Certificates {
     pub to_brokers: Option<Connector>,
     /// The connector for the brokers' `http.listener`.
     pub to_broker_http: Option<Connector>,
+    pub(crate) probes: Probes,
 }
 
 impl Certificates {
@@ -42,11 +48,68 @@ impl Certificates {
             to_controllers: connector(&node_tls.controllers)?,
             to_brokers: connector(&node_tls.brokers)?,
             to_broker_http: connector(&implied.or_else(|| node_tls.broker_http.clone()))?,
+            probes: Probes::default(),
         };
         for (_, stores) in certificates.node_stores() {
             stores.check_node_certificate()?;
         }
+        certificates.set_purposes(config);
         Ok(certificates)
+    }
+
+    /// Tells each store what a renewed certificate must be good for.
+    fn set_purposes(&self, config: &ControllerConfig) {
+        let addresses = match config.voters.iter().find(|it| it.id == config.node_id) {
+            Some(voter) => vec![&voter.address],
+            None => Vec::from_iter(
+                config
+                    .bootstrap_servers
+                    .iter()
+                    .chain([&config.controller_listener]),
+            ),
+        };
+        let mut hosts = Vec::from_iter(addresses.into_iter().map(|it| it.host.clone()));
+        let rules = config.controller.security.mapping_rules.clone();
+        let purpose = Purpose {
+            hosts: hosts.clone(),
+            nodes: Some((rules, config.security.node_principals.clone())),
+        };
+        let primary = self.node_stores().next().map(|(_, stores)| stores);
+        for (_, stores) in self.node_stores() {
+            stores.used_for(purpose.clone(), primary);
+        }
+        if let Some(admin) = &self.admin {
+            hosts.push(config.admin_listener.host.clone());
+            hosts.extend_from_slice(&config.admin_allowed_hosts);
+            admin
+                .stores()
+                .used_for(Purpose { hosts, nodes: None }, primary);
+        }
+    }
+
+    /// Returns the TLS listeners that this controller must be able to connect to.
+    pub(crate) fn probe_targets(&self, quorum: &Quorum) -> Vec<ProbeTarget> {
+        let (mut voters, image) = (quorum.status().voters, quorum.image());
+        voters.remove(&quorum.identity().controller_id);
+        let controllers = voters.into_iter().filter_map(|(id, voter)| {
+            Some(ProbeTarget {
+                connector: self.to_controllers.clone()?,
+                node: controller_name(id),
+                address: voter.address,
+                path: Some(PATH_IDENTITY),
+            })
+        });
+        let brokers = image.brokers();
+        let brokers = brokers.filter(|it| !it.fenced && it.features.contains_key(HTTP_TLS));
+        let brokers = brokers.filter_map(|broker| {
+            Some(ProbeTarget {
+                connector: self.to_broker_http.clone()?,
+                node: format!("broker-{}", broker.id),
+                address: broker.http.clone(),
+                path: Some(PATH_LISTENERS),
+            })
+        });
+        controllers.chain(brokers).collect()
     }
 
     /// Returns the key and trust stores that this controller uses on connections to and from other
@@ -69,9 +132,23 @@ impl Certificates {
         let admin = self.admin.iter().map(|it| ("ADMIN", it.stores()));
         let certificates = self.node_stores().chain(admin).map(|(name, stores)| {
             let status = stores.status();
-            CertificateReport::new(name, status.earliest_expiry, status.reload_error)
+            CertificateReport::new(
+                name,
+                status.earliest_expiry,
+                status.crl_expiry,
+                status.reload_error,
+            )
         });
         let listeners = [&config.controller, &config.admin];
-        SecurityReport::new(listeners, &config.security, certificates.collect())
+        let failures = self.probes.failures().into_iter();
+        let failures = failures.map(|it| FailedConnection {
+            node: it.node,
+            error: it.error,
+            is_rejected: it.is_rejected,
+        });
+        SecurityReport {
+            failed_connections: failures.collect(),
+            ..SecurityReport::new(listeners, &config.security, certificates.collect())
+        }
     }
 }

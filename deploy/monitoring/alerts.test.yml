@@ -372,6 +372,36 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: kuorum_security_findings{job="kuorum",instance="a",code="NEW_CONNECTIONS_FAIL"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumSecurityProblem, eval_time: 11m}
+      - alertname: KuorumSecurityProblem
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum, instance: a, code: NEW_CONNECTIONS_FAIL}
+            exp_annotations:
+              summary: a reports NEW_CONNECTIONS_FAIL.
+              description: Run kuorum status for the cause before you restart any node.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_security_findings{job="kuorum",instance="a",code="REVOCATION_LIST_EXPIRED"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumRevocationListExpired, eval_time: 11m}
+      - alertname: KuorumRevocationListExpired
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, instance: a, code: REVOCATION_LIST_EXPIRED}
+            exp_annotations:
+              summary: a has an expired revocation list.
+              description: Replace the file. It is reloaded without a restart.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
       - series: kuorum_certificate_reload_failed{job="kuorum",instance="a",listener="CLIENT"}
         values: 0x9 1x20
     alert_rule_test:

@@ -199,6 +199,24 @@ groups:
           description: Repair the file before you restart the node.
           runbook: docs/operations.md#when-something-breaks
 
+      - alert: KuorumSecurityProblem
+        expr: kuorum_security_findings{code!="REVOCATION_LIST_EXPIRED"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}."
+          description: Run kuorum status for the cause before you restart any node.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumRevocationListExpired
+        expr: kuorum_security_findings{code="REVOCATION_LIST_EXPIRED"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has an expired revocation list."
+          description: Replace the file. It is reloaded without a restart.
+          runbook: docs/operations.md#when-something-breaks
+
       - alert: KuorumMirrorStopped
         expr: max by (job, mirror) (kuorum_mirror_partitions{state="stopped"}) > 0
         labels: {severity: critical}

@@ -72,6 +72,8 @@ metric_table! {
             "Delayed requests: produces waiting for the high watermark, and fetches waiting for records";
         metadata_offset: Gauge = "kafka_server_brokermetadatametrics_last_applied_record_offset",
             "Offset of the last metadata record that this broker has applied";
+        security_findings: Family<Label, Gauge> = "kuorum_security_findings",
+            "This node's findings about its security, by their code in the health report";
         unfenced: Gauge = "kuorum_broker_in_service", "1 while this broker is unfenced";
         offline_directories: Gauge = "kafka_log_logmanager_offlinelogdirectorycount",
             "Log directories that have failed";
@@ -102,6 +104,12 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
     let image = services.metadata.image();
     let gauges = Gauges::default();
     gauges.collect(services, &image);
+    for (code, count) in super::security_report(services).counts(services.clock.wall()) {
+        gauges
+            .security_findings
+            .get_or_create(&[("code", code)])
+            .set(count);
+    }
     gauges.register(&mut registry);
     groups::register_counts(
         &mut registry,

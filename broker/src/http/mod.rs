@@ -31,7 +31,7 @@ use kuorum_metadata::rpc::internal::{
     PATH_LISTENERS, PATH_PARTITIONS, PATH_SECURITY, PATH_STRAYS, PartitionReport, PartitionsQuery,
     ReplicaReport, StrayLog,
 };
-use kuorum_metadata::rpc::security::SecurityReport;
+use kuorum_metadata::rpc::security::{FailedConnection, SecurityReport};
 use kuorum_storage::DirtyBytes;
 use kuorum_transport::http::client::Client;
 use kuorum_transport::http::{self, OptionalCheck, ReadyQuery, ServeOptions};
@@ -218,11 +218,18 @@ async fn security(State(services): WeakServices) -> Response {
 fn security_report(services: &BrokerServices) -> SecurityReport {
     let config = &services.config;
     let listeners = config.listeners.iter().chain([&config.http]);
-    SecurityReport::new(
-        listeners,
-        &config.security,
-        services.metrics.listeners.certificates(),
-    )
+    let state = &services.metrics.listeners;
+    let failures = state.probes.failures().into_iter();
+    let failures = failures.map(|it| FailedConnection {
+        node: it.node,
+        error: it.error,
+        is_rejected: it.is_rejected,
+    });
+    SecurityReport {
+        failed_connections: failures.collect(),
+        missing_issuer_keys: services.authenticator.keys.missing(),
+        ..SecurityReport::new(listeners, &config.security, state.certificates())
+    }
 }
 
 /// Lists stray logs: logs with records that the broker no longer uses, but keeps until an operator

@@ -3,7 +3,7 @@
 
 use kuorum_metadata::rpc::internal::ListenerReport;
 use kuorum_metadata::rpc::security::CertificateReport;
-use kuorum_transport::tls::Stores;
+use kuorum_transport::tls::{Probes, Stores};
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -16,6 +16,8 @@ type ByListener = Family<[(&'static str, String); 1], Gauge>;
 /// The listeners that accept connections.
 #[derive(Debug, Default)]
 pub struct Listeners {
+    /// The probes of other nodes' listeners.
+    pub(crate) probes: Probes,
     limits: Mutex<Vec<(String, ConnectionLimit)>>,
     certificates: Mutex<Vec<(String, Stores)>>,
     open_gauges: ByListener,
@@ -59,7 +61,12 @@ impl Listeners {
     pub(crate) fn certificates(&self) -> Vec<CertificateReport> {
         let report = |(name, stores): &(String, Stores)| {
             let status = stores.status();
-            CertificateReport::new(name, status.earliest_expiry, status.reload_error)
+            CertificateReport::new(
+                name,
+                status.earliest_expiry,
+                status.crl_expiry,
+                status.reload_error,
+            )
         };
         self.certificates.lock().iter().map(report).collect()
     }

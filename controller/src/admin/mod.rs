@@ -22,6 +22,7 @@ use kuorum_metadata::acl::Operation::{
     Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use kuorum_metadata::config_def::ControllerConfig;
+use kuorum_metadata::rpc::security::SecurityReport;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::Client;
@@ -79,6 +80,16 @@ pub struct Admin {
     /// permit.
     pub event_streams: Arc<Semaphore>,
     pub going_down: CancellationToken,
+}
+
+impl Admin {
+    /// Returns the state of this controller's listeners, certificates and issuer keys.
+    pub(crate) fn security_report(&self) -> SecurityReport {
+        SecurityReport {
+            missing_issuer_keys: self.security.key_sets.missing(),
+            ..self.certificates.report(&self.config)
+        }
+    }
 }
 
 /// Returns the router for `admin.listener`.

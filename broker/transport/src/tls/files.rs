@@ -14,7 +14,7 @@ use super::error::TlsError;
 const MAX_FILE: u64 = 64 * 1024 * 1024;
 
 /// The content of a file or of an inline setting.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct File {
     /// The name used in errors, such as `key store /etc/kuorum/node.p12`.
     pub(super) name: String,
@@ -23,7 +23,7 @@ pub(super) struct File {
 }
 
 /// The contents of all files that the TLS options name, read together in one pass.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Files {
     /// One file, or the certificate file followed by the key file.
     pub(super) key_store: Vec<File>,

@@ -1,11 +1,11 @@
 //! Loads the key store, trust store and revocation list, and reloads them when they change.
 //!
-//! Invariant: a reload replaces everything or nothing, so a certificate whose key has not been
-//! written yet never takes effect.
+//! Invariant: a changed file that would break new connections is held back and reported. It does not
+//! keep the other files from taking effect.
 
 use std::convert::Infallible;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, thread};
 
@@ -16,6 +16,7 @@ use super::error::TlsError;
 use super::files::Files;
 use super::load::{Loaded, Side, load};
 use super::provider::provider;
+use super::renewal::{Part, Purpose, Rules, candidates};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -24,6 +25,8 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Status {
     /// The earliest expiry time among this side's certificate and its issuers.
     pub earliest_expiry: Option<SystemTime>,
+    /// When the first revocation list expires. It still applies afterwards.
+    pub crl_expiry: Option<SystemTime>,
     /// The error from the last reload, if it failed. The previous files then stay in use.
     pub reload_error: Option<String>,
 }
@@ -37,12 +40,19 @@ struct Inner {
     options: TlsOptions,
     side: Side,
     provider: Arc<CryptoProvider>,
-    /// The contents of the key store, trust store and certificate revocation list files when they
-    /// were last parsed, whether or not they were valid. The lock is held during a reload.
-    last_read: Mutex<Option<Files>>,
+    /// The arguments of [`Stores::used_for`].
+    purpose: OnceLock<(Purpose, Option<Stores>)>,
+    /// The lock is held during a reload.
+    contents: Mutex<Contents>,
     state: Mutex<(Arc<Loaded>, Option<TlsError>)>,
     /// Dropping this sender stops the thread that rereads the files.
     _stop: mpsc::Sender<Infallible>,
+}
+
+struct Contents {
+    in_use: Files,
+    /// The files that were last refused, and why.
+    refused: Option<(Files, TlsError)>,
 }
 
 impl fmt::Debug for Stores {
@@ -63,7 +73,11 @@ impl Stores {
             options: options.clone(),
             side,
             provider,
-            last_read: Mutex::new(Some(files)),
+            purpose: OnceLock::new(),
+            contents: Mutex::new(Contents {
+                in_use: files,
+                refused: None,
+            }),
             state: Mutex::new((Arc::new(loaded), None)),
             _stop: stop,
         }));
@@ -84,37 +98,97 @@ impl Stores {
         Ok(stores)
     }
 
-    /// Rereads the files now. This blocks. If they are invalid, the previous ones stay in use.
+    /// Sets what reloaded files must be good for. Only the first call counts.
+    ///
+    /// `primary` are the stores by which other nodes know this one. A key store or trust store that
+    /// both name is held back here for as long as it is there.
+    pub fn used_for(&self, purpose: Purpose, primary: Option<&Self>) {
+        let primary = primary.filter(|it| !Arc::ptr_eq(&it.0, &self.0));
+        let _ = self.0.purpose.set((purpose, primary.cloned()));
+    }
+
+    /// Rereads the files now. This blocks. Those that cannot work do not replace the previous ones.
     pub fn reload(&self) {
-        let inner = &*self.0;
-        let mut last_read = lock(&inner.last_read);
-        let loaded = match Files::read(&inner.options) {
-            Ok(files) if last_read.as_ref() == Some(&files) => return,
-            Ok(files) => load(
-                last_read.insert(files),
-                &inner.options,
-                inner.side,
-                &inner.provider,
-            ),
-            Err(error) => {
-                *last_read = None;
-                Err(error)
+        self.reload_at(SystemTime::now());
+    }
+
+    /// Like [`Self::reload`], comparing the certificate's validity period with `now`.
+    pub fn reload_at(&self, now: SystemTime) {
+        // Files that were refused may have become valid since.
+        lock(&self.0.contents).refused = None;
+        self.apply_changes(now);
+    }
+
+    fn apply_changes(&self, now: SystemTime) {
+        let mut contents = lock(&self.0.contents);
+        let (wanted, unread) = self.read(&contents.in_use, now);
+        contents.refused.take_if(|(files, _)| *files != wanted);
+        while contents.in_use != wanted && contents.refused.is_none() {
+            match self.replace(&contents.in_use, &wanted, now) {
+                Ok(files) => contents.in_use = files,
+                Err(error) => contents.refused = Some((wanted.clone(), error)),
             }
-        };
-        match loaded {
-            Ok(loaded) => {
-                *lock(&inner.state) = (Arc::new(loaded), None);
-                tracing::info!(subject = self.subject(), "reloaded the TLS stores");
+        }
+        let refusal = contents.refused.as_ref().map(|(_, error)| error.clone());
+        let error = refusal.or(unread);
+        let previous = std::mem::replace(&mut lock(&self.0.state).1, error.clone());
+        if let Some(error) = error.filter(|it| previous.as_ref() != Some(it)) {
+            tracing::warn!(
+                "cannot reload the TLS stores, so the previous ones stay in use: {error}"
+            );
+        }
+    }
+
+    /// Reads the files. Those that are unreadable, or that the primary stores hold back, are
+    /// returned as they are in use, with the reason.
+    fn read(&self, in_use: &Files, now: SystemTime) -> (Files, Option<TlsError>) {
+        let primary = self.0.purpose.get().and_then(|(_, it)| it.as_ref());
+        let (mut files, mut error) = (in_use.clone(), None);
+        for part in Part::ALL {
+            let options = part.of(&self.0.options);
+            match Files::read(&options) {
+                Ok(read) => part.copy(&read, &mut files),
+                Err(why) => error = error.or(Some(why)),
             }
-            Err(error) => {
-                let previous = lock(&inner.state).1.replace(error.clone());
-                if previous.as_ref() != Some(&error) {
-                    tracing::warn!(
-                        "cannot reload the TLS stores, so the previous ones stay in use: {error}"
-                    );
+            if let Some(primary) = primary
+                && part != Part::Revocations
+                && part.of(&primary.0.options) == options
+                && files != *in_use
+            {
+                primary.apply_changes(now);
+                let read = files.clone();
+                part.copy(&lock(&primary.0.contents).in_use, &mut files);
+                if files != read {
+                    error = error.or_else(|| lock(&primary.0.state).1.clone());
                 }
             }
         }
+        (files, error)
+    }
+
+    /// Puts as much of `wanted` to use as can work, and returns the files then in use.
+    fn replace(&self, in_use: &Files, wanted: &Files, now: SystemTime) -> Result<Files, TlsError> {
+        let (inner, current, unknown) = (&*self.0, self.current(), Purpose::default());
+        let rules = Rules {
+            purpose: inner.purpose.get().map_or(&unknown, |(it, _)| it),
+            side: inner.side,
+            verify_host_name: inner.options.verify_host_name,
+            now: now.duration_since(UNIX_EPOCH).unwrap_or_default(),
+        };
+        let mut first_error = None;
+        for files in candidates(in_use, wanted) {
+            let loaded = load(&files, &inner.options, inner.side, &inner.provider);
+            let check = |it| rules.check((in_use, &current), (&files, &it)).map(|()| it);
+            match loaded.and_then(check) {
+                Ok(loaded) => {
+                    lock(&inner.state).0 = Arc::new(loaded);
+                    tracing::info!(subject = self.subject(), "reloaded the TLS stores");
+                    return Ok(files);
+                }
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        first_error.map_or_else(|| Ok(wanted.clone()), Err)
     }
 
     /// Returns the earliest expiry and the last reload error.
@@ -122,6 +196,7 @@ impl Stores {
         let (loaded, error) = &*lock(&self.0.state);
         Status {
             earliest_expiry: loaded.earliest_expiry.map(|time| UNIX_EPOCH + time),
+            crl_expiry: loaded.crl_expiry.map(|time| UNIX_EPOCH + time),
             reload_error: error.as_ref().map(TlsError::to_string),
         }
     }

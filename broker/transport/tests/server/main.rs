@@ -6,6 +6,7 @@
 mod http;
 mod limits;
 mod pki;
+mod renewal;
 mod sasl;
 mod stores;
 mod tls;

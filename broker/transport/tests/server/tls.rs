@@ -16,8 +16,8 @@ use rcgen::{
 use super::*;
 
 pub struct Authority {
-    pem: String,
-    issuer: Issuer<'static, KeyPair>,
+    pub pem: String,
+    pub issuer: Issuer<'static, KeyPair>,
 }
 
 fn params(name: &str) -> CertificateParams {
@@ -49,7 +49,7 @@ impl Authority {
     }
 
     /// Returns a certificate and its key, in PEM.
-    fn issue(&self, name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> [String; 2] {
+    pub fn issue(&self, name: &str, adjust: impl FnOnce(&mut CertificateParams)) -> [String; 2] {
         let (mut params, key) = (params(name), KeyPair::generate().unwrap());
         adjust(&mut params);
         [

@@ -1,5 +1,6 @@
 //! What a node reports about its own security, and the warnings that follow from it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -39,6 +40,19 @@ pub struct SecurityReport {
     pub has_authorizer: bool,
     /// Whether `authorizer.mode` is `audit`.
     pub audit_mode: bool,
+    pub failed_connections: Vec<FailedConnection>,
+    /// Why the node has no keys of an OAuth issuer.
+    pub missing_issuer_keys: Option<String>,
+}
+
+/// Another node to which new TLS connections fail.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedConnection {
+    pub node: String,
+    /// The address and the cause.
+    pub error: String,
+    /// Whether one side rejected the other. Otherwise the node may just be down.
+    pub is_rejected: bool,
 }
 
 /// The state of one key store and its trust store.
@@ -49,18 +63,28 @@ pub struct CertificateReport {
     pub name: String,
     /// When the certificate or one of its issuers expires.
     pub expires_at: Option<Timestamp>,
+    /// When the first revocation list expires.
+    pub crl_expires_at: Option<Timestamp>,
     /// Why reloading the certificate files failed. While this is set, the node still uses the
     /// certificate that it loaded earlier.
     pub reload_error: Option<String>,
 }
 
 impl CertificateReport {
-    pub fn new(name: &str, expiry: Option<SystemTime>, reload_error: Option<String>) -> Self {
-        let since_epoch = expiry.map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default());
+    pub fn new(
+        name: &str,
+        expiry: Option<SystemTime>,
+        crl_expiry: Option<SystemTime>,
+        reload_error: Option<String>,
+    ) -> Self {
+        let timestamp = |time: SystemTime| {
+            let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+            Timestamp(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
+        };
         Self {
             name: name.to_owned(),
-            expires_at: since_epoch
-                .map(|time| Timestamp(i64::try_from(time.as_millis()).unwrap_or(i64::MAX))),
+            expires_at: expiry.map(timestamp),
+            crl_expires_at: crl_expiry.map(timestamp),
             reload_error,
         }
     }
@@ -69,10 +93,13 @@ impl CertificateReport {
 /// What a [`Warning`] is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WarningKind {
+    NewConnectionsFail,
+    IssuerKeysMissing,
     OpenNodePort,
     OpenListener,
     CertificateExpiring,
     CertificateNotReloaded,
+    RevocationListExpired,
     AuditMode,
     /// This node has no authorizer configured, although other nodes do. A node cannot detect this
     /// by itself, so only the cluster health check, which compares the reports of all nodes, raises
@@ -88,6 +115,13 @@ impl WarningKind {
                 "ACLs are enforced, but whoever reaches these ports can read or change records \
                  without a login",
             ),
+            Self::NewConnectionsFail => Some(
+                "these nodes work together only through connections that are already open, so the \
+                 next restart or failover can stop the cluster",
+            ),
+            Self::IssuerKeysMissing => {
+                Some("these nodes have no keys of the token issuer, so OAUTHBEARER logins fail")
+            }
             _ => None,
         }
     }
@@ -99,6 +133,9 @@ impl WarningKind {
             Self::OpenListener => "OPEN_LISTENERS",
             Self::CertificateExpiring => "CERTIFICATES_EXPIRING",
             Self::CertificateNotReloaded => "CERTIFICATES_NOT_RELOADED",
+            Self::NewConnectionsFail => "NEW_CONNECTIONS_FAIL",
+            Self::IssuerKeysMissing => "ISSUER_KEYS_MISSING",
+            Self::RevocationListExpired => "REVOCATION_LIST_EXPIRED",
             Self::AuditMode => "AUTHORIZER_IN_AUDIT_MODE",
             Self::AuthorizerMissing => "AUTHORIZER_MISSING",
         }
@@ -121,8 +158,21 @@ impl WarningKind {
                  key store file; it is reloaded without a restart"
             }
             Self::CertificateNotReloaded => {
-                "a changed key store or trust store is invalid, so the previous one stays in use, \
-                 and the node would not start again. Repair the file before any restart"
+                "a changed key store, trust store or revocation list cannot work, so the previous \
+                 one stays in use. A restart would end that, so repair the file first"
+            }
+            Self::NewConnectionsFail => {
+                "restart nothing yet. Correct the certificate, trust store or firewall that the \
+                 error points to; stores are reloaded within ten seconds"
+            }
+            Self::IssuerKeysMissing => {
+                "check sasl.oauthbearer.jwks.endpoint.url and the issuer; the node keeps trying. \
+                 For a private authority, add ssl.truststore.location to the listener's \
+                 OAUTHBEARER JAAS line"
+            }
+            Self::RevocationListExpired => {
+                "the list still applies, but certificates that were revoked since can connect. \
+                 Replace the file at ssl.crl.location; it is reloaded without a restart"
             }
             Self::AuditMode => {
                 "requests that the ACLs deny are recorded but allowed. Set \
@@ -169,12 +219,36 @@ impl SecurityReport {
             certificates,
             has_authorizer: security.authorizer.is_some(),
             audit_mode: security.authorizer == Some(AuthorizerMode::Audit),
+            ..Self::default()
         }
+    }
+
+    /// Returns the number of warnings for each code that has no metric of its own.
+    pub fn counts(mut self, now: Timestamp) -> [(&'static str, i64); 4] {
+        self.failed_connections.retain(|it| it.is_rejected);
+        let warnings = self.warnings(now);
+        [
+            WarningKind::NewConnectionsFail,
+            WarningKind::IssuerKeysMissing,
+            WarningKind::OpenNodePort,
+            WarningKind::RevocationListExpired,
+        ]
+        .map(|kind| {
+            let count = warnings.iter().filter(|it| it.kind == kind).count();
+            (kind.code(), count as i64)
+        })
     }
 
     pub fn warnings(&self, now: Timestamp) -> Vec<Warning> {
         let mut warnings = Vec::new();
         let mut warn = |kind, detail| warnings.push(Warning { kind, detail });
+        for FailedConnection { node, error, .. } in &self.failed_connections {
+            let detail = format!("cannot connect to {node} at {error}");
+            warn(WarningKind::NewConnectionsFail, detail);
+        }
+        if let Some(why) = &self.missing_issuer_keys {
+            warn(WarningKind::IssuerKeysMissing, why.clone());
+        }
         for listener in &self.open_node_ports {
             warn(
                 WarningKind::OpenNodePort,
@@ -184,6 +258,8 @@ impl SecurityReport {
         for listener in &self.open_listeners {
             warn(WarningKind::OpenListener, format!("{listener} is open"));
         }
+        // Listeners usually share their files.
+        let mut errors = BTreeSet::new();
         for certificate in &self.certificates {
             let name = &certificate.name;
             let left = certificate.expires_at.map(|at| at.0.saturating_sub(now.0));
@@ -196,7 +272,13 @@ impl SecurityReport {
                 let detail = format!("the certificate for {name} {when}");
                 warn(WarningKind::CertificateExpiring, detail);
             }
-            if let Some(error) = &certificate.reload_error {
+            if certificate.crl_expires_at.is_some_and(|at| at.0 < now.0) {
+                let detail = format!("a revocation list for {name} has expired");
+                warn(WarningKind::RevocationListExpired, detail);
+            }
+            if let Some(error) = &certificate.reload_error
+                && errors.insert(error)
+            {
                 let detail = format!("{name}: {error}");
                 warn(WarningKind::CertificateNotReloaded, detail);
             }

@@ -148,7 +148,7 @@ pub(crate) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
     register_durability(&mut registry, &image);
     register_conditions(&mut registry, &admin);
     mirrors::metrics::register(&mut registry, &mirrors);
-    register_security(&mut registry, &admin.certificates.report(&admin.config));
+    register_security(&mut registry, admin.security_report(), admin.clock.wall());
     register_process(&mut registry);
     let format = MetricsFormat::accepted(&headers);
     format.response(format.encode(&registry))
@@ -207,7 +207,7 @@ fn register_durability(registry: &mut Registry, image: &MetadataImage) {
     );
 }
 
-fn register_security(registry: &mut Registry, report: &SecurityReport) {
+fn register_security(registry: &mut Registry, report: SecurityReport, now: Timestamp) {
     let expiry = Family::<[(&'static str, String); 1], Gauge>::default();
     let failed = Family::<[(&'static str, String); 1], Gauge>::default();
     for certificate in &report.certificates {
@@ -237,6 +237,15 @@ fn register_security(registry: &mut Registry, report: &SecurityReport) {
         "kuorum_authorizer_audit_mode" = i64::from(report.audit_mode),
             "1 if requests that the ACLs deny are recorded but allowed";
     }
+    let findings = Family::<[(&'static str, &'static str); 1], Gauge>::default();
+    for (code, count) in report.counts(now) {
+        findings.get_or_create(&[("code", code)]).set(count);
+    }
+    registry.register(
+        "kuorum_security_findings",
+        "This node's findings about its security, by their code in the health report",
+        findings,
+    );
 }
 
 fn register_process(registry: &mut Registry) {

@@ -1,6 +1,6 @@
 //! Health checks for listeners without authentication, certificates and the authorizer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -27,7 +27,7 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
     addresses.extend(voters.map(|(id, voter)| (id, voter.address)));
     let controllers = addresses.into_iter().map(|(id, address)| async move {
         let report = match id == admin.config.node_id {
-            true => admin.certificates.report(&admin.config),
+            true => admin.security_report(),
             false => fetch(admin, &address).await?,
         };
         Some((controller_name(id), report))
@@ -57,7 +57,10 @@ fn findings(
     let mut found: BTreeMap<WarningKind, Vec<String>> = BTreeMap::new();
     let reports: Vec<_> = reports.collect();
     let uses_acls = reports.iter().any(|(_, report)| report.has_authorizer);
-    for (node, report) in reports {
+    let running: BTreeSet<String> = reports.iter().map(|(node, _)| node.clone()).collect();
+    for (node, mut report) in reports {
+        let failed = &mut report.failed_connections;
+        failed.retain(|it| it.is_rejected || running.contains(&it.node));
         if uses_acls && !report.has_authorizer {
             let entries = found.entry(WarningKind::AuthorizerMissing).or_default();
             entries.push(format!("{node}: authorizer.class.name is not set"));
@@ -79,10 +82,45 @@ fn findings(
 
 #[cfg(test)]
 mod tests {
-    use kuorum_metadata::rpc::security::CertificateReport;
+    use kuorum_metadata::rpc::security::{CertificateReport, FailedConnection};
 
     use super::super::finding::unfiltered;
     use super::*;
+
+    #[test]
+    fn what_lets_strangers_in_or_keeps_nodes_and_users_out_is_a_problem() {
+        let failed = [("broker-1", false), ("down", false), ("rejecting", true)];
+        let failed = failed.map(|(node, is_rejected)| FailedConnection {
+            node: node.to_owned(),
+            error: String::new(),
+            is_rejected,
+        });
+        let lists = [9, 11].map(|at| CertificateReport {
+            crl_expires_at: Some(Timestamp(at)),
+            ..CertificateReport::new("CLIENT", None, None, None)
+        });
+        let report = SecurityReport {
+            open_node_ports: vec!["HTTP at b1:9112".to_owned()],
+            certificates: lists.into(),
+            failed_connections: failed.into(),
+            missing_issuer_keys: Some("https://issuer/keys: timed out".to_owned()),
+            ..SecurityReport::default()
+        };
+        let reports = [("broker-1".to_owned(), report)];
+        let health = unfiltered(findings(reports.into_iter(), Timestamp(10)));
+        assert_eq!(
+            Vec::from_iter(health.reasons.iter().map(|it| (&*it.code, it.count))),
+            [
+                ("NEW_CONNECTIONS_FAIL", 2),
+                ("ISSUER_KEYS_MISSING", 1),
+                ("NODE_PORTS_OPEN", 1)
+            ]
+        );
+        assert_eq!(
+            Vec::from_iter(health.notes.iter().map(|it| (&*it.code, it.count))),
+            [("REVOCATION_LIST_EXPIRED", 1)]
+        );
+    }
 
     #[test]
     fn a_node_without_an_authorizer_is_reported_if_another_has_one() {
@@ -127,6 +165,7 @@ mod tests {
                 certificates: vec![CertificateReport {
                     name: "CLIENT".to_owned(),
                     expires_at: Some(Timestamp(100 * DAY + left)),
+                    crl_expires_at: None,
                     reload_error: None,
                 }],
                 ..SecurityReport::default()
