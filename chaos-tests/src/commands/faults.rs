@@ -1,6 +1,8 @@
-//! The cases of `make faults` that need real processes: a log that cannot be written, and the files
-//! that a simulated broker does not have. One cluster serves them all, so the first failure ends
-//! the run.
+//! The cases of `make faults` that need real processes: a log that cannot be written, the files that
+//! a simulated broker does not have, and bad renewals. Cases share a cluster, so the first failure
+//! ends the run.
+
+mod renewals;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -58,33 +60,41 @@ struct Lab<'a> {
 
 #[tokio::main]
 pub async fn run(arguments: &Arguments) -> Result<ExitCode> {
-    let cluster = arguments
-        .place
-        .cluster(".cluster-faults", 29_092)?
-        .for_test();
-    cluster.clean()?;
-    cluster.up(&arguments.place.set)?;
-    let admin = cluster.admin_client()?;
-    admin
-        .create_topic(TOPIC, PARTITIONS, &[("min.insync.replicas", "2")])
-        .await?;
-    let mut lab = Lab {
-        arguments,
-        cluster,
-        admin,
-        history: History::default(),
-        next_id: 0,
-        held: 0,
-    };
-    lab.check_service().await?;
-    lab.blocked_logs().await?;
-    lab.damaged_files().await?;
-    ensure!(lab.held > 0, "no case matches {}", arguments.pattern);
-    println!("{} cases with real processes hold", lab.held);
+    let mut held = 0;
+    if !arguments.pattern.starts_with(renewals::PREFIX) {
+        let mut lab = Lab::start(arguments, false, "").await?;
+        lab.blocked_logs().await?;
+        lab.damaged_files().await?;
+        held += lab.held;
+    }
+    held += Box::pin(renewals::run(arguments)).await?;
+    ensure!(held > 0, "no case matches {}", arguments.pattern);
+    println!("{held} cases with real processes hold");
     Ok(ExitCode::SUCCESS)
 }
 
-impl Lab<'_> {
+impl<'a> Lab<'a> {
+    async fn start(arguments: &'a Arguments, is_secure: bool, settings: &str) -> Result<Self> {
+        let cluster = arguments.place.cluster(".cluster-faults", 29_092)?;
+        let cluster = cluster.secure(is_secure).for_test();
+        cluster.clean()?;
+        cluster.up(format!("{settings} {}", arguments.place.set).trim())?;
+        let admin = cluster.admin_client()?;
+        admin
+            .create_topic(TOPIC, PARTITIONS, &[("min.insync.replicas", "2")])
+            .await?;
+        let mut lab = Self {
+            arguments,
+            cluster,
+            admin,
+            history: History::default(),
+            next_id: 0,
+            held: 0,
+        };
+        lab.check_service().await?;
+        Ok(lab)
+    }
+
     async fn case(
         &mut self,
         name: &str,
