@@ -7,25 +7,29 @@
 //! |---|---|
 //! | `time_ms` | Unix time of the last occurrence |
 //! | `count` | how many occurrences the line stands for |
-//! | `event` | `login`, `access`, or `overflow` for occurrences that were only counted |
-//! | `outcome` | `allowed`, `denied`, or `would_deny` under `authorizer.mode=audit` |
+//! | `event` | `login`, `access`, `change`, or `overflow` for occurrences that were only counted |
+//! | `outcome` | see [`Outcome`] |
 //! | `principal`, `address`, `listener` | who, from which IP address, and through which listener |
 //! | `mechanism` | for `login`: a SASL mechanism, `SSL`, `Basic` or `Bearer` |
-//! | `request` | for `access`: the Kafka API or the HTTP route |
+//! | `request` | for `access` and `change`: the Kafka API or the HTTP route |
 //! | `operation`, `resource_type`, `resource_name` | for `access`: as in an ACL |
-//! | `reason` | why a login failed, or the deciding rule |
+//! | `resource_type`, `resource_name`, `details`, `dry_run` | for `change`: what was changed |
+//! | `reason` | why a login failed, the deciding rule, or a change's error code |
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::Principal;
 
 /// The length limit of a text field in an audit record. Peers control the contents of these fields,
 /// so a longer value is truncated and ends in `…`.
 const MAX_TEXT_LEN: usize = 512;
+/// The size in bytes from which further details of a change are left out.
+const MAX_DETAILS_LEN: usize = 2048;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
@@ -64,6 +68,16 @@ pub enum Event {
         resource_type: String,
         resource_name: String,
     },
+    /// An administrative change of one object.
+    Change {
+        request: String,
+        resource_type: String,
+        resource_name: String,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        details: BTreeMap<String, String>,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        dry_run: bool,
+    },
     Overflow,
 }
 
@@ -72,13 +86,93 @@ pub enum Event {
 pub enum Outcome {
     Allowed,
     Denied,
+    /// Allowed only because of `authorizer.mode=audit`.
     WouldDeny,
+    /// The change was made, or its dry run passed.
+    Succeeded,
+    /// The change has started, and continues in the background.
+    Accepted,
+    /// The change was refused for another reason than permissions.
+    Failed,
+    /// The change may have been made, wholly or in part.
+    Unknown,
+    /// The request is still running. Another line follows, unless the node dies.
+    Pending,
+}
+
+impl Outcome {
+    /// Returns the outcome of a change that ended with the error code of this name.
+    pub fn of_error(code: &str) -> Self {
+        match code {
+            // These errors can also arise after the change has been written.
+            "REQUEST_TIMED_OUT"
+            | "UNKNOWN_SERVER_ERROR"
+            | "NETWORK_EXCEPTION"
+            | "KAFKA_STORAGE_ERROR"
+            | "BROKER_NOT_AVAILABLE"
+            | "NOT_CONTROLLER"
+            | "NOT_LEADER_OR_FOLLOWER"
+            | "NOT_COORDINATOR"
+            | "COORDINATOR_NOT_AVAILABLE"
+            | "NOT_ENOUGH_REPLICAS_AFTER_APPEND"
+            | "LEARNER_NOT_PROMOTED"
+            | "REPLAY_REFUSED" => Self::Unknown,
+            _ if code.ends_with("_AUTHORIZATION_FAILED") => Self::Denied,
+            _ => Self::Failed,
+        }
+    }
+}
+
+impl Entry {
+    /// Truncates the text that a peer controls.
+    pub fn shorten(&mut self) {
+        let shorten = |text: &mut String| {
+            if text.len() > MAX_TEXT_LEN {
+                *text = shortened(text);
+            }
+        };
+        self.reason.iter_mut().for_each(shorten);
+        if let Some(principal) = &mut self.principal
+            && principal.name().len() > MAX_TEXT_LEN
+        {
+            *principal = Principal::user(&shortened(principal.name()));
+        }
+        match &mut self.event {
+            Event::Login { mechanism } => shorten(mechanism),
+            Event::Access {
+                request,
+                resource_name,
+                ..
+            }
+            | Event::Change {
+                request,
+                resource_name,
+                ..
+            } => {
+                shorten(request);
+                shorten(resource_name);
+            }
+            Event::Overflow => {}
+        }
+    }
 }
 
 impl AuditRecord {
     /// Formats the record as one line, including the line feed.
     pub fn to_line(&self) -> String {
-        serde_json::to_string(self).expect("a record has only strings and numbers") + "\n"
+        let json = serde_json::to_string(self).expect("a record has only strings and numbers");
+        let mut line = String::with_capacity(json.len() + 1);
+        for character in json.chars() {
+            match character {
+                // JSON allows these, but readers take them for line ends, terminal commands or a
+                // change of the writing direction.
+                '\u{7f}'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+                    line.push_str(&format!("\\u{:04x}", u32::from(character)));
+                }
+                _ => line.push(character),
+            }
+        }
+        line + "\n"
     }
 
     pub fn from_line(line: &str) -> Result<Self, serde_json::Error> {
@@ -93,7 +187,14 @@ pub struct Folder {
     capacity: usize,
     /// The entries seen since the last flush, grouped by kind of event and by outcome. Each group
     /// has its own size limit, so that a flood of failed logins cannot displace other records.
-    groups: BTreeMap<(bool, Outcome), Group>,
+    groups: BTreeMap<(Kind, Outcome), Group>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Access,
+    Login,
+    Change,
 }
 
 #[derive(Debug, Default)]
@@ -125,21 +226,13 @@ impl Folder {
     /// event is only counted. That happens if it is a repeat, or if too many different events have
     /// occurred since the last flush.
     pub fn record(&mut self, mut entry: Entry, now: i64) -> Option<AuditRecord> {
-        entry.reason.iter_mut().for_each(shorten);
-        match &mut entry.event {
-            Event::Login { mechanism } => shorten(mechanism),
-            Event::Access {
-                request,
-                resource_name,
-                ..
-            } => {
-                shorten(request);
-                shorten(resource_name);
-            }
-            Event::Overflow => {}
-        }
-        let is_login = matches!(entry.event, Event::Login { .. });
-        let group = self.groups.entry((is_login, entry.outcome)).or_default();
+        entry.shorten();
+        let kind = match entry.event {
+            Event::Access { .. } => Kind::Access,
+            Event::Login { .. } => Kind::Login,
+            Event::Change { .. } | Event::Overflow => Kind::Change,
+        };
+        let group = self.groups.entry((kind, entry.outcome)).or_default();
         if group.repeats.len() < self.capacity && !group.repeats.contains_key(&entry) {
             group.repeats.insert(entry.clone(), Occurrences::default());
             return Some(AuditRecord {
@@ -185,8 +278,53 @@ impl Folder {
     }
 }
 
-fn shorten(text: &mut String) {
-    if text.len() > MAX_TEXT_LEN {
-        *text = format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_LEN)]);
+/// Truncates text to the length limit of a field.
+pub fn shortened(text: &str) -> String {
+    match text.len() > MAX_TEXT_LEN {
+        true => format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_LEN)]),
+        false => text.to_owned(),
     }
+}
+
+/// Names a quota's entity, as in `client-id=<default>,user=alice`.
+pub fn quota_name<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> String {
+    let parts = parts.map(|(kind, name)| format!("{kind}={}", name.unwrap_or("<default>")));
+    let mut parts = Vec::from_iter(parts);
+    parts.sort();
+    parts.join(",")
+}
+
+/// Converts a JSON object to the `details` of a change. Nested keys are joined with dots, and lists
+/// with commas. If the details are too long, the key `truncated` is set.
+pub fn flatten(object: &Value) -> BTreeMap<String, String> {
+    let text = |value: &Value| {
+        value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned)
+    };
+    let (mut details, mut size) = (BTreeMap::new(), 0);
+    let mut objects = vec![(String::new(), object)];
+    while let Some((prefix, object)) = objects.pop() {
+        for (key, value) in object.as_object().into_iter().flatten() {
+            if size >= MAX_DETAILS_LEN {
+                details.insert("truncated".to_owned(), "true".to_owned());
+                return details;
+            }
+            let key = shortened(&format!("{prefix}{key}"));
+            size += key.len();
+            let value = shortened(&match value {
+                Value::Null => continue,
+                Value::Array(items) if items.is_empty() => continue,
+                Value::Array(items) => Vec::from_iter(items.iter().map(text)).join(","),
+                Value::Object(_) => {
+                    objects.push((key + ".", value));
+                    continue;
+                }
+                _ => text(value),
+            });
+            size += value.len();
+            details.insert(key, value);
+        }
+    }
+    details
 }

@@ -4,14 +4,19 @@
 //! Invariant: recording an event never waits for the disk. Identical events are merged into one
 //! record with a count before they are queued for writing, so one client that keeps retrying cannot
 //! crowd out the records of others. Records that are lost are counted.
+//!
+//! Changes that may have taken effect are never merged. They have their own share of the queue and
+//! a copy in a file of their own, so that no flood of other records can displace them.
+
+mod changes;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -19,11 +24,15 @@ use kuorum_security::audit::{AuditRecord, Entry, Event, Folder, Outcome};
 
 use crate::{Clock, Instant};
 
+pub use changes::{ChangeRequest, Lines, Status};
+
 /// The maximum number of distinct audit entries written per [`AuditOptions::fold_window`]. The
 /// limit applies separately to each combination of event type and outcome.
 const MAX_ENTRIES_PER_WINDOW: usize = 4096;
-/// How many records may wait for the writer thread.
-const QUEUE_CAPACITY: usize = 8192;
+/// How many bytes of records other than changes may wait for the writer thread.
+const QUEUED_RECORD_BYTES: usize = 8 * 1024 * 1024;
+/// How many bytes of changes may wait. One request can change 100,000 partitions.
+const QUEUED_CHANGE_BYTES: usize = 64 * 1024 * 1024;
 /// How many distinct entries each in-memory list keeps. One list has the recent failed or anonymous
 /// logins, and the other has the recent denied requests.
 const MAX_RECENT: usize = 1000;
@@ -44,13 +53,15 @@ pub struct AuditOptions {
 
 /// A handle to the audit log. Cheap to clone. The default value records nothing.
 #[derive(Clone, Debug, Default)]
-pub struct AuditLog(Option<(Arc<Shared>, SyncSender<Message>)>);
+pub struct AuditLog(Option<(Arc<Shared>, Sender<Message>)>);
 
 #[derive(Debug)]
 struct Shared {
     clock: Clock,
     state: Mutex<State>,
     dropped: AtomicU64,
+    queued_record_bytes: AtomicUsize,
+    queued_change_bytes: AtomicUsize,
 }
 
 #[derive(Debug)]
@@ -64,7 +75,8 @@ struct State {
 
 #[derive(Debug)]
 enum Message {
-    Record(AuditRecord),
+    Record(String),
+    Change(String),
     Flush(SyncSender<()>),
 }
 
@@ -80,13 +92,17 @@ impl AuditLog {
                 denials: Recent::default(),
             }),
             dropped: AtomicU64::new(0),
+            queued_record_bytes: AtomicUsize::new(0),
+            queued_change_bytes: AtomicUsize::new(0),
         });
-        let (sender, receiver) = mpsc::sync_channel(QUEUE_CAPACITY);
+        let (sender, receiver) = mpsc::channel();
+        let mut changes = options.clone();
+        changes.file.as_mut_os_string().push(".changes");
         let writer = Writer {
-            options,
             shared: Arc::clone(&shared),
-            file: None,
-            is_failing: false,
+            fold_window: options.fold_window,
+            all: RotatedFile::new(options),
+            changes: RotatedFile::new(changes),
         };
         std::thread::Builder::new()
             .name("audit".to_owned())
@@ -106,9 +122,27 @@ impl AuditLog {
         let mut state = shared.state();
         if let Some(record) = state.folder.record(entry, now) {
             state.remember(&record);
-            if sender.try_send(Message::Record(record)).is_err() {
-                shared.dropped.fetch_add(1, Ordering::Relaxed);
+            let line = record.to_line();
+            if shared.reserve(&shared.queued_record_bytes, line.len(), QUEUED_RECORD_BYTES) {
+                let _ = sender.send(Message::Record(line));
             }
+        }
+    }
+
+    /// Records a change that may have taken effect.
+    fn record_change(&self, mut entry: Entry) {
+        let Some((shared, sender)) = &self.0 else {
+            return;
+        };
+        entry.shorten();
+        let record = AuditRecord {
+            time_ms: shared.clock.wall().0,
+            count: 1,
+            entry,
+        };
+        let line = record.to_line();
+        if shared.reserve(&shared.queued_change_bytes, line.len(), QUEUED_CHANGE_BYTES) {
+            let _ = sender.send(Message::Change(line));
         }
     }
 
@@ -142,7 +176,7 @@ impl AuditLog {
     pub fn flush(&self) {
         let (done, wait) = mpsc::sync_channel(1);
         if let Some((_, sender)) = &self.0
-            && sender.try_send(Message::Flush(done)).is_ok()
+            && sender.send(Message::Flush(done)).is_ok()
         {
             let _ = wait.recv_timeout(FLUSH_TIMEOUT);
         }
@@ -150,6 +184,16 @@ impl AuditLog {
 }
 
 impl Shared {
+    /// Reserves room for a line in the queue, or counts the line as lost.
+    fn reserve(&self, queued: &AtomicUsize, bytes: usize, limit: usize) -> bool {
+        let fits = queued.fetch_add(bytes, Ordering::Relaxed) < limit;
+        if !fits {
+            queued.fetch_sub(bytes, Ordering::Relaxed);
+            self.dropped.fetch_add(1, Ordering::Relaxed);
+        }
+        fits
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -161,7 +205,7 @@ impl State {
         let is_anonymous = principal.is_some_and(|principal| principal.is_anonymous());
         match (&record.entry.event, record.entry.outcome) {
             (Event::Login { .. }, Outcome::Allowed) if is_anonymous => self.logins.add(record),
-            (Event::Overflow, _) | (_, Outcome::Allowed) => {}
+            (Event::Overflow | Event::Change { .. }, _) | (_, Outcome::Allowed) => {}
             (Event::Login { .. }, _) => self.logins.add(record),
             (Event::Access { .. }, _) => self.denials.add(record),
         }
@@ -187,24 +231,32 @@ impl Recent {
 }
 
 struct Writer {
-    options: AuditOptions,
     shared: Arc<Shared>,
-    /// The open file and its size.
-    file: Option<(File, u64)>,
-    /// Whether the last write failed, so that a lasting failure is logged once.
-    is_failing: bool,
+    fold_window: Duration,
+    all: RotatedFile,
+    changes: RotatedFile,
 }
 
 impl Writer {
     fn run(mut self, receiver: &Receiver<Message>) {
         let mut window_start = Instant::now();
         loop {
-            let message = match self.options.fold_window.checked_sub(window_start.elapsed()) {
+            let message = match self.fold_window.checked_sub(window_start.elapsed()) {
                 Some(remaining) => receiver.recv_timeout(remaining),
                 None => Err(RecvTimeoutError::Timeout),
             };
             match message {
-                Ok(Message::Record(record)) => self.write(&record),
+                Ok(Message::Record(line)) => {
+                    self.write(&line);
+                    let queued = &self.shared.queued_record_bytes;
+                    queued.fetch_sub(line.len(), Ordering::Relaxed);
+                }
+                Ok(Message::Change(line)) => {
+                    self.write(&line);
+                    self.changes.write(&line);
+                    let queued = &self.shared.queued_change_bytes;
+                    queued.fetch_sub(line.len(), Ordering::Relaxed);
+                }
                 Ok(Message::Flush(done)) => {
                     self.end_window();
                     let _ = done.send(());
@@ -223,20 +275,47 @@ impl Writer {
         let records = state.folder.flush();
         records.iter().for_each(|record| state.remember(record));
         drop(state);
-        records.iter().for_each(|record| self.write(record));
+        records
+            .iter()
+            .for_each(|record| self.write(&record.to_line()));
         // Close the file, so that the next write reopens the path in case a log shipper has moved
         // or deleted it.
-        self.file = None;
+        self.all.file = None;
+        self.changes.file = None;
     }
 
-    fn write(&mut self, record: &AuditRecord) {
-        let result = self.append(&record.to_line());
-        if let Err(error) = &result {
+    fn write(&mut self, line: &str) {
+        self.all.write(line);
+        if self.all.is_failing {
             self.shared.dropped.fetch_add(1, Ordering::Relaxed);
-            if !self.is_failing {
-                let file = self.options.file.display();
-                tracing::error!(%file, cause = %error, "cannot write the audit log; records are lost");
-            }
+        }
+    }
+}
+
+struct RotatedFile {
+    options: AuditOptions,
+    /// The open file and its size.
+    file: Option<(File, u64)>,
+    /// Whether the last write failed, so that a lasting failure is logged once.
+    is_failing: bool,
+}
+
+impl RotatedFile {
+    fn new(options: AuditOptions) -> Self {
+        Self {
+            options,
+            file: None,
+            is_failing: false,
+        }
+    }
+
+    fn write(&mut self, line: &str) {
+        let result = self.append(line);
+        if let Err(error) = &result
+            && !self.is_failing
+        {
+            let file = self.options.file.display();
+            tracing::error!(%file, cause = %error, "cannot write the audit log; records are lost");
         }
         self.is_failing = result.is_err();
     }
@@ -293,6 +372,9 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::path::Path;
 
+    use kuorum_security::Principal;
+    use serde_json::Value;
+
     use super::*;
 
     fn open(file: &Path, max_bytes: u64) -> AuditLog {
@@ -346,6 +428,64 @@ mod tests {
             (recent.len(), &recent[0].entry, recent[0].count),
             (1, &denied, 5)
         );
+    }
+
+    fn change() -> ChangeRequest {
+        ChangeRequest {
+            name: "DeleteGroups".to_owned(),
+            principal: Principal::user("alice"),
+            address: [127, 0, 0, 1].into(),
+            listener: "CLIENT".to_owned(),
+            dry_run: false,
+            is_automatic: false,
+        }
+    }
+
+    fn outcomes(file: &Path) -> Vec<Outcome> {
+        read(file).iter().map(|(entry, _)| entry.outcome).collect()
+    }
+
+    #[test]
+    fn a_flood_of_refusals_displaces_no_change() {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, request) = (open(&dir.path().join("audit"), 4096), change());
+        let mut lines = log.lines(&request);
+        lines.push("GROUP", "billing", Status::Done, Value::default);
+        for name in (0..100).map(|n| n.to_string()) {
+            let denied = Status::Error("GROUP_AUTHORIZATION_FAILED");
+            lines.push("GROUP", &name, denied, Value::default);
+            lines.push(
+                "GROUP",
+                &name,
+                Status::Error("NON_EMPTY_GROUP"),
+                Value::default,
+            );
+        }
+        let queued = &log.0.as_ref().unwrap().0.queued_record_bytes;
+        queued.fetch_add(QUEUED_RECORD_BYTES, Ordering::Relaxed);
+        log.record(login("a", Outcome::Denied));
+        for status in [Status::Done, Status::Error("REQUEST_TIMED_OUT")] {
+            lines.push("GROUP", "billing", status, Value::default);
+        }
+        log.flush();
+        let expected = [Outcome::Succeeded, Outcome::Succeeded, Outcome::Unknown];
+        assert_eq!(outcomes(&dir.path().join("audit.changes")), expected);
+        assert_eq!(log.dropped(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_change_is_pending_and_a_cancelled_one_is_unknown() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("audit");
+        let (log, request) = (open(&file, 4096), change());
+        let watched = log.watch(&request, std::future::pending::<()>(), |_, lines| {
+            lines.push("GROUP", "billing", Status::Unanswered, Value::default);
+        });
+        tokio::time::timeout(Duration::from_secs(5), watched)
+            .await
+            .unwrap_err();
+        log.flush();
+        assert_eq!(outcomes(&file), [Outcome::Pending, Outcome::Unknown]);
     }
 
     #[test]

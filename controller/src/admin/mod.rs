@@ -6,6 +6,7 @@
 //! brokers.
 
 mod auth;
+mod changes;
 mod http;
 mod routes;
 
@@ -45,6 +46,8 @@ use auth::permission::Permission::{
 use auth::permission::Route;
 pub use auth::security::Security;
 use auth::{guard, login, permission, read_only, session};
+use changes::Effect::{Changes, ChangesIfConfirmed, ChangesOrDryRun, NoChange};
+use changes::objects;
 use http::problem::{ApiError, ProblemCode};
 use http::{context, openapi, relay, web_page};
 use routes::mirrors::{checks, switch};
@@ -144,20 +147,36 @@ pub fn relayed(admin: Admin) -> Router {
         .with_state(admin)
 }
 
+/// Builds a row of the route table. Unless its method is GET, it must say what it changes.
+macro_rules! route {
+    (get, $path:literal, $permission:expr) => {
+        route!(get, $path, $permission, NoChange)
+    };
+    ($method:ident, $path:literal, $permission:expr, $effect:expr) => {
+        Route {
+            method: stringify!($method),
+            path: $path,
+            permission: $permission,
+            effect: $effect,
+        }
+    };
+}
+
 /// Declares the paths under `/api/v1` with their permissions, generating both the routes and their
 /// `/openapi.json` description. A row without a permission does not compile.
 macro_rules! paths {
-    ($($method:ident $path:literal $module:ident::$handler:ident, $permission:expr;)+) => {
+    ($($method:ident $path:literal $module:ident::$handler:ident, $permission:expr $(, $effect:expr)?;)+) => {
         fn routes(admin: &Admin) -> Router<Admin> {
             // Add the middleware to each route rather than to the router, so that a wrong method is
             // reported before any other error.
             Router::new()$(.route(route_path($path), {
-                let route = Route { method: stringify!($method), path: $path, permission: $permission };
+                let route = route!($method, $path, $permission $(, $effect)?);
                 let body_bytes = if route.permission == Public { PUBLIC_BODY_BYTES } else { BODY_BYTES };
                 $method($module::$handler)
                     .route_layer(DefaultBodyLimit::max(body_bytes))
                     .route_layer(middleware::from_fn(context::reject_ignored_input))
                     .route_layer(middleware::from_fn_with_state((admin.clone(), route), permission::check))
+                    .route_layer(middleware::from_fn_with_state((admin.clone(), route), changes::record))
             }))+
         }
 
@@ -171,7 +190,7 @@ macro_rules! paths {
         )]
         struct ApiDoc;
 
-        const ROUTES: &[Route] = &[$(Route { method: stringify!($method), path: $path, permission: $permission }),+];
+        const ROUTES: &[Route] = &[$(route!($method, $path, $permission $(, $effect)?)),+];
     };
 }
 
@@ -181,97 +200,113 @@ paths! {
     get "/stop-checks/{id}" stop_checks::get, Cluster(Describe);
     get "/brokers" brokers::list, Cluster(Describe);
     get "/brokers/{id}" brokers::get, Cluster(Describe);
-    delete "/brokers/{id}" brokers::unregister, Cluster(Alter);
+    delete "/brokers/{id}" brokers::unregister, Cluster(Alter), Changes(objects::broker);
     get "/brokers/{id}/configs" configs::get_broker, Cluster(DescribeConfigs);
     get "/brokers/{id}/scrub" scrub::get, Cluster(Describe);
-    post "/brokers/{id}/drain" brokers::drain, Cluster(Alter);
-    post "/brokers/{id}/undrain" brokers::undrain, Cluster(Alter);
+    post "/brokers/{id}/drain" brokers::drain, Cluster(Alter), Changes(objects::broker);
+    post "/brokers/{id}/undrain" brokers::undrain, Cluster(Alter), Changes(objects::broker);
     get "/brokers/{id}/decommission" balancer::progress, Cluster(Describe);
-    post "/brokers/{id}/decommission" balancer::decommission, Cluster(Alter);
-    delete "/brokers/{id}/decommission" balancer::cancel, Cluster(Alter);
+    post "/brokers/{id}/decommission" balancer::decommission, Cluster(Alter),
+        Changes(objects::broker);
+    delete "/brokers/{id}/decommission" balancer::cancel, Cluster(Alter), Changes(objects::broker);
     get "/balancer" balancer::get, Cluster(Describe);
     get "/clients" clients::list, Cluster(Describe);
     get "/topics" topics::list, Filtered("DESCRIBE on the topic");
-    post "/topics" topics::create, InBody("CREATE on the cluster or the topic");
+    post "/topics" topics::create, InBody("CREATE on the cluster or the topic"),
+        ChangesOrDryRun(objects::topic);
     get "/topics/{topic}" topics::get, Topic(Describe);
-    delete "/topics/{topic}" topics::delete, ClusterOrTopic(Delete);
+    delete "/topics/{topic}" topics::delete, ClusterOrTopic(Delete), Changes(objects::topic);
     get "/topics/{topic}/configs" configs::get_topic, Topic(DescribeConfigs);
-    patch "/topics/{topic}/configs" configs::patch_topic, Topic(AlterConfigs);
+    patch "/topics/{topic}/configs" configs::patch_topic, Topic(AlterConfigs),
+        ChangesOrDryRun(objects::topic);
     get "/topics/{topic}/records" records::list, Topic(Read);
-    post "/topics/{topic}/truncate" truncation::truncate, Topic(Delete);
+    post "/topics/{topic}/truncate" truncation::truncate, Topic(Delete),
+        ChangesOrDryRun(objects::truncation);
     get "/partitions" matrix::list, Filtered("DESCRIBE on its topic");
     get "/sizes" sizes::get, Filtered("DESCRIBE on the topic");
     get "/topics/{topic}/partitions" partitions::list, Topic(Describe);
-    post "/topics/{topic}/partitions" topics::add_partitions, Topic(Alter);
+    post "/topics/{topic}/partitions" topics::add_partitions, Topic(Alter),
+        ChangesOrDryRun(objects::topic);
     get "/topics/{topic}/partitions/{partition}" partitions::get, Topic(Describe);
     get "/topics/{topic}/partitions/{partition}/epochs" epochs::list, Topic(Describe);
-    post "/topics/{topic}/partitions/{partition}/verify" scrub::verify, Cluster(Alter);
+    post "/topics/{topic}/partitions/{partition}/verify" scrub::verify, Cluster(Alter), NoChange;
     get "/events" events::list, Cluster(Describe);
-    post "/events/annotations" annotations::create, Cluster(Alter);
+    post "/events/annotations" annotations::create, Cluster(Alter), Changes(objects::cluster);
     get "/failovers" incidents::list_failovers, Cluster(Describe);
     get "/unclean-elections" incidents::list_unclean, Cluster(Describe);
     get "/rates" rates::get, InBody("DESCRIBE on the topic if one is named, and otherwise on the cluster");
-    post "/elections" elections::elect, Cluster(Alter);
+    post "/elections" elections::elect, Cluster(Alter), Changes(objects::partitions);
     get "/reassignments" reassignments::list, Cluster(Describe);
-    post "/reassignments" reassignments::run, Cluster(Alter);
-    delete "/reassignments/{topic}/{partition}" reassignments::cancel, Cluster(Alter);
-    post "/mirror-checks" checks::check, Cluster(Alter);
+    post "/reassignments" reassignments::run, Cluster(Alter), ChangesOrDryRun(objects::partitions);
+    delete "/reassignments/{topic}/{partition}" reassignments::cancel, Cluster(Alter),
+        Changes(objects::topic);
+    post "/mirror-checks" checks::check, Cluster(Alter), NoChange;
     get "/mirrors" mirrors::list, Cluster(Describe);
-    post "/mirrors" mirrors::create, Cluster(Alter);
+    post "/mirrors" mirrors::create, Cluster(Alter), Changes(objects::mirror);
     get "/mirrors/{name}" mirrors::get, Cluster(Describe);
-    patch "/mirrors/{name}" mirrors::patch, Cluster(Alter);
-    delete "/mirrors/{name}" mirrors::delete, Cluster(Alter);
-    post "/mirrors/{name}/pause" mirrors::pause, Cluster(Alter);
-    post "/mirrors/{name}/resume" mirrors::resume, Cluster(Alter);
-    post "/mirrors/{name}/promote" switch::promote, Cluster(Alter);
-    post "/mirrors/{name}/failover" switch::failover, Cluster(Alter);
-    post "/mirrors/{name}/verify" checks::verify, Cluster(Alter);
+    patch "/mirrors/{name}" mirrors::patch, Cluster(Alter), Changes(objects::mirror);
+    delete "/mirrors/{name}" mirrors::delete, Cluster(Alter), Changes(objects::mirror);
+    post "/mirrors/{name}/pause" mirrors::pause, Cluster(Alter), Changes(objects::mirror);
+    post "/mirrors/{name}/resume" mirrors::resume, Cluster(Alter), Changes(objects::mirror);
+    post "/mirrors/{name}/promote" switch::promote, Cluster(Alter),
+        ChangesOrDryRun(objects::mirror_switch);
+    post "/mirrors/{name}/failover" switch::failover, Cluster(Alter),
+        ChangesOrDryRun(objects::mirror_switch);
+    post "/mirrors/{name}/verify" checks::verify, Cluster(Alter), NoChange;
     get "/salvage" salvage::list, Filtered("DESCRIBE on its topic");
     get "/salvage/{id}" salvage::get, Salvage(Describe);
-    delete "/salvage/{id}" salvage::delete, Salvage(Delete);
+    delete "/salvage/{id}" salvage::delete, Salvage(Delete), Changes(objects::salvage);
     get "/salvage/{id}/records" salvage::records, Salvage(Read);
     get "/salvage/{id}/segment" salvage::segment, Salvage(Read);
-    post "/salvage/{id}/replay" salvage::replay, Salvage(Read);
+    post "/salvage/{id}/replay" salvage::replay, Salvage(Read), Changes(objects::salvage);
     get "/groups" groups::list, Filtered("DESCRIBE on the cluster or the group");
     get "/lag" groups::lag, Filtered("DESCRIBE on the cluster or the group");
     get "/groups/{group}" groups::get, Group(Describe);
-    delete "/groups/{group}" groups::delete, Group(Delete);
-    put "/groups/{group}/offsets" groups::reset, Group(Read);
+    delete "/groups/{group}" groups::delete, Group(Delete), Changes(objects::group);
+    put "/groups/{group}/offsets" groups::reset, Group(Read), ChangesOrDryRun(objects::group);
     get "/transactions" transactions::list, Filtered("DESCRIBE on the transactional id");
     get "/transactions/{id}" transactions::get, TransactionalId(Describe);
-    post "/transactions/{id}/abort" transactions::abort, TransactionalId(Write);
+    post "/transactions/{id}/abort" transactions::abort, TransactionalId(Write),
+        Changes(objects::transaction);
     get "/hanging-transactions" transactions::hanging, Filtered("READ on its topic");
     get "/topics/{topic}/partitions/{partition}/producers" transactions::producers, Topic(Read);
     post "/topics/{topic}/partitions/{partition}/transactions/{start_offset}/abort"
-        transactions::abort_hanging, Cluster(Alter);
+        transactions::abort_hanging, Cluster(Alter), Changes(objects::topic);
     get "/quorum" quorum::get, Cluster(Describe);
-    post "/quorum/voters" quorum::add, Cluster(Alter);
-    patch "/quorum/voters/{id}" quorum::patch, Cluster(Alter);
-    delete "/quorum/voters/{id}" quorum::delete, Cluster(Alter);
-    post "/quorum/voters/{id}/remove" quorum::remove, Cluster(Alter);
-    post "/quorum/voters/{id}/replace" quorum::replace, Cluster(Alter);
+    post "/quorum/voters" quorum::add, Cluster(Alter), ChangesOrDryRun(objects::voter);
+    patch "/quorum/voters/{id}" quorum::patch, Cluster(Alter), ChangesOrDryRun(objects::voter);
+    delete "/quorum/voters/{id}" quorum::delete, Cluster(Alter), Changes(objects::voter);
+    post "/quorum/voters/{id}/remove" quorum::remove, Cluster(Alter),
+        ChangesOrDryRun(objects::voter);
+    post "/quorum/voters/{id}/replace" quorum::replace, Cluster(Alter),
+        ChangesOrDryRun(objects::voter);
     get "/cluster/health" health::get, Cluster(Describe);
     get "/cluster/features" features::get, Authenticated;
-    patch "/cluster/features" features::upgrade, Cluster(Alter);
+    patch "/cluster/features" features::upgrade, Cluster(Alter),
+        ChangesOrDryRun(objects::features);
     get "/cluster/backup" recovery::backup, Cluster(Alter);
-    post "/cluster/recovery" recovery::recover, Cluster(Alter);
+    post "/cluster/recovery" recovery::recover, Cluster(Alter),
+        ChangesIfConfirmed(objects::cluster);
     get "/cluster/configs" configs::get_cluster, Cluster(DescribeConfigs);
-    patch "/cluster/configs" configs::patch_cluster, Cluster(AlterConfigs);
+    patch "/cluster/configs" configs::patch_cluster, Cluster(AlterConfigs),
+        ChangesOrDryRun(objects::cluster);
     get "/users" users::list, Cluster(Describe);
     get "/users/{user}" users::get, Cluster(Describe);
-    put "/users/{user}" users::set_password, Cluster(Alter);
-    delete "/users/{user}" users::delete, Cluster(Alter);
-    delete "/users/{user}/credentials/{mechanism}" users::delete_credential, Cluster(Alter);
+    put "/users/{user}" users::set_password, Cluster(Alter), Changes(objects::user);
+    delete "/users/{user}" users::delete, Cluster(Alter), Changes(objects::user);
+    delete "/users/{user}/credentials/{mechanism}" users::delete_credential, Cluster(Alter),
+        Changes(objects::user);
     get "/acls" acls::list, Cluster(Describe);
-    post "/acls" acls::create, Cluster(Alter);
-    post "/acls/delete" acls::delete, Cluster(Alter);
-    post "/acls/check" acls::check, InBody("any login for oneself, DESCRIBE on the cluster for others");
+    post "/acls" acls::create, Cluster(Alter), ChangesOrDryRun(objects::created_acls);
+    post "/acls/delete" acls::delete, Cluster(Alter), ChangesOrDryRun(objects::deleted_acls);
+    post "/acls/check" acls::check, InBody("any login for oneself, DESCRIBE on the cluster for others"),
+        NoChange;
     get "/quotas" quotas::list, Cluster(DescribeConfigs);
-    patch "/quotas" quotas::patch, Cluster(AlterConfigs);
+    patch "/quotas" quotas::patch, Cluster(AlterConfigs), ChangesOrDryRun(objects::quota);
     get "/audit" audit::get, Cluster(Alter);
     get "/session" session::get, Authenticated;
-    post "/session" session::create, Public;
-    delete "/session" session::delete, Authenticated;
+    post "/session" session::create, Public, NoChange;
+    delete "/session" session::delete, Authenticated, NoChange;
     get "/openapi.json" openapi::get, Public;
 }
 

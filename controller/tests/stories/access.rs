@@ -1,5 +1,7 @@
 //! Logins, permissions, sessions, and the routes for users, ACLs, quotas and the audit log.
 
+mod changes;
+
 use kuorum_metadata::rpc::{
     HEADER_CLUSTER_ID, HEADER_FROM, HEADER_TO, HEADER_VERSION, HeartbeatRequest, PATH_HEARTBEAT,
     VERSION,

@@ -1,4 +1,5 @@
-use kuorum_security::audit::{AuditRecord, Entry, Event, Folder};
+use kuorum_security::audit::{AuditRecord, Entry, Event, Folder, flatten};
+use serde_json::{Value, json};
 
 pub const LINE: &str = concat!(
     r#"{"time_ms":5,"count":1,"event":"access","request":"Produce","operation":"WRITE","#,
@@ -51,4 +52,24 @@ fn repeats_are_counted_and_a_flood_of_logins_hides_nothing_else() {
         [(access.event.clone(), 2, 3), (Event::Overflow, 98, 99)]
     );
     assert!(folder.flush().is_empty() && folder.record(access, 4).is_some());
+}
+
+#[test]
+fn the_text_of_a_change_stays_on_one_line_and_is_bounded() {
+    let line = concat!(
+        r#"{"time_ms":5,"count":1,"event":"change","request":"DeleteGroups","#,
+        r#""resource_type":"GROUP","resource_name":"é\"\n\u001b\u0085\u2028\u202e","#,
+        r#""details":{"a":"1"},"dry_run":true,"outcome":"succeeded"}"#,
+        "\n"
+    );
+    assert_eq!(AuditRecord::from_line(line).unwrap().to_line(), line);
+
+    let nested = json!({ "set": { "a.b": 1 }, "list": ["x", 2], "none": null });
+    assert_eq!(
+        json!(flatten(&nested)),
+        json!({ "set.a.b": "1", "list": "x,2" })
+    );
+    let large = Value::from_iter((0..100).map(|n| (n.to_string(), "é".repeat(9_000))));
+    let details = json!(flatten(&large));
+    assert!(details["truncated"] == "true" && details.to_string().len() < 4_000);
 }

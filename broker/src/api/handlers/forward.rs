@@ -11,8 +11,11 @@ use kuorum_metadata::control::command::{
 };
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_transport::audit::ChangeRequest;
+use serde_json::Value;
 use tracing::{debug, warn};
 
+use super::audit;
 use crate::api::context::{Allowed, Context};
 use crate::cluster::ControllerError;
 
@@ -100,7 +103,25 @@ pub async fn create_missing_topics(
         topics,
         validate_only: false,
     });
-    let reply = match cx.send_command(names.with(&create), timeout).await {
+    let request = ChangeRequest {
+        is_automatic: true,
+        ..audit::change_request(cx)
+    };
+    let sent = Box::pin(cx.send_command(names.with(&create), timeout));
+    let sent = cx.audit.watch(&request, sent, |reply, lines| {
+        let mut push =
+            |name: &str, code| lines.push("TOPIC", name, audit::status(code), Value::default);
+        if let Some(Ok(CommandReply::CreateTopics(results))) = reply {
+            results
+                .iter()
+                .for_each(|it| push(&it.name, Some(it.outcome.error)));
+        } else {
+            let error = reply.and_then(|reply| reply.as_ref().err());
+            let code = error.map(|error| ErrorCode::from(error).code());
+            names.iter().for_each(|name| push(name, code));
+        }
+    });
+    let reply = match sent.await {
         Ok(CommandReply::CreateTopics(results)) => results,
         Ok(_) => return BTreeMap::new(),
         Err(error) => {

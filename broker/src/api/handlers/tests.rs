@@ -1,5 +1,6 @@
 //! Authorization of every API, through the table, with a mock controller.
 
+mod changes;
 mod samples;
 
 use std::future::IntoFuture;

@@ -75,6 +75,19 @@ pub fn topic_key(name: &str) -> Option<&'static ConfigKey> {
     find(&TOPIC_KEYS, name)
 }
 
+/// Returns a setting's value as a log may show it. The value of an unknown key is hidden, because
+/// the key may be a secret's, misspelled. Loggers have no keys, so their levels are always shown.
+pub fn loggable_value<'a>(name: &str, value: &'a str) -> &'a str {
+    let key = topic_key(name)
+        .or_else(|| cluster_key(name))
+        .or_else(|| super::group::find(name));
+    let is_level = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"].contains(&value);
+    match key.map_or(is_level, |key| !key.is_sensitive()) {
+        true => value,
+        false => "[hidden]",
+    }
+}
+
 /// Returns the definition of a key used in config files or as a cluster default.
 pub fn file_key(name: &str) -> Option<&'static ConfigKey> {
     find(&FILE_KEYS, name)

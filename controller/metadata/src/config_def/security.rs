@@ -82,10 +82,10 @@ settings! {
 }
 
 settings! {
-    /// The settings of the audit log, the file that records authentications and denied requests.
+    /// The settings of the audit log, the file that records logins, denied requests and changes.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct AuditConfig: Process {
-        /// Whether authentications and denied requests are written to the audit log. Kuorum only.
+        /// Whether logins, denied requests and changes are written to the audit log. Kuorum only.
         enable: bool = "audit.log.enable", Boolean, "true";
         /// The path of the audit log, which has one JSON object per line. Defaults to `audit.jsonl`
         /// in the first directory of `log.dirs`, or in `metadata.log.dir`. Each process needs its

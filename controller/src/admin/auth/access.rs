@@ -111,11 +111,11 @@ impl Access {
             });
         }
         match outcome {
-            Outcome::Allowed | Outcome::WouldDeny => Ok(()),
             Outcome::Denied => Err(ApiError::kafka(
                 resource.resource_type.authorization_error(),
                 format!("{principal} does not have {operation} permission on {what}"),
             )),
+            _ => Ok(()),
         }
     }
 

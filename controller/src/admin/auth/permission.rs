@@ -17,6 +17,7 @@ use kuorum_metadata::acl::{Operation, Resource, WILDCARD};
 use super::access::Access;
 use super::login::Caller;
 use crate::admin::Admin;
+use crate::admin::changes::Effect;
 use crate::admin::http::extract::Path;
 use crate::admin::http::problem::{ApiError, ProblemCode};
 use crate::admin::http::salvage_id;
@@ -77,6 +78,7 @@ pub(crate) struct Route {
     /// The path pattern below [`BASE_PATH`].
     pub path: &'static str,
     pub permission: Permission,
+    pub effect: Effect,
 }
 
 /// Middleware that checks a route's permission and gives the handler its [`Access`].

@@ -45,21 +45,25 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         if !is_json(request.headers()) {
             let detail = "a body needs Content-Type: application/json";
             return Err(ApiError::new(ProblemCode::UnsupportedMediaType, detail));
         }
-        let body = Bytes::from_request(request, state).await;
-        let body = body.map_err(|rejection| {
-            let code = match rejection.status() {
-                StatusCode::PAYLOAD_TOO_LARGE => ProblemCode::BodyTooLarge,
-                _ => ProblemCode::InvalidBody,
-            };
-            ApiError::new(code, rejection.body_text())
-        })?;
-        read(&body).map(Self)
+        read(&read_bytes(request).await?).map(Self)
     }
+}
+
+/// Reads a request's body, up to the size limit.
+pub(crate) async fn read_bytes(request: Request) -> Result<Bytes, ApiError> {
+    let body = Bytes::from_request(request, &()).await;
+    body.map_err(|rejection| {
+        let code = match rejection.status() {
+            StatusCode::PAYLOAD_TOO_LARGE => ProblemCode::BodyTooLarge,
+            _ => ProblemCode::InvalidBody,
+        };
+        ApiError::new(code, rejection.body_text())
+    })
 }
 
 fn is_json(headers: &HeaderMap) -> bool {

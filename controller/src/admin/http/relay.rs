@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::context::RequestContext;
 use super::problem::{ApiError, ProblemCode};
 use crate::admin::auth::login::Caller;
-use crate::admin::{Admin, BODY_BYTES};
+use crate::admin::{Admin, BODY_BYTES, changes};
 use crate::quorum::{ControllerId, controller_name};
 use crate::rpc::RELAY;
 
@@ -100,6 +100,7 @@ pub(crate) async fn to_active(
                 Err(failure) => failure,
             };
             if failure.was_sent && parts.method != Method::GET {
+                changes::record_unanswered(&admin, parts, &bytes).await;
                 return ApiError::unknown_outcome(&failure.why).into_response();
             }
             let request = Request::from_parts(parts, Body::from(bytes));

@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use futures_util::future::{join, join_all};
 use kuorum_admin_api::{AuditEntry, AuditReport};
-use kuorum_security::audit::{AuditRecord, Event, Outcome};
+use kuorum_security::audit::{AuditRecord, Event};
 use kuorum_transport::http::client::read_body;
 use tokio::time::timeout;
 
@@ -85,16 +85,12 @@ async fn of_controller(admin: &Admin, id: ControllerId, address: &str) -> Option
 
 fn view(node: String, record: AuditRecord) -> AuditEntry {
     let entry = record.entry;
-    let outcome = match entry.outcome {
-        Outcome::Allowed => "allowed",
-        Outcome::Denied => "denied",
-        Outcome::WouldDeny => "would_deny",
-    };
+    let outcome = serde_json::json!(entry.outcome);
     let common = AuditEntry {
         node,
         time_ms: record.time_ms,
         count: record.count,
-        outcome: outcome.to_owned(),
+        outcome: outcome.as_str().unwrap_or_default().to_owned(),
         principal: entry.principal.map(|principal| principal.to_string()),
         address: entry.address.map(|address| address.to_string()),
         listener: entry.listener,
@@ -120,7 +116,8 @@ fn view(node: String, record: AuditRecord) -> AuditEntry {
             resource_name: Some(resource_name),
             ..common
         },
-        Event::Overflow => AuditEntry {
+        // Nodes keep no changes in memory.
+        Event::Overflow | Event::Change { .. } => AuditEntry {
             event: "overflow".to_owned(),
             ..common
         },

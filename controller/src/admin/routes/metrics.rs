@@ -150,6 +150,11 @@ pub(crate) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
     mirrors::metrics::register(&mut registry, &mirrors);
     register_security(&mut registry, admin.security_report(), admin.clock.wall());
     register_process(&mut registry);
+    registry.register(
+        "kuorum_audit_records_dropped",
+        "Audit records that were lost because the queue was full or the file could not be written",
+        ConstCounter::new(admin.security.audit.dropped()),
+    );
     let format = MetricsFormat::accepted(&headers);
     format.response(format.encode(&registry))
 }

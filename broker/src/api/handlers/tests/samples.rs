@@ -111,7 +111,10 @@ pub(super) fn sample(api: ApiKey) -> Sample {
         ApiKey::JoinGroup => edit!(m::join_group::JoinGroupRequest, |r| r.group_id = group),
         ApiKey::SyncGroup => edit!(m::sync_group::SyncGroupRequest, 4, |r| r.group_id = group),
         ApiKey::Heartbeat => edit!(m::heartbeat::HeartbeatRequest, |r| r.group_id = group),
-        ApiKey::LeaveGroup => edit!(m::leave_group::LeaveGroupRequest, |r| r.group_id = group),
+        ApiKey::LeaveGroup => edit!(m::leave_group::LeaveGroupRequest, |r| {
+            r.group_id = group;
+            add(&mut r.members).member_id = "member".to_owned();
+        }),
         ApiKey::ConsumerGroupHeartbeat => Sample::new(&consumer_heartbeat(), 1),
         ApiKey::ConsumerGroupDescribe => edit!(
             m::consumer_group_describe::ConsumerGroupDescribeRequest,
@@ -172,7 +175,10 @@ pub(super) fn sample(api: ApiKey) -> Sample {
         ApiKey::ListConfigResources => edit!(m::list_config_resources::ListConfigResourcesRequest),
         ApiKey::ElectLeaders => edit!(m::elect_leaders::ElectLeadersRequest),
         ApiKey::AlterPartitionReassignments => {
-            edit!(m::alter_partition_reassignments::AlterPartitionReassignmentsRequest)
+            edit!(
+                m::alter_partition_reassignments::AlterPartitionReassignmentsRequest,
+                |r| add_partition!(&mut r.topics, name, partitions)
+            )
         }
         ApiKey::ListPartitionReassignments => {
             edit!(m::list_partition_reassignments::ListPartitionReassignmentsRequest)
@@ -183,7 +189,9 @@ pub(super) fn sample(api: ApiKey) -> Sample {
             |r| add_partition!(&mut add(&mut r.dirs).topics, name, partitions)
         ),
         ApiKey::UnregisterBroker => edit!(m::unregister_broker::UnregisterBrokerRequest),
-        ApiKey::UpdateFeatures => edit!(m::update_features::UpdateFeaturesRequest),
+        ApiKey::UpdateFeatures => edit!(m::update_features::UpdateFeaturesRequest, |r| add(
+            &mut r.feature_updates
+        )),
         ApiKey::DescribeAcls => Sample::new(&describe_all_acls(), 3),
         ApiKey::CreateAcls => edit!(m::create_acls::CreateAclsRequest, |r| add(&mut r.creations)),
         ApiKey::DeleteAcls => edit!(m::delete_acls::DeleteAclsRequest, |r| add(&mut r.filters)),
