@@ -108,6 +108,8 @@ pub(crate) struct Attempt<'a> {
     pub address: IpAddr,
     pub mechanism: &'a str,
     pub is_reauthentication: bool,
+    /// The user that the client tried to log in as.
+    pub claimed_user: Option<&'a Principal>,
     /// Who logged in, or why the login failed.
     pub result: Result<&'a Principal, &'a str>,
 }
@@ -123,6 +125,7 @@ impl<'a> Attempt<'a> {
             address,
             mechanism: "SSL",
             is_reauthentication: false,
+            claimed_user: None,
             result,
         }
     }
@@ -141,7 +144,7 @@ impl<'a> Attempt<'a> {
                 Ok(_) => audit::Outcome::Allowed,
                 Err(_) => audit::Outcome::Denied,
             },
-            principal: self.result.ok().cloned(),
+            principal: self.result.ok().or(self.claimed_user).cloned(),
             address: Some(self.address),
             listener: Some(self.listener.to_owned()),
             reason: self.result.err().map(str::to_owned),

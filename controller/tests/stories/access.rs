@@ -424,6 +424,7 @@ async fn acls_hide_topics_and_changes_name_their_actor() {
         column(&audit, "reason").contains(&"unknown user"),
         "{audit}"
     );
+    assert!(column(&audit, "principal").contains(&"User:mallory"));
     assert_eq!(audit["unreachable_controllers"], json!([]));
     assert_eq!(audit["unreachable_brokers"], json!([1]));
 }

@@ -1,6 +1,7 @@
 //! Both sides of SASL, as state machines that take and return bytes.
 
 mod bearer;
+mod claimed;
 mod client;
 mod password;
 mod scram;
@@ -8,6 +9,7 @@ mod session;
 
 use std::sync::Arc;
 
+pub use claimed::claimed_subject;
 pub use client::{Client, ClientError};
 pub use password::{Derivation, PasswordCheck, Verifier};
 pub use session::{Admission, HandshakeError, RequestKind, Session, Step};
@@ -84,8 +86,8 @@ impl Login {
 /// [`AuthError::client_message`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuthError {
-    /// The user does not exist. The name is not kept, because people sometimes type a password as
-    /// their user name.
+    /// The user does not exist. The name is only in the audit log and not in the node's log,
+    /// because people sometimes type a password as their user name.
     #[error("unknown user")]
     UnknownUser,
     #[error("wrong password for {:?}", .0.name())]

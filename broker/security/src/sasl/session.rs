@@ -7,6 +7,7 @@
 use std::mem;
 use std::sync::Arc;
 
+use super::claimed::claimed_user;
 use super::password::parse_plain;
 use super::{AuthError, Credentials, Derivation, Login, PasswordCheck, Verifier, bearer, scram};
 use crate::{Mechanism, Principal, SaslServerOptions, SecretBytes};
@@ -98,6 +99,7 @@ pub struct Session {
     state: State,
     principal: Principal,
     mechanism: Option<Mechanism>,
+    claimed_user: Option<Principal>,
     /// Whether the client used SaslHandshake v0. It then sends its SASL messages as raw frames
     /// without a Kafka header, instead of in SaslAuthenticate requests.
     raw_tokens: bool,
@@ -115,6 +117,7 @@ impl Session {
             state: State::Ready,
             principal,
             mechanism: None,
+            claimed_user: None,
             raw_tokens: false,
             login: None,
             expires_ms: None,
@@ -134,6 +137,11 @@ impl Session {
     /// first login succeeds.
     pub fn principal(&self) -> &Principal {
         &self.principal
+    }
+
+    /// The user that the client last tried to log in as. It is not verified.
+    pub fn claimed_user(&self) -> Option<&Principal> {
+        self.claimed_user.as_ref()
     }
 
     /// The mechanism of the last accepted handshake.
@@ -272,6 +280,9 @@ impl Session {
         let (Some((options, verifier)), Some(mechanism)) = (&self.sasl, self.mechanism) else {
             return Err(AuthError::IllegalState);
         };
+        if matches!(state, State::AwaitingFirstMessage) {
+            self.claimed_user = claimed_user(mechanism, message, options);
+        }
         if self
             .login
             .as_ref()

@@ -492,3 +492,23 @@ fn reauthentication_keeps_principal_and_mechanism() {
     server.authenticate(b"\0static\0hunter2", &users, String::new, NOW + 9_000);
     assert_eq!(server.expires_ms(), Some(NOW + 14_000));
 }
+
+#[test]
+fn a_failed_login_names_the_user_that_it_tried() {
+    let expired = tokens::token(&json!({"exp": 1}));
+    let expired = format!("n,,\x01auth=Bearer {expired}\x01\x01");
+    for (mechanism, message, expected) in [
+        ("PLAIN", "\0static\0wrong", Some("static")),
+        ("PLAIN", "static\0hunter2", None),
+        ("PLAIN", "static\0hunter2\0", None),
+        ("SCRAM-SHA-256", "n,,n=no=2Cbody,r=abc", Some("no,body")),
+        ("OAUTHBEARER", expired.as_str(), Some("alice")),
+        ("OAUTHBEARER", "n,,\x01auth=Bearer opaque\x01\x01", None),
+    ] {
+        let mut server = started(mechanism);
+        let _ = send(&mut server, &Users::with("user", "pencil"), message);
+        let claimed = server.claimed_user().map(|user| user.name());
+        assert_eq!(claimed, expected, "{message:?}");
+        assert!(server.principal().is_anonymous());
+    }
+}

@@ -286,6 +286,7 @@ impl SaslLogin {
             address: self.address,
             mechanism: self.session.mechanism().map_or("SASL", Mechanism::name),
             is_reauthentication: self.has_logged_in,
+            claimed_user: self.session.claimed_user(),
             result,
         };
         attempt.record(&services.metrics, &services.audit);

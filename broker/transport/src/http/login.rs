@@ -12,7 +12,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use kuorum_security::audit::{Entry, Event, Outcome};
 use kuorum_security::jwt::{KeySet, TokenError};
-use kuorum_security::sasl::{AuthError, Credentials, Login, PasswordCheck, Verifier};
+use kuorum_security::sasl::{
+    AuthError, Credentials, Login, PasswordCheck, Verifier, claimed_subject,
+};
 use kuorum_security::{
     JwksSource, ListenerSecurity, Mechanism, OAuthOptions, Principal, SaslServerOptions,
     ScramCredential, ScramMechanism, Secret, SecretBytes, random,
@@ -147,7 +149,7 @@ impl Authenticator {
             (None, None) if sasl.is_some() => ("none", Err(LoginError::Missing)),
             (None, None) => ("none", Ok(Principal::anonymous())),
         };
-        self.record(peer, mechanism, result.as_ref());
+        self.record(peer, mechanism, None, result.as_ref());
         result.map(|principal| Identity {
             principal,
             mechanism,
@@ -203,9 +205,13 @@ impl Authenticator {
         // Before checking the credential, fix the time at which a failure would be reported. The
         // response time then does not reveal how long the check took.
         let refuse_at = Instant::now() + self.options.failed_login_delay;
-        let mechanism = match credential {
-            Credential::Password { .. } => "Basic",
-            Credential::Token(_) => "Bearer",
+        let sasl = self.options.security.sasl.as_ref();
+        let (mechanism, claimed_user) = match &credential {
+            Credential::Password { user, .. } => ("Basic", Some(Principal::user(user))),
+            Credential::Token(token) => (
+                "Bearer",
+                sasl.and_then(|it| claimed_subject(token.expose(), it)),
+            ),
         };
         let mut result = self.verify(peer, credential, users).await;
         for alternative in alternatives {
@@ -218,7 +224,7 @@ impl Authenticator {
             };
         }
         let principal = result.as_ref().map(|login| &login.principal);
-        self.record(peer, mechanism, principal);
+        self.record(peer, mechanism, claimed_user.as_ref(), principal);
         if result.is_err() {
             sleep_until(refuse_at).await;
         }
@@ -333,13 +339,16 @@ impl Authenticator {
         keys.validate(token.expose(), oauth, self.clock.wall().0)
     }
 
-    fn record(&self, peer: &Peer, mechanism: &str, result: Result<&Principal, &LoginError>) {
+    fn record(
+        &self,
+        peer: &Peer,
+        mechanism: &str,
+        claimed_user: Option<&Principal>,
+        result: Result<&Principal, &LoginError>,
+    ) {
         let (outcome, principal) = match result {
             Ok(principal) => (Outcome::Allowed, Some(principal)),
-            Err(LoginError::Rejected(AuthError::WrongPassword(user))) => {
-                (Outcome::Denied, Some(user))
-            }
-            Err(_) => (Outcome::Denied, None),
+            Err(_) => (Outcome::Denied, claimed_user),
         };
         self.audit.record(Entry {
             event: Event::Login {

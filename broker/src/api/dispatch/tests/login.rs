@@ -201,7 +201,9 @@ async fn only_the_right_password_opens_a_connection() {
     broker.services.audit.flush();
     let refusals = format!("{:?}", broker.services.audit.recent_refusals());
     assert!(
-        refusals.contains("wrong password") && !refusals.contains("nobody"),
+        refusals.contains("wrong password")
+            && refusals.contains("User:alice")
+            && refusals.contains("User:nobody"),
         "{refusals}"
     );
 }
