@@ -7,7 +7,7 @@ use super::case::Case;
 /// The node may stay out of service until the operator replaces its disk. Health must name it.
 const NEEDS_NEW_DISK: &[&str] = &[
     "file/meta.properties/*",
-    "file/quorum-id/*",
+    "file/quorum-id/flipped/*",
     "file/*.log/*/active",
     "file/*.log/*/standby",
     "file/snapshot/*/stopped/*",
