@@ -19,6 +19,8 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Lengthens the interval by this multiple of a check's duration, which limits its load.
 const PAUSE_FACTOR: u32 = 200;
 const CONFIRMATION_DELAY: Duration = Duration::from_secs(1);
+/// ENFILE and EMFILE, which have no `io::ErrorKind`.
+const NO_DESCRIPTORS: [i32; 2] = [23, 24];
 
 impl<D: Dir> LogStore<D> {
     /// Returns the files that the last check found damaged, missing or outdated.
@@ -34,7 +36,7 @@ impl<D: Dir> LogStore<D> {
             clock.sleep(pause).await;
             let (store, began) = (self.clone(), clock.now().monotonic);
             let found = tokio::task::spawn_blocking(move || store.check_files()).await;
-            let found = found.unwrap_or_default();
+            let Ok(Some(found)) = found else { continue };
             // A check does not hold up writes, so only a repeated failure shows damage.
             let mut damaged = found.clone();
             damaged.retain(|name| suspects.contains(name));
@@ -53,7 +55,7 @@ impl<D: Dir> LogStore<D> {
         }
     }
 
-    fn check_files(&self) -> Vec<&'static str> {
+    fn check_files(&self) -> Option<Vec<&'static str>> {
         let (dir, covered) = (self.dir(), *self.covered.borrow());
         let state = self.shared.state.lock();
         let (vote, purged) = (state.vote, state.purged);
@@ -81,12 +83,24 @@ impl<D: Dir> LogStore<D> {
         ];
         let others = [DURABLE, STANDALONE, INITIAL_USERS];
         let others = others.map(|kind| (kind.name, kind.read(dir).map(|_| true)));
-        let failed = checks
-            .into_iter()
-            .chain(others)
-            .filter(|(_, it)| !matches!(it, Ok(true)));
-        failed.map(|(name, _)| name).collect()
+        failed(checks.into_iter().chain(others))
     }
+}
+
+/// Returns the files whose checks failed, or `None` if the process lacked file descriptors. That
+/// says nothing about the files, and an attempt to write them again would end the process.
+fn failed(
+    checks: impl IntoIterator<Item = (&'static str, io::Result<bool>)>,
+) -> Option<Vec<&'static str>> {
+    let mut names = Vec::new();
+    for (name, result) in checks {
+        match result.map_err(|error| error.raw_os_error()) {
+            Ok(true) => {}
+            Err(Some(code)) if NO_DESCRIPTORS.contains(&code) => return None,
+            Ok(false) | Err(_) => names.push(name),
+        }
+    }
+    Some(names)
 }
 
 /// Returns `meta.properties` in its normal form, or `None` if it is missing or invalid.
@@ -119,4 +133,18 @@ pub(super) fn rewrite<D: Dir>(dir: &D, state: &Mutex<State<D>>) -> io::Result<()
     vote.map_or(Ok(()), |vote| VOTE.write_json(dir, &vote))?;
     purged.map_or(Ok(()), |purged| PURGED.write_json(dir, &purged))?;
     DURABLE.write_json(dir, &marked)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_descriptors_is_not_damage() {
+        for (errno, expected) in [(5, Some(vec!["b", "c"])), (23, None), (24, None)] {
+            let error = Err(io::Error::from_raw_os_error(errno));
+            let checks = [("a", Ok(true)), ("b", Ok(false)), ("c", error)];
+            assert_eq!(failed(checks), expected, "{errno}");
+        }
+    }
 }
