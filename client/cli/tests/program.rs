@@ -274,6 +274,16 @@ fn a_mirror_is_checked_promoted_and_verified() {
     assert!(notes.contains("blocked: "), "{notes}");
     cluster.run("mirrors resume m");
     cluster.fail("mirrors promote m", 1);
+
+    // This file stands for a range that was given up. `topics verify` makes the broker look for it.
+    let lost = format!("cluster/broker-1/data/t-0/{:020}.{:020}.damaged", 2, 4);
+    let lost = cluster.folder.path().join(lost);
+    fs::write(&lost, "").unwrap();
+    cluster.fail("topics verify t", 2);
+    let (_, notes) = cluster.fail("mirrors promote m --yes", 2);
+    assert!(notes.contains("has lost records"), "{notes}");
+    fs::remove_file(lost).unwrap();
+    cluster.run("topics verify t");
     assert_eq!(cluster.run("mirrors promote m --yes")["complete"], true);
     assert!(cluster.produce(1).status.success());
 

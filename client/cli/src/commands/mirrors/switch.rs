@@ -171,6 +171,7 @@ fn is_final(blocker: &MirrorProblem) -> bool {
         blocker.code.as_str(),
         "SOURCE_WRITING"
             | "PARTITION_STOPPED"
+            | "LOST_RECORDS"
             | "SOURCE_RECREATED"
             | "SOURCE_TOPIC_MISSING"
             | "SOURCE_LOGIN"

@@ -167,6 +167,7 @@ impl<'a> Switch<'a> {
                 Ok(blockers) => blockers.into_iter().map(Problem::from).collect(),
                 Err(refusal) => vec![Problem::new("TOPIC_DELETED", refusal.message)],
             };
+        problems.extend(self.damage(&image, following).await);
         let dry_run = self.dry_run || !problems.is_empty();
         let offsets = (admin.mirrors).copy_offsets(&image, link, following, dry_run);
         problems.extend(offsets.await?.iter().map(Problem::from));
@@ -178,6 +179,25 @@ impl<'a> Switch<'a> {
             evidence.later = source.ends(&names).await?;
         }
         Ok(Checked::Passed(evidence))
+    }
+
+    /// Returns the replicas of `topics` that lack records. Equal end offsets do not reveal those.
+    async fn damage(&self, image: &MetadataImage, topics: &[String]) -> Vec<Problem> {
+        let (reports, _) = self.admin.broker_client.damage(image).await;
+        let problems = reports.into_iter().filter_map(|(broker, report)| {
+            let topic = &image.topic_by_id(report.topic_id)?.name;
+            let (code, what) = if report.set_aside.iter().any(|it| it.lost.is_some()) {
+                ("LOST_RECORDS", "has lost records that it had copied")
+            } else {
+                report
+                    .damaged_at
+                    .map(|_| ("DAMAGED_LOGS", "awaits a repair"))?
+            };
+            let message = format!("the replica on broker {broker} {what}; see `kuorum status`");
+            let problem = Problem::new(code, message).at(topic, Some(report.partition));
+            topics.contains(topic).then_some(problem)
+        });
+        problems.collect()
     }
 
     async fn report(&self, blockers: Vec<Problem>) -> Result<Json<MirrorSwitchReport>, ApiError> {
