@@ -39,7 +39,11 @@ pub(crate) async fn run(
         let (mut clocks, mut pause) = (BTreeMap::new(), RETRY_INTERVAL);
         // Decide after each response, so that a silent controller delays nothing.
         while let Some(response) = responses.next().await {
-            clocks.extend(response);
+            let Some((id, origin)) = response else {
+                continue;
+            };
+            clock.observe(origin);
+            clocks.insert(id, origin);
             if let Some(origin) = agreed(own, &clocks, voters.len()) {
                 clock.confirm(origin);
                 pause = INTERVAL;

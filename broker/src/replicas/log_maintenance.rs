@@ -162,7 +162,7 @@ fn delete_expired(
 ) -> Vec<DeletedRecords> {
     let mut told = Vec::new();
     for hosted in replicas.all() {
-        let now = clock.now();
+        let now = clock.earliest_now();
         while !stop.is_cancelled()
             && let Some(check) = hosted.with(|it, _| it.log().plan_time_check(now.wall))
         {

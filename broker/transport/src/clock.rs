@@ -55,6 +55,8 @@ struct Inner {
     wall: Wall,
     /// The last confirmed [`WallOrigin`], or [`UNCONFIRMED`].
     confirmed: AtomicI64,
+    /// The earliest [`WallOrigin`] that another machine has shown.
+    earliest: AtomicI64,
     random: Mutex<StdRng>,
     #[cfg(feature = "chaos")]
     jump: jump::Jump,
@@ -86,6 +88,7 @@ impl Clock {
                 start: Instant::now(),
                 wall,
                 confirmed: AtomicI64::new(UNCONFIRMED),
+                earliest: AtomicI64::new(i64::MAX),
                 random: Mutex::new(StdRng::seed_from_u64(seed)),
                 #[cfg(feature = "chaos")]
                 jump: jump::Jump::default(),
@@ -112,6 +115,24 @@ impl Clock {
     /// Records the time that other machines agree on. The caller must keep it current.
     pub fn confirm(&self, origin: WallOrigin) {
         self.inner.confirmed.store(origin.0, Ordering::Relaxed);
+    }
+
+    /// Records another machine's time, for [`Self::earliest_now`].
+    pub fn observe(&self, origin: WallOrigin) {
+        self.inner.earliest.fetch_min(origin.0, Ordering::Relaxed);
+    }
+
+    /// Like [`Self::now`], for decisions to delete. Until a time is confirmed, any of the observed
+    /// clocks may be the right one, so the earliest counts.
+    pub fn earliest_now(&self) -> Now {
+        let is_confirmed = self.inner.confirmed.load(Ordering::Relaxed) != UNCONFIRMED;
+        let mut now = self.now();
+        if !is_confirmed {
+            let origin = self.inner.earliest.load(Ordering::Relaxed);
+            let earliest = origin.saturating_add(now.monotonic.0.as_millis() as i64);
+            now.wall = now.wall.min(Timestamp(earliest));
+        }
+        now
     }
 
     /// Like [`Self::now`], but with the machine's wall time even if that is wrong.
@@ -269,6 +290,17 @@ mod tests {
         }
         clock.confirm(WallOrigin::of(clock.machine_now()));
         assert_eq!(clock.wall().0 - SEEDED_WALL_START, 900_007);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_earliest_clock_counts_until_one_is_confirmed() {
+        let clock = Clock::seeded(1);
+        for (other, expected) in [(900_000, 0), (-900_000, -900_000), (0, -900_000)] {
+            clock.observe(WallOrigin(SEEDED_WALL_START + other));
+            assert_eq!(clock.earliest_now().wall.0 - SEEDED_WALL_START, expected);
+        }
+        clock.confirm(WallOrigin(SEEDED_WALL_START));
+        assert_eq!(clock.earliest_now().wall.0, SEEDED_WALL_START);
     }
 
     #[test]
