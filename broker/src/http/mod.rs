@@ -230,6 +230,7 @@ fn security_report(services: &BrokerServices) -> SecurityReport {
         missing_issuer_keys: services.authenticator.keys.missing(),
         ..SecurityReport::new(listeners, &config.security, state.certificates())
     }
+    .with_brokers(services.metadata.image().brokers().count())
 }
 
 /// Lists stray logs: logs with records that the broker no longer uses, but keeps until an operator

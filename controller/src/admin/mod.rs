@@ -92,6 +92,7 @@ impl Admin {
             missing_issuer_keys: self.security.key_sets.missing(),
             ..self.certificates.report(&self.config)
         }
+        .with_brokers(self.quorum.image().brokers().count())
     }
 }
 

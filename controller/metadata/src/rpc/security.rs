@@ -31,8 +31,10 @@ const EXPIRY_WARNING_MS: i64 = 30 * DAY_MS;
 pub struct SecurityReport {
     /// The listeners that other machines can use without authenticating, as `NAME at host:port`.
     pub open_listeners: Vec<String>,
-    /// Those of them on which anybody can act as a node, although ACLs are enforced.
+    /// The listeners on which anybody can act as a node, although ACLs are enforced.
     pub open_node_ports: Vec<String>,
+    /// Such listeners on loopback, which are only a note while the cluster has a single broker.
+    pub local_node_ports: Vec<String>,
     /// See [`SecurityConfig::has_http_tls`].
     pub has_http_tls: bool,
     pub certificates: Vec<CertificateReport>,
@@ -147,7 +149,8 @@ impl WarningKind {
             Self::OpenNodePort => {
                 "give the nodes certificates with `kuorum security init`, and map CONTROLLER and \
                  the inter-broker listener to SSL without plaintext.allowed, which also closes \
-                 http.listener (docs/security.md). On a single machine, bind them to loopback"
+                 http.listener (docs/security.md). With a single broker, you can bind them to \
+                 loopback instead"
             }
             Self::OpenListener => {
                 "whoever reaches an open listener can use it without authenticating. \
@@ -206,21 +209,30 @@ impl SecurityReport {
         security: &SecurityConfig,
         certificates: Vec<CertificateReport>,
     ) -> Self {
-        let open = Vec::from_iter(listeners.into_iter().filter(|it| is_exposed(it, security)));
+        let open = listeners.into_iter().filter(|it| is_open(it, security));
+        let (local, exposed): (Vec<_>, Vec<_>) = open.partition(|it| it.address.is_loopback());
         let describe = |it: &&ListenerConfig| format!("{} at {}", it.name, it.address);
         let is_enforced = security.authorizer == Some(AuthorizerMode::Enforce);
-        let bypasses = open
-            .iter()
-            .filter(|it| is_enforced && takes_all_for_nodes(it));
+        let bypasses_acls = |it: &&&ListenerConfig| is_enforced && takes_all_for_nodes(it);
         Self {
-            open_listeners: open.iter().map(describe).collect(),
-            open_node_ports: bypasses.map(describe).collect(),
+            open_listeners: exposed.iter().map(describe).collect(),
+            open_node_ports: exposed.iter().filter(bypasses_acls).map(describe).collect(),
+            local_node_ports: local.iter().filter(bypasses_acls).map(describe).collect(),
             has_http_tls: security.has_http_tls(),
             certificates,
             has_authorizer: security.authorizer.is_some(),
             audit_mode: security.authorizer == Some(AuthorizerMode::Audit),
             ..Self::default()
         }
+    }
+
+    /// Counts the ports on loopback as open too, if the cluster has several brokers.
+    #[must_use]
+    pub fn with_brokers(mut self, brokers: usize) -> Self {
+        if brokers > 1 {
+            self.open_node_ports.append(&mut self.local_node_ports);
+        }
+        self
     }
 
     /// Returns the number of warnings for each code that has no metric of its own.
@@ -255,7 +267,7 @@ impl SecurityReport {
                 format!("{listener} bypasses ACLs"),
             );
         }
-        for listener in &self.open_listeners {
+        for listener in self.open_listeners.iter().chain(&self.local_node_ports) {
             warn(WarningKind::OpenListener, format!("{listener} is open"));
         }
         // Listeners usually share their files.
@@ -299,12 +311,11 @@ fn takes_all_for_nodes(listener: &ListenerConfig) -> bool {
     serves_nodes && accepts_plaintext(listener)
 }
 
-fn is_exposed(listener: &ListenerConfig, security: &SecurityConfig) -> bool {
+fn is_open(listener: &ListenerConfig, security: &SecurityConfig) -> bool {
     // Anyone may connect to `http.listener`. What counts is whether `/internal/v1` requires a
     // node's certificate.
-    let is_open = match listener.name == HTTP {
+    match listener.name == HTTP {
         true => accepts_plaintext(listener) && security.implied_http_tls().is_none(),
         false => listener.is_open(),
-    };
-    is_open && !listener.address.is_loopback()
+    }
 }

@@ -344,14 +344,17 @@ fn node_certificates_close_the_http_listener_and_open_node_ports_are_named() {
     ] {
         let config = broker(&format!(
             "{STORES}\n{more}\nlistener.security.protocol.map={map}
-             listeners=CLIENT://b1:1,INTERNAL://b1:2\nhttp.listener=b1:3
+             listeners=CLIENT://b1:1,INTERNAL://b1:2\nhttp.listener=127.0.0.1:3
              authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
         ))
         .unwrap();
         let implied = config.security.implied_http_tls();
         assert_eq!(implied.is_some(), is_implied, "{map} {more}");
         let listeners = config.listeners.iter().chain([&config.http]);
-        let ports = SecurityReport::new(listeners, &config.security, Vec::new()).open_node_ports;
+        let report = SecurityReport::new(listeners, &config.security, Vec::new());
+        let alone = report.clone().with_brokers(1).open_node_ports;
+        assert!(!alone.concat().contains("HTTP"), "{alone:?}");
+        let ports = report.with_brokers(2).open_node_ports;
         let names = Vec::from_iter(ports.iter().filter_map(|it| it.split(' ').next()));
         assert_eq!(names.join(" "), open, "{map} {more}");
     }
