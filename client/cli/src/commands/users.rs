@@ -224,9 +224,10 @@ fn read_password(source: impl Read) -> Result<Secret, String> {
         return Err(format!("the password exceeds {MAX_PASSWORD_BYTES} bytes"));
     }
     let text = text::read(&bytes).map_err(|error| error.to_string())?;
-    match text.trim_end_matches(['\r', '\n']) {
-        "" => Err("the password is empty".to_owned()),
-        line if line.contains(char::is_control) => {
+    let (line, rest) = text.split_once(['\r', '\n']).unwrap_or((text, ""));
+    match line {
+        "" if rest.trim().is_empty() => Err("the password is empty".to_owned()),
+        line if line.contains(char::is_control) || !rest.trim().is_empty() => {
             Err("the password must be one line, without control characters".to_owned())
         }
         line => {
@@ -263,7 +264,7 @@ mod tests {
     fn a_password_is_one_line_however_it_was_saved() {
         let rows: [(&[u8], Result<&str, &str>); 7] = [
             (b"a b", Ok("a b")),
-            (b"\xef\xbb\xbf a \r\n\r\n", Ok(" a ")),
+            (b"\xef\xbb\xbf a \r\n  \r\n", Ok(" a ")),
             (b"${env:A}\n", Err("not replaced")),
             (b"\n", Err("empty")),
             (b"a\nb\n", Err("one line")),
