@@ -298,7 +298,9 @@ cluster_is_healthy() {
     local n body
     for n in "${NODES[@]}"; do
         body=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/cluster/health 2>/dev/null | tr -d ' \r\n') || continue
-        case $body in *'"healthy":true'*) ;; *) continue ;; esac
+        # ACLs without certificates are the caller's choice, and waiting does not change it.
+        [[ $body == *'"healthy":true'* ]] ||
+            [ "$(grep -o '"code":"[A-Z_]*"' <<<"${body%%\"notes\":*}")" = '"code":"NODE_PORTS_OPEN"' ] || continue
         body=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/brokers 2>/dev/null | tr -d ' \r\n') || continue
         [ "$(grep -o '"state":"active"' <<<"$body" | wc -l)" -ge "$(members | grep -c broker)" ] && return 0
     done
