@@ -8,6 +8,7 @@ use x509_cert::der::{AnyRef, Decode, Encode, Tagged};
 pub(super) const SUBJECT_KEY_ID: Oid = Oid::new_unwrap("2.5.29.14");
 pub(super) const BASIC_CONSTRAINTS: Oid = Oid::new_unwrap("2.5.29.19");
 pub(super) const NAME_CONSTRAINTS: Oid = Oid::new_unwrap("2.5.29.30");
+pub(super) const POLICIES: Oid = Oid::new_unwrap("2.5.29.32");
 pub(super) const AUTHORITY_KEY_ID: Oid = Oid::new_unwrap("2.5.29.35");
 pub(super) const NETSCAPE_TYPE: Oid = Oid::new_unwrap("2.16.840.1.113730.1.1");
 

@@ -111,6 +111,11 @@ impl Anchor {
         if leaf.dns_names().is_empty() {
             parameters.set_hostflags(X509CheckFlags::ALWAYS_CHECK_SUBJECT);
         }
+        // The bindings cannot name acceptable policies, so where an issuer requires a policy,
+        // OpenSSL refuses every leaf. That is right only for a leaf that has none.
+        if fields::extension(&leaf.der, fields::POLICIES).is_none() {
+            parameters.set_flags(X509VerifyFlags::POLICY_CHECK)?;
+        }
         let mut store = X509StoreBuilder::new()?;
         store.set_param(&parameters)?;
         store.add_cert(match self.has_issued_with_own_name(leaf)? {

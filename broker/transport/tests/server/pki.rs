@@ -98,10 +98,14 @@ async fn extensions_along_the_path() {
     const DOMAIN: &str = "nameConstraints=critical,permitted;DNS:b.test";
     const UNKNOWN: &str = "1.2.3=critical,DER:0500";
     let ca = |more: &str| format!("{CA} {more}");
+    let needs_policy = format!("{CA} {POLICY} policyConstraints=requireExplicitPolicy:0");
     for (root, intermediate, leaf, expected) in [
         (CA, CA, "", OK),
         (CA, CA, CA, OK),
         (CA, &ca(POLICY), POLICY, OK),
+        (CA, &ca(POLICY), LEAF, OK),
+        (CA, &needs_policy, POLICY, OK),
+        (CA, &needs_policy, LEAF, "no explicit policy"),
         (CA, &ca(DIRECTORY), LEAF, OK),
         (CA, &ca(&DIRECTORY.replace("612e", "622e")), LEAF, "subtree"),
         (CA, &ca(DOMAIN), "subjectAltName=DNS:x.b.test", OK),
