@@ -265,7 +265,8 @@ fn a_typical_kafka_file_with_three_sasl_mechanisms() {
     let sasl = external.security.sasl.as_ref().unwrap();
     assert_eq!(sasl.mechanisms[0], Mechanism::Plain);
     assert_eq!(sasl.plain_users["alice"].expose(), SECRET);
-    assert_eq!(sasl.oauth.as_ref().unwrap().audiences, ["kafka", "kuorum"]);
+    let audiences = sasl.oauth.as_ref().unwrap().audiences.as_deref();
+    assert_eq!(audiences.unwrap(), ["kafka", "kuorum"]);
     assert_eq!(sasl.max_reauth_ms, 60_000);
     assert_eq!(internal.security.sasl, None);
     let both = [external, internal];
