@@ -21,6 +21,9 @@ use crate::tls::Certificates;
 /// How long in-flight requests may take to complete after the listeners close.
 const DRAIN: Duration = Duration::from_secs(2);
 
+/// How long listeners stay closed while every broker, including this one, is fenced.
+const FIRST_BROKER_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// How long resolving one name in `max.connections.per.ip.overrides` may take.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -114,9 +117,17 @@ async fn serve<L: Accepting>(
     limit: ConnectionLimit,
     shutdown: CancellationToken,
 ) {
+    let ready = async {
+        let metadata = &services.metadata;
+        cluster::joined(&services.membership, metadata).await;
+        // librdkafka's admin requests time out after a first response that lists no broker.
+        let mut offset = metadata.subscribe();
+        let has_broker = offset.wait_for(|_| metadata.image().brokers().any(|it| !it.fenced));
+        drop(tokio::time::timeout(FIRST_BROKER_TIMEOUT, has_broker).await);
+    };
     tokio::select! {
         () = shutdown.cancelled() => return,
-        () = cluster::joined(&services.membership, &services.metadata) => {}
+        () = ready => {}
     }
     services.metrics.listeners.opened(&config.listener, limit);
     Server::new(socket, config, Dispatch::new(services))
