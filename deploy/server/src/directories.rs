@@ -5,11 +5,12 @@
 //! the loss of its data.
 
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use kuorum_controller::format::{FormatOptions, WARNING};
-use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties, RealDir};
+use kuorum_storage::{META_PROPERTIES, MetaProperties};
 use rustix::fs::Access;
 
 use crate::settings::{METADATA_DIRECTORY, Settings};
@@ -76,22 +77,18 @@ pub fn format(settings: &Settings, options: &FormatOptions) -> Result<Vec<String
         "this controller is its own only bootstrap server, so nobody would add it to a quorum; add --standalone"
     );
     let cluster_id = options.cluster_id_or_new();
-    let mut empty = Vec::new();
+    let mut missing: Vec<PathBuf> = Vec::new();
     for (path, state) in Survey::take(settings, Some(&cluster_id))?.0 {
         match state {
             State::Empty => {
                 check_writable(&path)?;
-                empty.push(volume(&path).to_owned());
+                if !volume(&path).exists() {
+                    missing.push(volume(&path).to_owned());
+                }
             }
             State::Formatted(_) => {}
             State::Unreadable(cause) => return Err(unusable(&path, &cause)),
         }
-    }
-    // Create outer directories first. One that was created as the parent of another would not be
-    // private.
-    empty.sort();
-    for path in &empty {
-        create(path).with_context(|| format!("cannot create {}", path.display()))?;
     }
     let mut lines = Vec::new();
     match &settings.controller {
@@ -111,6 +108,13 @@ pub fn format(settings: &Settings, options: &FormatOptions) -> Result<Vec<String
             "{what} for broker {} of cluster {cluster_id}",
             config.node_id
         ));
+    }
+    // A directory that was created as the parent of another has the default mode.
+    for path in missing {
+        if let Err(cause) = std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)) {
+            let path = path.display();
+            lines.push(format!("{WARNING}cannot make {path} private: {cause}"));
+        }
     }
     Ok(lines)
 }
@@ -164,14 +168,6 @@ fn volume(path: &Path) -> &Path {
     path.parent()
         .filter(|parent| path.ends_with(METADATA_DIRECTORY) && *parent != Path::new(""))
         .unwrap_or(path)
-}
-
-fn create(path: &Path) -> io::Result<()> {
-    let dir = RealDir::new(path);
-    if dir.create()? {
-        dir.sync_parent()?;
-    }
-    Ok(())
 }
 
 fn read_state(path: &Path, all: &[&PathBuf]) -> Result<State> {

@@ -82,9 +82,9 @@ fn format_creates_private_directories_and_leaves_existing_ones_alone() {
     let [file, new, old] = ["server.properties", "new", "old"].map(|name| sandbox.path(name));
     std::fs::create_dir(&old).unwrap();
     std::fs::set_permissions(&old, PermissionsExt::from_mode(0o750)).unwrap();
-    let dirs = format!("\nlog.dirs={},{}\n", new.display(), old.display());
-    std::fs::write(&file, sandbox.localize(SERVER_PROPERTIES) + &dirs).unwrap();
-    let mut command = sandbox.command("", "");
+    let dirs = format!("KUORUM_LOG_DIRS={},{}", new.display(), old.display());
+    std::fs::write(&file, sandbox.localize(SERVER_PROPERTIES)).unwrap();
+    let mut command = sandbox.command("", &dirs);
     command.args(["format", "--standalone", "-t", "a-cluster", "-c"]);
     Process::spawn(command.arg(&file)).exits_with(0);
     let modes = [new, old].map(|dir| dir.metadata().unwrap().permissions().mode() & 0o777);
