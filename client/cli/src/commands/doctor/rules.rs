@@ -200,7 +200,12 @@ pub(super) fn disk(subject: &str, directory: &DescribeLogDirsResult) -> Finding 
     }
     let (total, free) = (directory.total_bytes as f64, directory.usable_bytes as f64);
     let space = format!("{:.1} of {:.1} GB free", free / 1e9, total / 1e9);
-    found(fullness(total - free, total), &space).advise(
+    // A small disk reaches the default `log.dir.reserve.bytes` before it is 95 % full.
+    let level = match directory.usable_bytes <= (directory.total_bytes / 10).min(512 << 20) {
+        true => Level::Failed,
+        false => fullness(total - free, total),
+    };
+    found(level, &space).advise(
         "Replicas on a full disk take no records. Add space, lower retention.ms or \
          retention.bytes, or move replicas away.",
     )
@@ -287,7 +292,9 @@ mod tests {
         for (error_code, total_bytes, usable_bytes, level) in [
             (0, 100, 21, Level::Ok),
             (0, 100, 20, Level::Warning),
-            (0, 100, 0, Level::Failed),
+            (0, 100, 10, Level::Failed),
+            (0, 100 << 30, 10 << 30, Level::Warning),
+            (0, 100 << 30, 4 << 30, Level::Failed),
             (0, -1, -1, Level::Skipped),
             (56, -1, -1, Level::Failed),
         ] {
