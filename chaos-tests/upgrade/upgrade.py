@@ -3,6 +3,7 @@
 
 --before: a cluster of the older programs is upgraded, rolled back and upgraded again, one process
 at a time. Transactions and groups run all the while, and its feature levels are raised at the end.
+This is repeated with the files that the older `kuorum security init` writes.
 --stored: each archived cluster must open with everything that its expected file lists.
 """
 
@@ -13,16 +14,19 @@ import gzip
 import json
 import os
 import shlex
+import ssl
 import subprocess
 import tempfile
 import threading
 import time
+from base64 import b64encode
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
-from urllib.request import ProxyHandler, build_opener
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -39,6 +43,13 @@ SETTINGS = (
     "metadata.log.max.records.between.snapshots=20 "
     "offsets.topic.num.partitions=3 transaction.state.log.num.partitions=3"
 )
+# The clusters of --before, and their settings. The last leaves out HTTP, as Kafka's files do.
+SETUPS = {
+    "open": "",
+    "secure": "",
+    "secure-without-http": "metrics.authentication=false listener.security.protocol.map="
+    "CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL,ADMIN:SASL_SSL",
+}
 
 
 def expect(what: str, found: object, wanted: object) -> None:
@@ -63,11 +74,17 @@ class Cluster:
     def __init__(self, directory: Path, programs: Path, port_base: int) -> None:
         self.programs = programs
         self.env = os.environ | {"CLUSTER_DIR": str(directory), "PORT_BASE": str(port_base)}
+        self.client: dict[str, Any] = {"log_level": 0}
+
+    def up(self, programs: Path, settings: str = "", is_secure: bool = False) -> None:
+        self.env["SECURE"] = "1" if is_secure else ""
+        self.script(programs, "up", settings=settings)
         self.env |= dict(line.split("=", 1) for line in self.script(programs, "env").split())
-        self.client: dict[str, Any] = {
-            "bootstrap.servers": self.env["KUORUM_BOOTSTRAP"],
-            "log_level": 0,
-        }
+        self.client["bootstrap.servers"] = self.env["KUORUM_BOOTSTRAP"]
+        if is_secure:
+            login = Path(self.env["CLUSTER_DIR"], "security", "admin.librdkafka.properties")
+            lines = login.read_text().splitlines()
+            self.client |= dict(line.split("=", 1) for line in lines if not line.startswith("#"))
 
     def script(self, programs: Path, *words: str, settings: str = "") -> str:
         env = self.env | {"BIN_DIR": str(programs), "SET": settings}
@@ -83,9 +100,23 @@ class Cluster:
         return json.loads(done.stdout)
 
     def get(self, path: str) -> Any:
-        url = f"{self.env['KUORUM_ADMIN'].split(',')[0]}/api/v1{path}"
-        with build_opener(ProxyHandler({})).open(url, timeout=TIMEOUT) as response:
+        request = Request(f"{self.env['KUORUM_ADMIN'].split(',')[0]}/api/v1{path}")
+        if password := self.client.get("sasl.password"):
+            login = b64encode(f"admin:{password}".encode()).decode()
+            request.add_header("Authorization", f"Basic {login}")
+        tls = ssl.create_default_context(cafile=self.client.get("ssl.ca.location"))
+        opener = build_opener(ProxyHandler({}), HTTPSHandler(context=tls))
+        with opener.open(request, timeout=TIMEOUT) as response:
             return json.load(response)
+
+    def plaintext_statuses(self, method: str, path: str) -> set[int]:
+        """What the brokers' HTTP ports answer to a caller without a certificate."""
+        first, statuses = int(self.env["PORT_BASE"]) + 20, set()
+        for port in range(first, first + 3):
+            with closing(HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)) as connection:
+                connection.request(method, path)
+                statuses.add(connection.getresponse().status)
+        return statuses
 
     def level(self) -> int:
         features = self.ask("features", "list")["features"]
@@ -306,14 +337,27 @@ class Load:
         print(f"ok: each of {self.written} records was copied exactly once", flush=True)
 
 
-def rolling(cluster: Cluster, before: Path, settings: str) -> None:
-    cluster.script(before, "up", settings=f"{SETTINGS} {settings}")
+def check_http_ports(cluster: Cluster, setup: str, is_upgraded: bool) -> None:
+    for partition in range(LOAD_PARTITIONS):
+        # A controller reads these from the leader's HTTP port.
+        page = cluster.get(f"/topics/up-input/records?partition={partition}&offset=0&page_size=1")
+        expect("records by the admin API", [it["offset"] for it in page["items"]], [0])
+    if setup == "secure-without-http":
+        for path in ("/livez", "/metrics"):
+            expect(path, cluster.plaintext_statuses("GET", path), {200})
+        statuses = cluster.plaintext_statuses("POST", "/internal/v1/records/scan")
+        expect("/internal/v1 needs a certificate", {it == 403 for it in statuses}, {is_upgraded})
+
+
+def rolling(cluster: Cluster, before: Path, setup: str, settings: str) -> None:
+    cluster.up(before, f"{SETTINGS} {SETUPS[setup]} {settings}", is_secure=setup != "open")
     with closing(Load(cluster)) as load:
         workload = Workload(cluster)
 
         def stage(name: str) -> None:
             load.catch_up()
-            workload.stage(name)
+            workload.stage(f"{setup}: {name}")
+            check_http_ports(cluster, setup, name in ("upgraded", "feature levels raised"))
 
         upgrade_and_roll_back(cluster, before, stage)
         upgrade_and_finalize(cluster, before, stage)
@@ -335,7 +379,9 @@ def upgrade_and_roll_back(cluster: Cluster, before: Path, stage: Callable[[str],
     cluster.ask("topics", "create", "up-wide-before", "--partitions", "200")
     stage("upgraded")
     expect("kuorum.version after the upgrade", cluster.level(), level)
-    cluster.roll(before, "broker")
+    cluster.roll(before, "broker", "1")
+    stage("one broker rolled back")
+    cluster.roll(before, "broker", "23")
     cluster.roll(before, "controller")
     stage("rolled back")
     deleted = cluster.kuorum("topics", "delete", "up-wide-before", "--yes")
@@ -409,13 +455,13 @@ def stored(cluster: Cluster, archive: Path, before: Path | None) -> None:
     expected = json.loads(gzip.decompress(listing.read_bytes()))
     check = check_expected if "topics" in expected else check_acknowledged
     workload = Workload(cluster)
-    cluster.script(cluster.programs, "up")
+    cluster.up(cluster.programs)
     check(cluster, expected)
     expect("kuorum.version", cluster.level(), LEVELS[release])
     workload.stage(f"{archive.name} opens whole")
     if before is not None:
         cluster.script(cluster.programs, "down")
-        cluster.script(before, "up")
+        cluster.up(before)
         check(cluster, expected)
         workload.stage(f"{archive.name} runs on the older release afterwards")
 
@@ -427,24 +473,29 @@ def main() -> None:
     parser.add_argument("--stored", type=Path, help="a directory of archived clusters")
     parser.add_argument("--port-base", type=int, default=19092)
     parser.add_argument("--set", default="", help='settings for --before: "key=value …"')
+    parser.add_argument("--setups", nargs="+", choices=SETUPS, default=list(SETUPS))
     options = parser.parse_args()
     if options.before is None and options.stored is None:
         parser.error("give --before, --stored or both")
     archives = sorted(options.stored.glob("*.tar.zst")) if options.stored else []
     if options.stored and not archives:
         parser.error(f"{options.stored} holds no *.tar.zst")
-    for archive in ([None] if options.before else []) + archives:
+    setups = options.setups if options.before else []
+    if set(setups) - {"open"} and not (options.before / "kuorum").exists():
+        parser.error(f"a secure cluster needs {options.before}/kuorum: add it, or --setups open")
+    for run in setups + archives:
+        archive = run if isinstance(run, Path) else None
         # The directory is deleted only on success, so that a failure leaves its logs.
         folder = Path(tempfile.mkdtemp(prefix="kuorum-upgrade-"))
         if archive is not None:
-            unpack = ["tar", "--zstd", "--strip-components=1", "-xf", archive, "-C", folder]
-            subprocess.check_call(unpack)
+            unpack = ["tar", "--zstd", "--strip-components=1", "-xf"]
+            subprocess.check_call([*unpack, archive, "-C", folder])
         # An archived cluster keeps the ports that it was written with.
         port_base = int((folder / "port_base").read_text()) if archive else options.port_base
         cluster = Cluster(folder, options.programs, port_base)
         try:
             if archive is None:
-                rolling(cluster, options.before, options.set)
+                rolling(cluster, options.before, run, options.set)
             else:
                 stored(cluster, archive, options.before)
         finally:
