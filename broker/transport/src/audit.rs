@@ -11,9 +11,9 @@
 mod changes;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, SyncSender};
@@ -278,8 +278,7 @@ impl Writer {
         records
             .iter()
             .for_each(|record| self.write(&record.to_line()));
-        // Close the file, so that the next write reopens the path in case a log shipper has moved
-        // or deleted it.
+        // An open file would keep its disk space after a log shipper has deleted it.
         self.all.file = None;
         self.changes.file = None;
     }
@@ -294,8 +293,7 @@ impl Writer {
 
 struct RotatedFile {
     options: AuditOptions,
-    /// The open file and its size.
-    file: Option<(File, u64)>,
+    file: Option<File>,
     /// Whether the last write failed, so that a lasting failure is logged once.
     is_failing: bool,
 }
@@ -321,7 +319,7 @@ impl RotatedFile {
     }
 
     fn append(&mut self, line: &str) -> io::Result<()> {
-        let (mut file, mut size) = match self.file.take() {
+        let (mut file, mut size) = match self.take_if_current() {
             Some(open) => open,
             None => self.open()?,
         };
@@ -335,18 +333,40 @@ impl RotatedFile {
             let _ = file.set_len(size);
             return Err(error);
         }
-        self.file = Some((file, size + length));
+        self.file = Some(file);
         Ok(())
     }
 
+    /// Returns the open file and its size, unless a tool such as logrotate has moved or deleted it.
+    fn take_if_current(&mut self) -> Option<(File, u64)> {
+        let file = self.file.take()?;
+        let open = file.metadata().ok()?;
+        let named = fs::metadata(&self.options.file).ok()?;
+        let id = |metadata: &Metadata| (metadata.dev(), metadata.ino());
+        (id(&open) == id(&named)).then_some((file, open.len()))
+    }
+
     fn open(&self) -> io::Result<(File, u64)> {
-        let file = OpenOptions::new()
+        let mut file = OpenOptions::new()
             .create(true)
             .append(true)
             .mode(0o600)
             .open(&self.options.file)?;
-        let size = file.metadata()?.len();
+        let mut size = file.metadata()?.len();
+        // A crash can leave a partial line, which would make the next one unreadable too.
+        if self.last_byte(size).is_some_and(|byte| byte != b'\n') {
+            file.write_all(b"\n")?;
+            size += 1;
+        }
         Ok((file, size))
+    }
+
+    fn last_byte(&self, size: u64) -> Option<u8> {
+        let offset = size.checked_sub(1)?;
+        let file = File::open(&self.options.file).ok()?;
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, offset).ok()?;
+        Some(byte[0])
     }
 
     fn rotate(&self) -> io::Result<()> {
@@ -486,6 +506,31 @@ mod tests {
             .unwrap_err();
         log.flush();
         assert_eq!(outcomes(&file), [Outcome::Pending, Outcome::Unknown]);
+    }
+
+    #[test]
+    fn the_next_line_is_readable_after_the_file_was_changed_from_outside() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("audit");
+        let mut file = RotatedFile::new(AuditOptions {
+            file: path.clone(),
+            max_bytes: 4096,
+            max_files: 3,
+            fold_window: Duration::ZERO,
+        });
+        let mut append = |line: &str| {
+            file.append(line).unwrap();
+            fs::read_to_string(&path).unwrap()
+        };
+        fs::write(&path, "partial").unwrap();
+        assert_eq!(append("a\n"), "partial\na\n");
+        fs::remove_file(&path).unwrap();
+        assert_eq!(append("b\n"), "b\n");
+        fs::rename(&path, dir.path().join("moved")).unwrap();
+        fs::write(&path, "c\n").unwrap();
+        assert_eq!(append("d\n"), "c\nd\n");
+        fs::write(&path, "").unwrap();
+        assert_eq!(append("e\n"), "e\n");
     }
 
     #[test]
