@@ -1,6 +1,8 @@
 //! Validates bearer tokens (JWTs) against an issuer's public keys, and decides when to reload the
 //! keys.
 
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use jsonwebtoken::crypto::{self, CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::Jwk;
@@ -84,7 +86,7 @@ impl Key {
             return None;
         }
         let algorithm = json["alg"].as_str().map(str::parse).transpose().ok()?;
-        let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
+        let jwk: Jwk = serde_json::from_value(normalize_numbers(json)?).ok()?;
         let public = DecodingKey::from_jwk(&jwk).ok()?;
         let id = json["kid"].as_str().map(str::to_owned);
         (public.family() != AlgorithmFamily::Hmac).then_some(Self {
@@ -93,6 +95,34 @@ impl Key {
             public,
         })
     }
+}
+
+/// Returns a key with its numbers encoded as RFC 7518 requires. Some issuers use standard base64,
+/// or add or drop leading zeros in a coordinate, and Kafka accepts their keys.
+fn normalize_numbers(key: &Value) -> Option<Value> {
+    let coordinate_len: Option<usize> = match key["crv"].as_str() {
+        Some("P-256") => Some(32),
+        Some("P-384") => Some(48),
+        _ => None,
+    };
+    let mut normalized = key.clone();
+    for name in ["n", "e", "x", "y"] {
+        let Some(text) = key[name].as_str() else {
+            continue;
+        };
+        let text = text
+            .trim_end_matches('=')
+            .replace('+', "-")
+            .replace('/', "_");
+        let mut bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+        if let Some(len) = coordinate_len {
+            let digits: Vec<u8> = bytes.into_iter().skip_while(|byte| *byte == 0).collect();
+            bytes = vec![0; len.checked_sub(digits.len())?];
+            bytes.extend(digits);
+        }
+        normalized[name] = Value::String(BASE64_URL_SAFE_NO_PAD.encode(bytes));
+    }
+    Some(normalized)
 }
 
 impl KeySet {

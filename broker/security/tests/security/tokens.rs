@@ -1,5 +1,5 @@
 use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD as B64;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD as B64};
 use kuorum_security::jwt::{JwksError, KeySet, RefreshPolicy, TokenError};
 use kuorum_security::oauth::{Token, parse_token_response, token_request};
 use kuorum_security::{JwksSource, OAuthOptions, TokenEndpoint};
@@ -75,6 +75,26 @@ fn every_algorithm_accepts_its_signature_and_no_other_claims() {
             keys.validate(&forged, &options(), NOW),
             Err(TokenError::Signature)
         );
+    }
+}
+
+#[test]
+fn keys_may_use_standard_base64_and_any_number_of_leading_zeros() {
+    for zeros in [0, 1] {
+        let mut file: Value = serde_json::from_str(SIGNED_TOKENS).unwrap();
+        // The x coordinate of the P-384 key starts with a zero byte.
+        for (index, name) in [(0_usize, "n"), (1, "x"), (1, "y"), (2, "x"), (2, "y")] {
+            let number = &mut file["keys"][index][name];
+            let digits = B64.decode(number.as_str().unwrap()).unwrap();
+            let mut bytes = vec![0_u8; zeros];
+            bytes.extend(digits.into_iter().skip_while(|byte| *byte == 0));
+            *number = Value::String(BASE64_STANDARD.encode(bytes));
+        }
+        let keys = KeySet::parse(file.to_string().as_bytes()).unwrap();
+        for (algorithm, token) in file["tokens"].as_object().unwrap() {
+            let login = keys.validate(token.as_str().unwrap(), &options(), NOW);
+            assert_eq!(login.err(), None, "{algorithm} with {zeros} zeros");
+        }
     }
 }
 
