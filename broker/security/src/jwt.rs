@@ -52,9 +52,10 @@ pub enum TokenError {
 }
 
 impl TokenError {
-    /// Whether the token might be accepted after the issuer's public keys are reloaded.
+    /// Whether the token might be accepted after the issuer's public keys are reloaded. That
+    /// includes a wrong signature, because some issuers reuse a key id or send none.
     pub fn needs_refresh(self) -> bool {
-        matches!(self, Self::NoKeys | Self::UnknownKey)
+        matches!(self, Self::NoKeys | Self::UnknownKey | Self::Signature)
     }
 }
 

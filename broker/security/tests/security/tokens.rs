@@ -99,6 +99,18 @@ fn keys_may_use_standard_base64_and_any_number_of_leading_zeros() {
 }
 
 #[test]
+fn a_new_key_reloads_the_set_even_without_a_new_id() {
+    let old = Ed25519KeyPair::from_seed_unchecked(&[8; 32]).unwrap();
+    let key =
+        json!({"kty": "OKP", "crv": "Ed25519", "kid": "k", "x": B64.encode(old.public_key())});
+    let keys = KeySet::parse(json!({"keys": [key]}).to_string().as_bytes()).unwrap();
+    for header in [json!({"alg": "EdDSA", "kid": "k"}), json!({"alg": "EdDSA"})] {
+        let login = keys.validate(&sign(&header, &json!({})), &options(), NOW);
+        assert!(login.is_err_and(TokenError::needs_refresh), "{header}");
+    }
+}
+
+#[test]
 fn claims_are_checked() {
     for (changes, expected) in [
         (json!({}), Ok(2_000_000)),
