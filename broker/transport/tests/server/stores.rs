@@ -3,7 +3,10 @@
 use std::fs;
 use std::path::PathBuf;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use kuorum_security::{ClientAuth, KeyStore, Source, Store, TlsOptions};
+use openssl::x509::X509;
 
 use super::tls::{assert_contains, connect};
 
@@ -186,6 +189,37 @@ async fn trust_stores() {
             expected,
         )
         .await;
+    }
+}
+
+#[tokio::test]
+async fn a_trusted_certificate_block_counts_if_its_settings_allow_tls() {
+    let authority = X509::from_pem(&fs::read(fixture("ca.pem")).unwrap()).unwrap();
+    for (settings, expected) in [
+        // openssl x509 -trustout
+        ("", "CN=node"),
+        // openssl x509 -addtrust serverAuth -setalias ca
+        ("MBAwCgYIKwYBBQUHAwEMAmNh", "CN=node"),
+        // openssl x509 -addtrust emailProtection
+        ("MAwwCgYIKwYBBQUHAwQ=", "no valid certificate"),
+        // openssl x509 -addreject clientAuth
+        ("MAygCgYIKwYBBQUHAwI=", "no valid certificate"),
+    ] {
+        let mut der = authority.to_der().unwrap();
+        der.extend(BASE64_STANDARD.decode(settings).unwrap());
+        let text = format!(
+            "-----BEGIN TRUSTED CERTIFICATE-----\n{}\n-----END TRUSTED CERTIFICATE-----\n",
+            BASE64_STANDARD.encode(der)
+        );
+        let trust_store = Some(Store {
+            source: Source::Pem(text.as_str().into()),
+            password: None,
+        });
+        let options = TlsOptions {
+            trust_store,
+            ..node()
+        };
+        check(options, expected).await;
     }
 }
 

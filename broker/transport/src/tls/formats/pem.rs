@@ -8,11 +8,20 @@ use base64::prelude::BASE64_STANDARD;
 use kuorum_security::Secret;
 use openssl::pkey::PKey;
 use rustls::pki_types::PrivateKeyDer;
+use x509_cert::der::oid::ObjectIdentifier as Oid;
+use x509_cert::der::{AnyRef, Decode, Reader, SliceReader, Tag, Tagged};
 
 use super::{Contents, WRONG_KEY_PASSWORD};
 use crate::tls::library::with_legacy_ciphers;
 
 const CONVERT: &str = "convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW";
+
+/// `serverAuth`, `clientAuth` and `anyExtendedKeyUsage`.
+const TLS_USES: [Oid; 3] = [
+    Oid::new_unwrap("1.3.6.1.5.5.7.3.1"),
+    Oid::new_unwrap("1.3.6.1.5.5.7.3.2"),
+    Oid::new_unwrap("2.5.29.37.0"),
+];
 
 struct Block {
     label: String,
@@ -98,6 +107,12 @@ pub(super) fn parse(bytes: &[u8], key_password: Option<&str>) -> Result<Contents
                 contents.certificates.push(der?.into());
                 continue;
             }
+            "TRUSTED CERTIFICATE" => {
+                if let Some(certificate) = der.ok().and_then(|der| trusted_for_tls(&der)) {
+                    contents.certificates.push(certificate.into());
+                }
+                continue;
+            }
             "PRIVATE KEY" => der.map(|der| PrivateKeyDer::Pkcs8(der.into())),
             "RSA PRIVATE KEY" => der.map(|der| PrivateKeyDer::Pkcs1(der.into())),
             "EC PRIVATE KEY" => der.map(|der| PrivateKeyDer::Sec1(der.into())),
@@ -107,6 +122,25 @@ pub(super) fn parse(bytes: &[u8], key_password: Option<&str>) -> Result<Contents
         contents.keys.push(key);
     }
     Ok(contents)
+}
+
+/// Removes the trust settings that `openssl x509 -trustout` appends to a certificate. Returns
+/// `None` if they reject a use or allow only others than TLS, since bundles in this format also
+/// list distrusted authorities.
+fn trusted_for_tls(der: &[u8]) -> Option<Vec<u8>> {
+    let certificate = SliceReader::new(der).ok()?.tlv_bytes().ok()?;
+    let settings = match &der[certificate.len()..] {
+        [] => Vec::new(),
+        rest => Vec::<AnyRef<'_>>::from_der(rest).ok()?,
+    };
+    // The allowed uses are a sequence, and the rejected ones have a context-specific tag.
+    let is_trusted = settings.into_iter().all(|field| match field.tag() {
+        Tag::Sequence => field
+            .decode_as::<Vec<Oid>>()
+            .is_ok_and(|uses| uses.iter().any(|id| TLS_USES.contains(id))),
+        tag => !tag.is_context_specific(),
+    });
+    is_trusted.then(|| certificate.to_vec())
 }
 
 fn decrypt(der: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
