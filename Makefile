@@ -219,7 +219,7 @@ chaos-mutations: ## every scenario with each rule it guards removed from the pro
 
 .PHONY: chaos-upgrade
 PREVIOUS := 1c4acd4
-chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize; it is built from git history unless BEFORE=directory of its programs
+chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize, open and secured; it is built from git history unless BEFORE=directory of its programs
 	$(if $(BEFORE),,chaos-tests/upgrade/build-release.sh $(PREVIOUS) $(TARGET_DIR)/$(PREVIOUS))
 	chaos-tests/conformance/install.sh librdkafka
 	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/upgrade/upgrade.py --programs $(BIN_DIR) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
@@ -246,11 +246,11 @@ screenshot: $(PROGRAMS) ## docs/page.png, the README's picture of a failover
 	chaos-tests/page/run.sh screenshot
 
 .PHONY: parity parity-replay
-parity: $(PROGRAMS) ## the same requests to Kuorum and to Apache Kafka, with the answers compared: SEEDS=n, or SEED=s to replay one
+parity: $(PROGRAMS) ## the same requests, certificates and tokens to Kuorum and to Apache Kafka, with the answers compared: SEEDS=n, or SEED=s to replay one
 	chaos-tests/parity/run.sh live $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(ARGS)
 
 parity-replay: $(PROGRAMS) ## a few of those sequences against recorded answers, without a Kafka
-	chaos-tests/parity/run.sh replay
+	chaos-tests/parity/run.sh replay $(ARGS)
 
 ##@ Benchmarks, which fail on a regression
 

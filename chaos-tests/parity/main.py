@@ -14,6 +14,7 @@ import generators
 import recording
 from codec import Message
 from compare import Comparison, Difference, compare, intended
+from credentials import suite as credentials
 from procedures import prepare, run
 from session import Server, Session
 from shrink import shrink
@@ -110,16 +111,35 @@ def report(args: argparse.Namespace, pool: ThreadPoolExecutor, cases: list[Case]
     return len(kinds)
 
 
+def check_credentials(args: argparse.Namespace, start: float) -> int:
+    """These steps are independent of each other, so there is nothing to seed or shrink."""
+    if args.seed:
+        return 0
+    if args.record:
+        credentials.record(args)
+        return 0
+    results = credentials.results(args)
+    lines = [
+        f"{step.body['Case']}: {difference}"
+        for step, kafka, kuorum in results
+        for difference in compare([step], [kafka], [kuorum]).unlisted
+    ]
+    summary = f"credentials: {len(results)} cases, {len(lines)} unlisted difference(s)"
+    print(*lines, f"{summary}, {time.monotonic() - start:.0f} s", sep="\n")
+    return 1 if lines else 0
+
+
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("--suite", choices=generators.SUITES, default="open", help="how the servers are set up")
+    add("--suite", choices=recording.DIRECTORIES, default="open", help="the servers' setup")
     add("--jars", type=Path, required=True, help="the directory of the kafka-clients jar")
     add("--kuorum", type=int, required=True, help="Kuorum's port on 127.0.0.1")
     add("--kafka", type=int, help="Kafka's port; without it, the recordings are replayed")
     add("--seeds", type=int, default=500, help="run the seeds from 1 to this; secure: a fifth")
     add("--seed", type=int, nargs="+", help="run these seeds instead")
     add("--record", action="store_true", help="record --seed, or else renew all recordings")
+    add("--all", action="store_true", help="replay all credentials instead of a sample")
     add("--shrink", type=int, default=10, help="how many kinds of difference to shrink")
     add("--only", default="", help="report only differences that contain this text")
     add("--jobs", type=int, default=12, help="how many sequences run at once")
@@ -144,6 +164,8 @@ def main() -> int:
         sys.exit(f"there is no kafka-clients jar in {args.jars}")
     codec.load_schemas(jar)
     args.out.mkdir(parents=True, exist_ok=True)
+    if args.suite == "credentials":
+        return check_credentials(args, start)
     for server in filter(None, (args.kuorum, args.kafka)):
         prepare(server)
     directory, sequence = (

@@ -8,7 +8,7 @@ from codec import Message
 from step import Step
 
 _ROOT = Path(__file__).with_name("recorded")
-DIRECTORIES = {"open": _ROOT, "secure": _ROOT / "secure"}
+DIRECTORIES = {"open": _ROOT, "secure": _ROOT / "secure", "credentials": _ROOT / "credentials"}
 
 
 def write(path: Path, steps: list[Step], results: list[Message]) -> None:

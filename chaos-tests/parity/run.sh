@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Starts the servers, compares them and removes them. The options are those of main.py.
-# SUITE=open or SUITE=secure runs one of the two suites.
+# SUITE=open, secure or credentials runs only that suite.
 # usage: run.sh live|replay [OPTION…]
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -27,9 +27,10 @@ mkdir -p "$work"
 exec 8<"$work"
 flock -n 8 || { echo "another run uses $work: set PARITY_DIR and PARITY_PORT" >&2; exit 1; }
 trap 'cp "$work/kuorum/broker-1/log" "$work/broker.log" 2>/dev/null || true; servers clean' EXIT
-for suite in ${SUITE:-open secure}; do
+for suite in ${SUITE:-open secure credentials}; do
     servers clean
-    servers up "$suite" 8<&-
+    # That suite starts the servers itself, once it has made their stores.
+    [ "$suite" = credentials ] || servers up "$suite" 8<&-
     python3 -B "$here/main.py" --suite "$suite" --jars "$jars" --out "$work" --kuorum "$port" \
         ${ports[kafka]:+--kafka "${ports[kafka]}"} "$@"
 done

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Starts or removes the two servers under comparison, each a single node, with equal settings.
-# usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT [open|secure]
+# usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT [SUITE]
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 
@@ -24,23 +24,32 @@ kuorum=(default.replication.factor=1 min.insync.replicas=1)
 # A run is too short for the optimising compiler to earn its cost.
 java_options=-XX:TieredStopAtLevel=1
 
-if [ "${5:-}" = secure ]; then
+if [ "${5:-open}" != open ]; then
     jaas=$root/chaos-tests/parity/jaas.conf
+    protocols=CLIENT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT
     both+=(
         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
         'sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512'
         connections.max.reauth.ms=3600000
         # Only CLIENT asks for a login. Kafka's own requests and our health check are anonymous.
         'super.users=User:admin;User:ANONYMOUS'
-        'listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT'
+        "listener.security.protocol.map=$protocols${MORE_PROTOCOLS:-}"
     )
-    listeners=CLIENT://127.0.0.1:$4,INTERNAL://127.0.0.1:$(($4 + 10))
+    listeners=CLIENT://127.0.0.1:$4,INTERNAL://127.0.0.1:$(($4 + 10))${MORE_LISTENERS:-}
     kafka+=(
         "listeners=$listeners,CONTROLLER://127.0.0.1:$(($4 + 30))"
         inter.broker.listener.name=INTERNAL
     )
     java_options+=" -Djava.security.auth.login.config=$jaas"
     kuorum+=("sasl.jaas.file=$jaas")
+fi
+# credentials/node.py sets the variables.
+if [ "${5:-}" = credentials ]; then
+    both+=("${MORE_SETTINGS:-}" connection.failed.authentication.delay.ms=0)
+    kafka+=(num.network.threads=1)
+    kuorum+=("listeners=$listeners" "advertised.listeners=$listeners")
+    java_options+=" -Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=${KEY_SET_URLS:-}"
+    java_options+=" -Dfile.encoding=UTF-8"
 fi
 
 case "${1:-} ${2:-}" in
@@ -51,5 +60,5 @@ case "${1:-} ${2:-}" in
         JAVA_TOOL_OPTIONS=$java_options SET="${both[*]} ${kafka[*]}" \
             "$root/chaos-tests/bench/peer/kafka.sh" single "$3" "$4" ;;
     'kafka clean') "$root/chaos-tests/bench/peer/kafka.sh" clean "$3" ;;
-    *) echo "usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT [open|secure]" >&2; exit 2 ;;
+    *) echo "usage: servers.sh kuorum|kafka up|clean DIRECTORY PORT [SUITE]" >&2; exit 2 ;;
 esac

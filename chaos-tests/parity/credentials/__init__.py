@@ -1,0 +1,1 @@
+"""The suite that compares which certificates, stores and tokens are accepted."""
