@@ -173,9 +173,10 @@ macro_rules! paths {
             Router::new()$(.route(route_path($path), {
                 let route = route!($method, $path, $permission $(, $effect)?);
                 let body_bytes = if route.permission == Public { PUBLIC_BODY_BYTES } else { BODY_BYTES };
+                let lacks_dry_run = matches!(route.effect, Changes(_));
                 $method($module::$handler)
                     .route_layer(DefaultBodyLimit::max(body_bytes))
-                    .route_layer(middleware::from_fn(context::reject_ignored_input))
+                    .route_layer(middleware::from_fn_with_state(lacks_dry_run, context::reject_ignored_input))
                     .route_layer(middleware::from_fn_with_state((admin.clone(), route), permission::check))
                     .route_layer(middleware::from_fn_with_state((admin.clone(), route), changes::record))
             }))+

@@ -15,9 +15,10 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use kuorum_admin_api::HEADER_REQUEST_ID;
 use serde::Serialize;
-use serde_json::Serializer;
 use serde_json::ser::Formatter;
+use serde_json::{Serializer, Value};
 
+use super::extract::read_bytes;
 use super::problem::{ApiError, ProblemCode};
 use crate::admin::Admin;
 
@@ -100,11 +101,27 @@ pub(crate) async fn scope(
 
 /// Rejects input that the handler would silently ignore, such as query parameters on a POST.
 /// Otherwise a misplaced `dry_run` would result in a real change.
-pub(crate) async fn reject_ignored_input(request: Request, next: Next) -> Response {
-    match ignored(&request) {
-        None => next.run(request).await,
-        Some(refusal) => refusal.into_response(),
+pub(crate) async fn reject_ignored_input(
+    State(lacks_dry_run): State<bool>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    if let Some(refusal) = ignored(&request) {
+        return Err(refusal);
     }
+    if !lacks_dry_run || request.body().is_end_stream() {
+        return Ok(next.run(request).await);
+    }
+    // A handler that takes no body would not notice the field.
+    let (head, body) = request.into_parts();
+    let body = read_bytes(Request::from_parts(head.clone(), body)).await?;
+    let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
+    if !matches!(fields["dry_run"], Value::Null | Value::Bool(false)) {
+        let detail = "this request has no dry run; nothing was changed";
+        let refusal = ApiError::new(ProblemCode::InvalidBody, detail);
+        return Err(refusal.field("/dry_run".to_owned(), detail.to_owned()));
+    }
+    Ok(next.run(Request::from_parts(head, body.into())).await)
 }
 
 fn ignored(request: &Request) -> Option<ApiError> {

@@ -62,6 +62,16 @@ async fn every_changing_route_leaves_a_line() {
 }
 
 #[tokio::test]
+async fn a_dry_run_is_refused_where_there_is_none() {
+    let api = Api::start(1, "enforce").await;
+    for (dry_run, expected) in [(true, 400), (false, 404)] {
+        let body = json!({ "dry_run": dry_run });
+        let (status, body) = api.call("admin", "POST /brokers/7/drain", body).await;
+        assert_eq!(status, expected, "{body}");
+    }
+}
+
+#[tokio::test]
 async fn forwarded_changes_name_the_caller_each_object_and_no_secret() {
     let api = Api::start(3, "enforce").await;
     let acls = ["a", "b"].map(|name| {
