@@ -99,6 +99,7 @@ install: $(if $(FROM),,product) ## programs, completions and manual pages: PREFI
 	@deploy/package/install.sh "$(or $(FROM),$(TARGET_DIR)/release)" "$(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))"
 
 # Naming the target keeps the flag away from procedural macros, which cannot be linked statically.
+static: export OPENSSL_SRC_PERL = $(CURDIR)/deploy/package/configure-openssl.sh
 static: ## the programs, optimised and without shared libraries
 	OPENSSL_NO_VENDOR=0 RUSTFLAGS="$(RUSTFLAGS) -C target-feature=+crt-static $(SMALLER)" cargo build --profile shipped --locked \
 		-p kuorum-controller -p kuorum-broker -p kuorum-server -p kuorum-cli --target $(STATIC_TARGET) $(STATIC_BINS)
