@@ -185,9 +185,21 @@ impl Service for Dispatch {
             .throttle_connection(&services.metadata.image(), address)
     }
 
-    fn handshake_failed(&self, listener: &str, address: IpAddr, reason: &str) {
-        Attempt::certificate(listener, address.to_canonical(), Err(reason))
-            .record(&self.services.metrics, &self.services.audit);
+    fn handshake_failed(
+        &self,
+        listener: &str,
+        address: IpAddr,
+        subject: Option<&str>,
+        reason: &str,
+    ) {
+        let claimed = subject.zip(self.services.authenticator.listener(listener));
+        let claimed = claimed.map(|(subject, listener)| {
+            let mapped = listener.config.security.mapping_rules.apply(subject);
+            mapped.unwrap_or_else(|_| Principal::user(subject))
+        });
+        let mut attempt = Attempt::certificate(listener, address.to_canonical(), Err(reason));
+        attempt.claimed_user = claimed.as_ref();
+        attempt.record(&self.services.metrics, &self.services.audit);
     }
 
     fn connected(&self, peer: &Peer) -> Session {

@@ -163,12 +163,13 @@ where
             match shared.shutdown.run_until_cancelled(accepting).await {
                 Some(Ok(Some(accepted))) => accepted,
                 Some(Ok(None)) | None => return,
-                Some(Err(why)) => {
+                Some(Err(refusal)) => {
+                    let (why, subject) = (refusal.why, refusal.subject);
                     if let Some(suppressed) =
                         shared.log_limiter.admit(address.ip(), &why, Instant::now())
                     {
                         let listener = &options.listener;
-                        tracing::warn!(%listener, %address, suppressed, "connection closed: {why}");
+                        tracing::warn!(%listener, %address, subject, suppressed, "connection closed: {why}");
                     }
                     return;
                 }

@@ -278,10 +278,11 @@ async fn serve<S: Service, L: Accepting>(
             let accepting = Box::pin(tls.accept(stream, config.plaintext_allowed, login_deadline));
             match shutdown.run_until_cancelled(accepting).await {
                 Some(Ok(Some(accepted))) => accepted,
-                Some(Err(why)) => {
+                Some(Err(refusal)) => {
+                    let (why, subject) = (refusal.why, refusal.subject.as_deref());
                     shared
                         .service
-                        .handshake_failed(&config.listener, address.ip(), &why);
+                        .handshake_failed(&config.listener, address.ip(), subject, &why);
                     return shared.log_closed(address, &why);
                 }
                 Some(Ok(None)) | None => return,

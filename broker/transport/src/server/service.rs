@@ -22,8 +22,16 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Called when a connection to `listener` is closed because its TLS handshake failed.
-    fn handshake_failed(&self, _listener: &str, _address: IpAddr, _reason: &str) {}
+    /// Called when a connection to `listener` is closed because its TLS handshake failed. `subject`
+    /// is that of a refused certificate.
+    fn handshake_failed(
+        &self,
+        _listener: &str,
+        _address: IpAddr,
+        _subject: Option<&str>,
+        _reason: &str,
+    ) {
+    }
 
     /// Called when a connection has been accepted and has completed its TLS handshake, if any.
     fn connected(&self, peer: &Peer) -> Self::Session;

@@ -5,16 +5,18 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::thread::available_parallelism;
 
 use kuorum_security::TlsOptions;
+use kuorum_security::audit::shortened;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
+use super::client_verifier::REFUSED_SUBJECT;
 use super::error::{TlsError, explain};
 use super::load::Side;
 use super::stores::Stores;
@@ -32,6 +34,22 @@ const ALERT: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
 
 /// A connection and the subject of its peer's certificate.
 type Accepted<S> = (Stream<S>, Option<Arc<str>>);
+
+/// A failed handshake.
+pub(crate) struct Refusal {
+    pub(crate) why: String,
+    /// The subject of the refused certificate. The peer has not proved that it is its own.
+    pub(crate) subject: Option<String>,
+}
+
+impl From<&str> for Refusal {
+    fn from(why: &str) -> Self {
+        Self {
+            why: why.to_owned(),
+            subject: None,
+        }
+    }
+}
 
 /// Accepts TLS connections. Clones share the same key store and trust store.
 #[derive(Clone, Debug)]
@@ -61,7 +79,7 @@ impl Acceptor {
         mut stream: S,
         plaintext_allowed: bool,
         deadline: Instant,
-    ) -> Result<Option<Accepted<S>>, String> {
+    ) -> Result<Option<Accepted<S>>, Refusal> {
         let Ok(Ok(first)) = timeout_at(deadline, stream.read_u8()).await else {
             return Ok(None);
         };
@@ -74,26 +92,26 @@ impl Acceptor {
             linger(stream).await;
             let why = "the client sent plaintext to a TLS listener; set its security.protocol to \
                        SSL or SASL_SSL";
-            return Err(why.to_owned());
+            return Err(why.into());
         }
         let config = self.stores.current().server_config.clone();
         let handshake = TlsAcceptor::from(config.expect("a server's stores have a server config"))
             .accept_with(stream, |connection| {
                 drop(connection.read_tls(&mut &[first][..]))
             });
-        let stream = match timeout_at(
-            deadline,
-            throttled(&self.handshakes, handshake.into_fallible()),
-        )
-        .await
-        {
+        let refused = Arc::new(OnceLock::new());
+        let handshake = REFUSED_SUBJECT.scope(Arc::clone(&refused), handshake.into_fallible());
+        let stream = match timeout_at(deadline, throttled(&self.handshakes, handshake)).await {
             Ok(Ok(stream)) => stream,
             Ok(Err((error, stream))) => {
                 linger(stream).await;
                 let why = explain(&error).unwrap_or_else(|| error.to_string());
-                return Err(format!("the TLS handshake failed: {why}"));
+                return Err(Refusal {
+                    why: format!("the TLS handshake failed: {why}"),
+                    subject: refused.get().map(|it| shortened(it)),
+                });
             }
-            Err(_) => return Err("the TLS handshake timed out".to_owned()),
+            Err(_) => return Err("the TLS handshake timed out".into()),
         };
         let certificate = stream
             .get_ref()

@@ -1,6 +1,6 @@
 //! Lets a rustls server verify its clients with a `Trust`.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use kuorum_security::{ClientAuth, TlsVersion};
 use rustls::client::danger::HandshakeSignatureValid;
@@ -9,8 +9,14 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::load::Side;
-use super::signatures;
 use super::trust::Trust;
+use super::{signatures, subject};
+
+tokio::task_local! {
+    /// The subject of the certificate that this task's handshake refused. Rustls keeps only
+    /// accepted certificates.
+    pub(super) static REFUSED_SUBJECT: Arc<OnceLock<String>>;
+}
 
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
@@ -49,7 +55,12 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.trust
-            .verify(certificate, intermediates, Side::Client, now)?;
+            .verify(certificate, intermediates, Side::Client, now)
+            .inspect_err(|_| {
+                if let Some(subject) = subject::format(certificate) {
+                    let _ = REFUSED_SUBJECT.try_with(|it| it.set(subject));
+                }
+            })?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -49,6 +49,7 @@ struct State {
     pending: HashMap<u8, oneshot::Sender<()>>,
     ended: usize,
     peers: Vec<Peer>,
+    refused_subject: Option<oneshot::Sender<Option<String>>>,
     limits: SessionLimits,
     throttle: Option<Duration>,
 }
@@ -116,6 +117,12 @@ impl Service for Scripted {
     fn connected(&self, peer: &Peer) -> u8 {
         self.state.lock().expect("state").peers.push(peer.clone());
         0
+    }
+
+    fn handshake_failed(&self, _: &str, _: IpAddr, subject: Option<&str>, _: &str) {
+        if let Some(sender) = self.state.lock().expect("state").refused_subject.take() {
+            sender.send(subject.map(str::to_owned)).expect("waiting");
+        }
     }
 
     fn throttle_connection(&self, _listener: &str, _address: IpAddr) -> Option<Duration> {

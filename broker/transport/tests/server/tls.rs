@@ -118,6 +118,26 @@ fn expire(params: &mut CertificateParams) {
 }
 
 #[tokio::test]
+async fn the_service_learns_whose_certificate_was_refused() {
+    let ca = Authority::new("ca", None);
+    let acceptor = Acceptor::new(&ca.options("node", |_| {})).unwrap();
+    let server = start(|config| config.tls = Some(acceptor.clone())).await;
+    let (sender, subject) = oneshot::channel();
+    server.service.state.lock().unwrap().refused_subject = Some(sender);
+    let mut options = ca.options("alice", expire);
+    // With TLS 1.2, the client waits for the server's decision.
+    options.protocols = vec![TlsVersion::Tls12];
+    let connector = Connector::new(&options).unwrap();
+    assert!(
+        connector
+            .dial(&server.address, None, deadline())
+            .await
+            .is_err()
+    );
+    assert_eq!(subject.await.unwrap().as_deref(), Some("CN=alice"));
+}
+
+#[tokio::test]
 async fn client_certificates() {
     let (ca, other) = (Authority::new("ca", None), Authority::new("other", None));
     let alice = ca.options("alice", |_| {}).key_store;
