@@ -90,7 +90,11 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
     for chosen in &health.notes {
         print_line("")?;
         print_line(&format!("note: {}", chosen.meaning))?;
-        print_line(&format!("  {}", sample(&chosen.sample, chosen.count)))?;
+        print_line(&format!(
+            "  {}: {}",
+            chosen.code,
+            sample(&chosen.sample, chosen.count)
+        ))?;
     }
     print_line("")?;
     table(
