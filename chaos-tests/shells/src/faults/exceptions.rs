@@ -30,6 +30,8 @@ const NEEDS_RESTART: &[&str] = &[
 
 /// The fault has no effect on the cluster, so it need not be named or repaired.
 const HARMLESS: &[&str] = &[
+    "file/*.index/flipped/*",
+    "file/*.timeindex/flipped/*",
     "file/closed.snapshot/flipped/*",
     "file/newest.snapshot/flipped/running/*",
     "link/to-leader/standby*",
