@@ -196,6 +196,11 @@ impl ControllerClient {
         }
     }
 
+    /// Marks the voters learnt so far as read from disk, so that a controller's list replaces them.
+    pub fn mark_voters_unconfirmed(&self) {
+        self.shared.known.lock().mark_unconfirmed();
+    }
+
     /// Returns the newest set of voters that this broker has learnt.
     pub fn voters(&self) -> Option<VoterSet> {
         self.shared.known.lock().recorded().cloned()

@@ -74,6 +74,15 @@ impl KnownControllers {
         self.recorded = Some(set.clone());
     }
 
+    /// Lets any set that a controller names replace the one read from disk, which has no checksum.
+    /// Its addresses are kept like configured ones, because that controller may be out of date.
+    pub fn mark_unconfirmed(&mut self) {
+        if let Some(saved) = &mut self.recorded {
+            saved.offset = i64::MIN;
+            self.configured.clone_from(&self.candidates);
+        }
+    }
+
     /// Returns the candidate at index `turn`, wrapping around the list. If the active controller
     /// last answered at that address, the result has that controller's id.
     pub fn at(&self, turn: usize) -> Candidate {
@@ -102,6 +111,22 @@ mod tests {
     fn peer(id: u64, address: &str) -> ControllerPeer {
         let address = address.to_owned();
         ControllerPeer { id, address }
+    }
+
+    #[test]
+    fn a_controller_overrules_a_damaged_saved_set() {
+        let set = |offset, address| VoterSet {
+            quorum_id: None,
+            offset,
+            voters: vec![peer(1, address)],
+        };
+        let mut known = KnownControllers::new(vec![peer(2, "configured:1").into()]);
+        known.learn(&set(900, "saved:1"));
+        known.mark_unconfirmed();
+        known.learn(&set(100, "named:1"));
+        assert_eq!(known.recorded(), Some(&set(100, "named:1")));
+        let addresses = [0, 1, 2].map(|turn| known.at(turn).address);
+        assert_eq!(addresses, ["named:1", "saved:1", "configured:1"]);
     }
 
     #[test]

@@ -167,6 +167,7 @@ impl MetadataFollower {
                 Err(cause) => warn!(%cause, "a damaged list of the quorum's voters is ignored"),
             }
         }
+        self.controllers.mark_voters_unconfirmed();
     }
 
     /// Passes the latest controller voter set from the metadata stream to the controller client,
