@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use kuorum_checks::faults::{Damage, Damaged};
+use kuorum_protocol::record::BatchView;
 use kuorum_storage::{Dir, DirFile, SimDir};
 use kuorum_transport::Clock;
 
@@ -136,6 +137,19 @@ impl Edit {
             Damaged::Contents(bytes) => files.0.get(&self.path) == Some(bytes),
             Damaged::Missing => !files.0.contains_key(&self.path),
         }
+    }
+
+    /// Whether the damage is to a segment of `topic`, and only to batches before offset `start`.
+    pub(super) fn is_before(&self, topic: &str, start: i64) -> bool {
+        let mut kept = 0;
+        while let Ok(batch) = BatchView::parse(&self.before[kept..])
+            && batch.next_offset().0 <= start
+        {
+            kept += batch.size();
+        }
+        self.path.starts_with(topic)
+            && self.path.ends_with(".log")
+            && matches!(&self.after, Damaged::Contents(it) if it.get(kept..) == self.before.get(kept..))
     }
 
     /// Whether the file still holds the wrong bytes. Missing bytes do not count: whether they were

@@ -20,6 +20,8 @@ use crate::plan::{CONTROLLERS, Machine};
 
 /// How long the cluster was stopped between the baseline and a case.
 pub(super) const BASELINE_AGE: Duration = Duration::from_secs(3_600);
+/// The log start offset of the payments topic during a case.
+pub(super) const PAYMENTS_START: i64 = 10;
 const LEADER: Machine = Machine::Broker(1);
 
 /// The disks of a stopped cluster that has rolled, compacted and deleted segments. It is built
@@ -92,7 +94,7 @@ impl Lab {
             .create_topic("before-the-fault", &json!({}))
             .await?;
         lab.operator.make_leader(LEADER).await?;
-        lab.delete_payments_before(10).await?;
+        lab.delete_payments_before(PAYMENTS_START).await?;
         lab.workload.start("billing");
         lab.workload.progress(3).await?;
         lab.workload.slowest_write.take();

@@ -17,10 +17,11 @@ use super::case::{Case, Fault, FileFault, Link, Role};
 use super::cluster::{CLIENT_HOST, Cluster, MACHINES, eventually};
 use super::exceptions::{self, Remedy};
 use super::files::{Edit, Files};
-use super::lab::{Baseline, Lab};
+use super::lab::{Baseline, Lab, PAYMENTS_START};
 use super::node::CONTROLLER_SLOW_AFTER;
 use super::operator::SETTLE;
 use super::settings::{Setting, Values, in_force};
+use super::workload::PAYMENTS;
 use crate::firewall::Rule;
 use crate::network::SimNetwork;
 use crate::plan::{CONTROLLERS, Machine};
@@ -183,7 +184,11 @@ impl Story<'_> {
         }
         eventually(REPAIRED_WITHIN, async || {
             let files = self.lab.files(self.victim)?;
-            match edits.iter().find(|it| it.remains(&files)) {
+            // Deleted records stay in their segment, but nobody may read or copy them.
+            let mut needed = edits
+                .iter()
+                .filter(|it| !it.is_before(PAYMENTS, PAYMENTS_START));
+            match needed.find(|it| it.remains(&files)) {
                 Some(edit) => bail!("repairs: {} is still damaged", edit.path),
                 None => Ok(()),
             }
