@@ -961,9 +961,10 @@ fn read_quorum_ids<D: Dir>(dir: &D) -> io::Result<Vec<QuorumId>> {
         return Ok(Vec::new());
     };
     let text = String::from_utf8_lossy(&bytes);
+    // Ids are written as UUIDs. One that is cut to 22 characters would pass for another in base64.
     let ids = text
         .split_whitespace()
-        .map(|id| id_from_text(id).map(QuorumId));
+        .map(|id| id.parse().ok().map(QuorumId));
     let ids = ids.collect::<Option<Vec<_>>>().unwrap_or_default();
     if ids.is_empty() {
         tracing::warn!(dir = dir.path(), "the damaged file {QUORUM_ID} is ignored");

@@ -653,8 +653,10 @@ fn directories_record_one_quorum() {
     open(&dirs[1..]).record_quorum_id(quorum(2), &BTreeSet::new());
     let refused = LogDirs::open(dirs.clone(), "cluster", 1).unwrap_err();
     assert!(matches!(refused, LogDirsError::Foreign { .. }), "{refused}");
-    write_atomically(&dirs[1], QUORUM_ID, b"damaged").unwrap();
-    assert_eq!(open(&dirs).quorum_id(), Some(quorum(1)));
+    for damaged in ["damaged", "7ff488c4-fe39-41a3-ef8"] {
+        write_atomically(&dirs[1], QUORUM_ID, damaged.as_bytes()).unwrap();
+        assert_eq!(open(&dirs).quorum_id(), Some(quorum(1)));
+    }
 }
 
 #[test]
