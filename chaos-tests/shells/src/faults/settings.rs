@@ -78,6 +78,8 @@ pub(super) fn properties(machine: Machine) -> BTreeMap<&'static str, String> {
     });
     let voters = CONTROLLERS.map(|id| format!("{id}@{}:{PORT}", controller_host(id)));
     lines.insert("controller.quorum.voters", voters.join(","));
+    // The audit log would be written to the real disk.
+    lines.insert("audit.log.enable", "false".to_owned());
     lines.extend(
         COMMON
             .iter()

@@ -134,6 +134,7 @@ fn properties(cluster: &Cluster, id: i32) -> String {
         "node.id={id}\n\
          controller.quorum.voters={}\n\
          log.dirs=/one,/two\n\
+         audit.log.enable=false\n\
          listeners=CLIENT://0.0.0.0:{CLIENT_PORT},INTERNAL://0.0.0.0:{INTERNAL_PORT}\n\
          advertised.listeners=CLIENT://{host}:{CLIENT_PORT},INTERNAL://{host}:{INTERNAL_PORT}\n\
          http.listener=0.0.0.0:{HTTP_PORT}\n\
