@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kuorum_protocol::Timestamp;
+use kuorum_security::Principal;
 use serde::{Deserialize, Serialize};
 
 use crate::MetadataImage;
@@ -209,10 +210,16 @@ impl SecurityReport {
         security: &SecurityConfig,
         certificates: Vec<CertificateReport>,
     ) -> Self {
+        let listeners = Vec::from_iter(listeners);
+        // Such a node lets anybody on its machine do anything, so there is nothing to bypass.
+        let is_unrestricted = security.super_users.contains(&Principal::anonymous())
+            && listeners
+                .iter()
+                .all(|it| it.is_open() && it.address.is_loopback());
         let open = listeners.into_iter().filter(|it| is_open(it, security));
         let (local, exposed): (Vec<_>, Vec<_>) = open.partition(|it| it.address.is_loopback());
         let describe = |it: &&ListenerConfig| format!("{} at {}", it.name, it.address);
-        let is_enforced = security.authorizer == Some(AuthorizerMode::Enforce);
+        let is_enforced = security.authorizer == Some(AuthorizerMode::Enforce) && !is_unrestricted;
         let bypasses_acls = |it: &&&ListenerConfig| is_enforced && takes_all_for_nodes(it);
         Self {
             open_listeners: exposed.iter().map(describe).collect(),

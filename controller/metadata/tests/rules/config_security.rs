@@ -362,6 +362,29 @@ fn node_certificates_close_the_http_listener_and_open_node_ports_are_named() {
 }
 
 #[test]
+fn a_local_node_that_grants_everybody_everything_has_no_acls_to_bypass() {
+    use kuorum_metadata::rpc::security::SecurityReport;
+
+    for (host, super_user, protocol, expected) in [
+        ("127.0.0.1", "ANONYMOUS", "PLAINTEXT", 0),
+        ("127.0.0.1", "ANONYMOUS", "SASL_PLAINTEXT", 2),
+        ("127.0.0.1", "admin", "PLAINTEXT", 2),
+        ("b1", "ANONYMOUS", "PLAINTEXT", 2),
+    ] {
+        let config = broker(&format!(
+            "listener.security.protocol.map=CLIENT:{protocol}\nsuper.users=User:{super_user}
+             listeners=CLIENT://{host}:1,INTERNAL://{host}:2\nhttp.listener={host}:3
+             authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
+        ))
+        .unwrap();
+        let listeners = config.listeners.iter().chain([&config.http]);
+        let report = SecurityReport::new(listeners, &config.security, Vec::new());
+        let ports = report.with_brokers(3).open_node_ports;
+        assert_eq!(ports.len(), expected, "{host} {super_user} {protocol}");
+    }
+}
+
+#[test]
 fn each_step_from_open_to_secured_is_valid() {
     let acls = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
     let audit =
