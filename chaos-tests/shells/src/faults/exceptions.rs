@@ -28,15 +28,17 @@ const NEEDS_RESTART: &[&str] = &[
     "disk/enospc/follower",
 ];
 
-/// The fault has no effect on the cluster, so it need not be named or repaired.
-const HARMLESS: &[&str] = &[
+/// The changed bytes may stay on disk.
+const NOT_REPAIRED: &[&str] = &[
+    "file/meta.properties/*",
     "file/*.index/flipped/*",
     "file/*.timeindex/flipped/*",
     "file/closed.snapshot/flipped/*",
     "file/newest.snapshot/flipped/running/*",
-    "link/to-leader/standby*",
-    "link/to-follower*/standby*",
 ];
+
+/// The fault has no effect on the cluster, so it need not be named.
+const HARMLESS: &[&str] = &["link/to-leader/standby*", "link/to-follower*/standby*"];
 
 /// What the operator does for a node that does not recover by itself.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +50,10 @@ pub(super) enum Remedy {
 pub(super) fn remedy(case: &Case) -> Option<Remedy> {
     let restart = covers(NEEDS_RESTART, case).then_some(Remedy::Restart);
     restart.or(covers(NEEDS_NEW_DISK, case).then_some(Remedy::ReplaceDisk))
+}
+
+pub(super) fn may_stay(case: &Case) -> bool {
+    covers(NOT_REPAIRED, case)
 }
 
 pub(super) fn is_harmless(case: &Case) -> bool {
@@ -66,7 +72,7 @@ mod tests {
     fn every_exception_is_documented() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md");
         let page = std::fs::read_to_string(path).unwrap();
-        for pattern in [NEEDS_NEW_DISK, NEEDS_RESTART, HARMLESS].concat() {
+        for pattern in [NEEDS_NEW_DISK, NEEDS_RESTART, NOT_REPAIRED, HARMLESS].concat() {
             assert!(page.contains(&format!("`{pattern}`")), "{pattern}");
         }
     }

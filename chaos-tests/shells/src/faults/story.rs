@@ -179,7 +179,7 @@ impl Story<'_> {
     }
 
     async fn wait_until_repaired(&self, edits: &[Edit]) -> Result<()> {
-        if exceptions::is_harmless(self.case) {
+        if exceptions::may_stay(self.case) {
             return Ok(());
         }
         eventually(REPAIRED_WITHIN, async || {
