@@ -180,6 +180,8 @@ impl<'a> Lab<'a> {
         if let Process::Controller(id) = node {
             self.admin
                 .wait_until(SETTLE, "the faulty controller is active", async || {
+                    // An elected controller takes requests only once it has applied the log.
+                    self.wait_until_healthy().await?;
                     let active = self.admin.active_controller().await?;
                     if active != id {
                         self.cluster.stop(Process::Controller(active))?;
