@@ -39,6 +39,7 @@ use crate::tasks::disk_space;
 use crate::tasks::probe;
 use crate::tasks::salvage_replay::Replays;
 use crate::tasks::ticker;
+use crate::tasks::tls_probes;
 use crate::tls::Certificates;
 
 /// Connection limit of the quorum listener, sized for several connections from each controller and
@@ -212,7 +213,7 @@ impl Controller {
             security.key_sets.clone().run(going_down.clone()),
         );
         let (connectors, member) = (certificates.clone(), quorum.clone());
-        let targets = move || connectors.probe_targets(&member);
+        let targets = move || tls_probes::targets(&connectors, &member);
         supervisor.spawn_until_shutdown(
             "connection probes",
             certificates.probes.clone().run(targets),

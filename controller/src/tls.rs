@@ -2,14 +2,9 @@
 //! connections to other nodes.
 
 use kuorum_metadata::config_def::{ControllerConfig, ListenerConfig};
-use kuorum_metadata::rpc::internal::PATH_LISTENERS;
-use kuorum_metadata::rpc::security::{
-    CertificateReport, FailedConnection, HTTP_TLS, SecurityReport,
-};
+use kuorum_metadata::rpc::security::{CertificateReport, FailedConnection, SecurityReport};
 use kuorum_security::TlsOptions;
-use kuorum_transport::tls::{Acceptor, Connector, ProbeTarget, Probes, Purpose, Stores, TlsError};
-
-use crate::quorum::{PATH_IDENTITY, Quorum, controller_name};
+use kuorum_transport::tls::{Acceptor, Connector, Probes, Purpose, Stores, TlsError};
 
 /// The controller's TLS acceptors and connectors. A field that is `None` means plaintext.
 #[derive(Clone, Debug)]
@@ -85,31 +80,6 @@ impl Certificates {
                 .stores()
                 .used_for(Purpose { hosts, nodes: None }, primary);
         }
-    }
-
-    /// Returns the TLS listeners that this controller must be able to connect to.
-    pub(crate) fn probe_targets(&self, quorum: &Quorum) -> Vec<ProbeTarget> {
-        let (mut voters, image) = (quorum.status().voters, quorum.image());
-        voters.remove(&quorum.identity().controller_id);
-        let controllers = voters.into_iter().filter_map(|(id, voter)| {
-            Some(ProbeTarget {
-                connector: self.to_controllers.clone()?,
-                node: controller_name(id),
-                address: voter.address,
-                path: Some(PATH_IDENTITY),
-            })
-        });
-        let brokers = image.brokers();
-        let brokers = brokers.filter(|it| !it.fenced && it.features.contains_key(HTTP_TLS));
-        let brokers = brokers.filter_map(|broker| {
-            Some(ProbeTarget {
-                connector: self.to_broker_http.clone()?,
-                node: format!("broker-{}", broker.id),
-                address: broker.http.clone(),
-                path: Some(PATH_LISTENERS),
-            })
-        });
-        controllers.chain(brokers).collect()
     }
 
     /// Returns the key and trust stores that this controller uses on connections to and from other

@@ -6,7 +6,6 @@
 //! brokers.
 
 mod auth;
-mod changes;
 mod http;
 mod routes;
 
@@ -39,6 +38,8 @@ use crate::quorum::Quorum;
 use crate::tasks::salvage_replay::Replays;
 use crate::tls::Certificates;
 
+use auth::changes::Effect::{Changes, ChangesIfConfirmed, ChangesOrDryRun, NoChange};
+use auth::changes::{self, objects};
 use auth::permission::Permission::{
     Authenticated, Cluster, ClusterOrTopic, Filtered, Group, InBody, Public, Salvage, Topic,
     TransactionalId,
@@ -46,10 +47,8 @@ use auth::permission::Permission::{
 use auth::permission::Route;
 pub use auth::security::Security;
 use auth::{guard, login, permission, read_only, session};
-use changes::Effect::{Changes, ChangesIfConfirmed, ChangesOrDryRun, NoChange};
-use changes::objects;
 use http::problem::{ApiError, ProblemCode};
-use http::{context, openapi, relay, web_page};
+use http::{context, ignored_input, openapi, relay, web_page};
 use routes::mirrors::{checks, switch};
 use routes::{
     acls, annotations, audit, balancer, brokers, clients, configs, elections, epochs, events,
@@ -176,7 +175,7 @@ macro_rules! paths {
                 let lacks_dry_run = matches!(route.effect, Changes(_));
                 $method($module::$handler)
                     .route_layer(DefaultBodyLimit::max(body_bytes))
-                    .route_layer(middleware::from_fn_with_state(lacks_dry_run, context::reject_ignored_input))
+                    .route_layer(middleware::from_fn_with_state(lacks_dry_run, ignored_input::reject))
                     .route_layer(middleware::from_fn_with_state((admin.clone(), route), permission::check))
                     .route_layer(middleware::from_fn_with_state((admin.clone(), route), changes::record))
             }))+

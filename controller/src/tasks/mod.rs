@@ -6,3 +6,4 @@ pub(crate) mod disk_space;
 pub(crate) mod probe;
 pub mod salvage_replay;
 pub mod ticker;
+pub(crate) mod tls_probes;

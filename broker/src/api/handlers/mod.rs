@@ -16,6 +16,7 @@ pub mod transaction;
 mod audit;
 mod denied;
 pub mod forward;
+mod resource_type;
 #[cfg(test)]
 mod tests;
 

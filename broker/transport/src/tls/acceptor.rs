@@ -16,9 +16,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
+use super::certificate::Side;
 use super::client_verifier::REFUSED_SUBJECT;
 use super::error::{TlsError, explain};
-use super::load::Side;
 use super::stores::Stores;
 use super::stream::Stream;
 use super::subject;

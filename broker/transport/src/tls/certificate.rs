@@ -11,8 +11,13 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use x509_cert::der::asn1::BitStringRef;
 use x509_cert::der::{AnyRef, Decode, Tag, Tagged};
 
-use super::load::Side;
 use super::{fields, host_name, subject};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Side {
+    Server,
+    Client,
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Certificate {

@@ -14,9 +14,8 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::certificate::Certificate;
+use super::certificate::{Certificate, Side};
 use super::error::{TlsError, explain};
-use super::load::Side;
 use super::provider::with_versions;
 use super::signatures;
 use super::stores::Stores;

@@ -104,3 +104,7 @@ fn read_directory(path: &Path) -> Result<Vec<File>, TlsError> {
         .flat_map(|path| read_file("trust store", path))
         .collect())
 }
+
+pub(super) fn exposed(password: Option<&Secret>) -> Option<&str> {
+    password.map(|password| password.expose().as_str())
+}

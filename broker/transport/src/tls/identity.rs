@@ -11,9 +11,8 @@ use rustls::sign::{CertifiedKey, SigningKey};
 
 use super::certificate::{Certificate, is_same_name};
 use super::error::TlsError;
-use super::files::{File, Files};
+use super::files::{File, Files, exposed};
 use super::formats::{self, Contents};
-use super::load::exposed;
 use super::signatures::load_key;
 
 pub(super) struct Identity {

@@ -4,17 +4,17 @@
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use kuorum_security::{ClientAuth, Secret, Source, TlsOptions};
+use kuorum_security::{ClientAuth, Source, TlsOptions};
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 
-use super::certificate::Certificate;
+use super::certificate::{Certificate, Side};
 use super::client_verifier::ClientVerifier;
 use super::error::{TlsError, certificate_problem, date};
-use super::files::Files;
+use super::files::{Files, exposed};
 pub(super) use super::identity::Identity;
 use super::identity::load_identity;
 use super::provider::with_versions;
@@ -23,12 +23,6 @@ use super::{fields, formats, library};
 
 static SYSTEM_ROOTS: LazyLock<Vec<CertificateDer<'static>>> =
     LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
-    Server,
-    Client,
-}
 
 pub(super) struct Loaded {
     pub(super) identity: Option<Identity>,
@@ -54,10 +48,6 @@ impl Loaded {
         }
         Ok(())
     }
-}
-
-pub(super) fn exposed(password: Option<&Secret>) -> Option<&str> {
-    password.map(|password| password.expose().as_str())
 }
 
 pub(super) fn load(

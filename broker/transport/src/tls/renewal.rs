@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use kuorum_security::{MappingRules, Principal, TlsOptions};
 
+use super::certificate::Side;
 use super::error::{TlsError, date};
 use super::files::Files;
 use super::identity::Identity;
-use super::load::{Loaded, Side};
+use super::load::Loaded;
 
 /// What peers expect of a certificate.
 #[derive(Clone, Debug, Default)]

@@ -12,9 +12,10 @@ use std::{fmt, thread};
 use kuorum_security::TlsOptions;
 use rustls::crypto::CryptoProvider;
 
+use super::certificate::Side;
 use super::error::TlsError;
 use super::files::Files;
-use super::load::{Loaded, Side, load};
+use super::load::{Loaded, load};
 use super::provider::provider;
 use super::renewal::{Part, Purpose, Rules, candidates};
 

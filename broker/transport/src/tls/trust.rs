@@ -14,11 +14,10 @@ use openssl::x509::{X509Name, X509NameRef};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName};
 
-use super::certificate::{Certificate, is_same_name};
+use super::certificate::{Certificate, Side, is_same_name};
 use super::error::{TlsError, rejection};
 use super::fields;
 use super::files::File;
-use super::load::Side;
 use super::path::Anchor;
 use super::revocation::Revocations;
 

@@ -6,7 +6,6 @@ use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::{ConfigKey, KeyDefault, Kind, file_keys, topic_keys};
 use kuorum_protocol::BrokerId;
 
-use super::workload::PAYMENTS;
 use crate::network::PORT;
 use crate::plan::{CONTROLLERS, Machine, controller_host};
 use crate::world::broker::{CLIENT_PORT, HTTP_PORT, INTERNAL_PORT};
@@ -92,11 +91,11 @@ pub(super) fn properties(machine: Machine) -> BTreeMap<&'static str, String> {
 pub(super) type Values = BTreeMap<&'static str, Option<String>>;
 
 /// Returns every setting of the cluster. A default for topics appears under the topic's key only.
-pub(super) fn in_force(image: &MetadataImage) -> Values {
+pub(super) fn in_force(image: &MetadataImage, topic: &str) -> Values {
     let mut values = image.describe_broker(BrokerId(1), &BTreeMap::new());
     let defaults: Vec<_> = topic_keys().flat_map(|key| key.synonyms).collect();
     values.retain(|value| defaults.iter().all(|it| it.name != value.key.name));
-    values.extend(image.describe_topic(PAYMENTS));
+    values.extend(image.describe_topic(topic));
     values
         .into_iter()
         .map(|it| (it.key.name, it.value))

@@ -387,7 +387,7 @@ impl Story<'_> {
     }
 
     async fn wrong_setting(&mut self, setting: Setting, is_missing: bool) -> Result<()> {
-        let agreed = in_force(&self.cluster.active()?.1);
+        let agreed = in_force(&self.cluster.active()?.1, PAYMENTS);
         let mut meanwhile = agreed.clone();
         if let Some((key, value)) = setting.keeping_more(is_missing) {
             meanwhile.insert(key, Some(value.to_owned()));
@@ -425,7 +425,7 @@ impl Story<'_> {
     }
 
     fn check_values(&self, expected: &Values) -> Result<()> {
-        for (key, value) in in_force(&self.cluster.active()?.1) {
+        for (key, value) in in_force(&self.cluster.active()?.1, PAYMENTS) {
             let expected = &expected[key];
             ensure!(
                 value == *expected,

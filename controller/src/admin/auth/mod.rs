@@ -1,9 +1,11 @@
 //! Authentication and authorization of admin requests.
 //!
 //! A request passes `guard` (host and origin), `login` (who calls), `read_only` and `permission`
-//! (what its route requires). Handlers check further resources with `access`.
+//! (what its route requires). Handlers check further resources with `access`, and `changes` writes
+//! what was done to the audit log.
 
 pub(super) mod access;
+pub(super) mod changes;
 pub(super) mod guard;
 pub(super) mod login;
 pub(super) mod permission;

@@ -15,9 +15,9 @@ use kuorum_admin_api::BASE_PATH;
 use kuorum_metadata::acl::{Operation, Resource, WILDCARD};
 
 use super::access::Access;
+use super::changes::Effect;
 use super::login::Caller;
 use crate::admin::Admin;
-use crate::admin::changes::Effect;
 use crate::admin::http::extract::Path;
 use crate::admin::http::problem::{ApiError, ProblemCode};
 use crate::admin::http::salvage_id;

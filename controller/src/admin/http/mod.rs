@@ -3,6 +3,7 @@
 
 pub(super) mod context;
 pub(super) mod extract;
+pub(super) mod ignored_input;
 pub(super) mod openapi;
 #[cfg(test)]
 mod page_types;

@@ -21,8 +21,9 @@ use tokio::time::timeout;
 
 use super::context::RequestContext;
 use super::problem::{ApiError, ProblemCode};
+use crate::admin::auth::changes;
 use crate::admin::auth::login::Caller;
-use crate::admin::{Admin, BODY_BYTES, changes};
+use crate::admin::{Admin, BODY_BYTES};
 use crate::quorum::{ControllerId, controller_name};
 use crate::rpc::RELAY;
 

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{Audited, Results, status};
 use crate::api::context::Context;
-use crate::api::handlers::cluster::describe_configs::resource_type;
+use crate::api::handlers::resource_type;
 
 /// Builds the [`Results`] of a response that lists partitions by topic.
 macro_rules! by_partition {

@@ -14,11 +14,12 @@ use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
-use super::describe_configs::{acl_resource, resource_type};
+use super::describe_configs::acl_resource;
 use super::view;
 use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
 use crate::api::handlers::forward;
+use crate::api::handlers::resource_type;
 
 /// The forwarding timeout. Config requests have no timeout field, so this is the default timeout of
 /// Kafka's clients.

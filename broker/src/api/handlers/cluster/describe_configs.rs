@@ -19,16 +19,8 @@ use kuorum_protocol::messages::describe_configs::{
 use super::view;
 use crate::api::authorizer::{Operation, Resource};
 use crate::api::context::{Allowed, Context};
+use crate::api::handlers::resource_type;
 use crate::loggers::Loggers;
-
-/// Config resource types in the Kafka protocol.
-pub mod resource_type {
-    pub const TOPIC: i8 = 2;
-    pub const BROKER: i8 = 4;
-    pub const BROKER_LOGGER: i8 = 8;
-    pub const CLIENT_METRICS: i8 = 16;
-    pub const GROUP: i8 = 32;
-}
 
 /// The config source id of logger levels.
 const LOGGER_SOURCE: i8 = 6;

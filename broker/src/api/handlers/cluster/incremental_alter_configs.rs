@@ -13,8 +13,8 @@ use kuorum_protocol::messages::incremental_alter_configs::{
 };
 
 use super::config_changes::{ResourceChange, change, check_keys, refusal, shows_value, target};
-use super::describe_configs::resource_type;
 use crate::api::context::Context;
+use crate::api::handlers::resource_type;
 use crate::coordinators::group_configs;
 
 /// Forwards the valid resources to the controller and returns a result for each resource.

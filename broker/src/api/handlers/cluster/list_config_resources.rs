@@ -6,8 +6,8 @@ use kuorum_protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
-use super::describe_configs::resource_type;
 use crate::api::context::ClusterAccess;
+use crate::api::handlers::resource_type;
 
 /// Lists the configurable resources in the latest metadata image. Version 0 can ask only for client
 /// metrics subscriptions, and Kuorum has none.

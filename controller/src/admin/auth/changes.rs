@@ -3,7 +3,7 @@
 //! Invariant: the controller that runs the handler records the request under its original caller.
 //! A controller that forwards a request records it only if it gets no response.
 
-pub(super) mod objects;
+pub(crate) mod objects;
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use kuorum_admin_api::BASE_PATH;
 use kuorum_transport::audit::{ChangeRequest, Lines};
 use serde_json::Value;
 
-use super::auth::login::Caller;
-use super::auth::permission::Route;
-use super::http::extract::{Path, read_bytes};
-use super::{Admin, ROUTES};
+use super::login::Caller;
+use super::permission::Route;
+use crate::admin::http::extract::{Path, read_bytes};
+use crate::admin::{Admin, ROUTES};
 use objects::Exchange;
 
 /// Records the objects of a request.
@@ -37,7 +37,7 @@ pub(crate) enum Effect {
 }
 
 /// Middleware that records a route's changes, including those that are denied.
-pub(super) async fn record(
+pub(crate) async fn record(
     State((admin, route)): State<(Admin, Route)>,
     request: Request,
     next: Next,
@@ -69,7 +69,7 @@ pub(super) async fn record(
 
 /// Records a forwarded request that got no response. The active controller may have made the change
 /// and died before recording it.
-pub(super) async fn record_unanswered(admin: &Admin, mut head: Parts, body: &[u8]) {
+pub(crate) async fn record_unanswered(admin: &Admin, mut head: Parts, body: &[u8]) {
     let route = ROUTES.iter().find(|route| {
         let (pattern, path) = (route.path.split('/'), head.uri.path().split('/'));
         route.method.eq_ignore_ascii_case(head.method.as_str())

@@ -1,0 +1,77 @@
+//! Refuses the parts of a request that its handler would not read.
+
+use axum::body::HttpBody;
+use axum::extract::{Request, State};
+use axum::http::Method;
+use axum::middleware::Next;
+use axum::response::Response;
+use serde_json::Value;
+
+use super::extract::read_bytes;
+use super::problem::{ApiError, ProblemCode};
+
+/// Rejects input that the handler would silently ignore, such as query parameters on a POST.
+/// Otherwise a misplaced `dry_run` would result in a real change.
+pub(crate) async fn reject(
+    State(lacks_dry_run): State<bool>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    if let Some(refusal) = ignored(&request) {
+        return Err(refusal);
+    }
+    if !lacks_dry_run || request.body().is_end_stream() {
+        return Ok(next.run(request).await);
+    }
+    // A handler that takes no body would not notice the field.
+    let (head, body) = request.into_parts();
+    let body = read_bytes(Request::from_parts(head.clone(), body)).await?;
+    let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
+    if !matches!(fields["dry_run"], Value::Null | Value::Bool(false)) {
+        let detail = "this request has no dry run; nothing was changed";
+        let refusal = ApiError::new(ProblemCode::InvalidBody, detail);
+        return Err(refusal.field("/dry_run", detail));
+    }
+    Ok(next.run(Request::from_parts(head, body.into())).await)
+}
+
+fn ignored(request: &Request) -> Option<ApiError> {
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    let parameters = request.uri().query().is_some_and(|query| !query.is_empty());
+    if parameters && !is_read {
+        let detail = "this method takes no query parameters; put them in the body";
+        return Some(ApiError::new(ProblemCode::InvalidQuery, detail));
+    }
+    if *request.method() == Method::DELETE && !request.body().is_end_stream() {
+        return Some(ApiError::new(
+            ProblemCode::InvalidBody,
+            "DELETE takes no body",
+        ));
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+
+    use super::*;
+
+    #[test]
+    fn what_would_be_ignored_is_refused() {
+        for (method, uri, body, refused) in [
+            (Method::GET, "/topics?page_size=1", "", false),
+            (Method::POST, "/topics", "{}", false),
+            (Method::POST, "/topics?", "{}", false),
+            (Method::POST, "/topics?dry_run=true", "{}", true),
+            (Method::DELETE, "/topics/a", "", false),
+            (Method::DELETE, "/topics/a?dry_run=true", "", true),
+            (Method::DELETE, "/topics/a", r#"{"dry_run":true}"#, true),
+        ] {
+            let request = Request::builder().method(&method).uri(uri);
+            let request = request.body(Body::from(body)).unwrap();
+            let found = ignored(&request).is_some();
+            assert_eq!(found, refused, "{method} {uri} {body}");
+        }
+    }
+}
