@@ -296,6 +296,10 @@ each() { # function, then for both roles of a node or for one role
 # How many brokers the active controller calls active, and whether it calls the cluster healthy.
 cluster_is_healthy() {
     local n body
+    # After all were killed, health describes the old processes until the new ones have registered.
+    for n in "${NODES[@]}"; do
+        case $(http_get "$(host "$n")" "$(http_port "$n")" /readyz 2>/dev/null) in HTTP/1.?\ 503*) return 1 ;; esac
+    done
     for n in "${NODES[@]}"; do
         body=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/cluster/health 2>/dev/null | tr -d ' \r\n') || continue
         # ACLs without certificates are the caller's choice, and waiting does not change it.
