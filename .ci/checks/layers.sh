@@ -17,14 +17,15 @@ kuorum-metadata: kuorum-protocol kuorum-mutations kuorum-security
 kuorum-admin-api: kuorum-protocol
 kuorum-replication: kuorum-protocol kuorum-metadata kuorum-mutations
 kuorum-partition: kuorum-protocol kuorum-metadata kuorum-replication kuorum-storage kuorum-mutations
+kuorum-archive: kuorum-protocol kuorum-security kuorum-metadata kuorum-transport kuorum-mutations
 kuorum-client: kuorum-sled kuorum-protocol kuorum-transport kuorum-security
 kuorum-cli: kuorum-client kuorum-admin-api kuorum-protocol kuorum-security kuorum-transport kuorum-metadata
-kuorum-controller: kuorum-client kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
-kuorum-broker: kuorum-admin-api kuorum-client kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
-kuorum-server: kuorum-broker kuorum-controller kuorum-metadata kuorum-security kuorum-storage kuorum-transport
+kuorum-controller: kuorum-coordinator kuorum-archive kuorum-client kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-admin-api kuorum-mutations kuorum-security
+kuorum-broker: kuorum-archive kuorum-admin-api kuorum-client kuorum-sled kuorum-coordinator kuorum-protocol kuorum-transport kuorum-storage kuorum-metadata kuorum-replication kuorum-partition kuorum-mutations kuorum-security
+kuorum-server: kuorum-archive kuorum-broker kuorum-controller kuorum-metadata kuorum-security kuorum-storage kuorum-transport
 kuorum-checks: kuorum-protocol kuorum-metadata kuorum-coordinator kuorum-mutations
 kuorum-sim: kuorum-checks kuorum-partition kuorum-protocol kuorum-storage kuorum-metadata kuorum-replication kuorum-coordinator
-kuorum-chaos-tests: kuorum-security kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-storage kuorum-coordinator kuorum-mutations
+kuorum-chaos-tests: kuorum-archive kuorum-security kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-storage kuorum-coordinator kuorum-mutations
 kuorum-bench: kuorum-metadata kuorum-chaos-tests kuorum-checks kuorum-client kuorum-admin-api kuorum-protocol kuorum-transport kuorum-coordinator
 kuorum-shell-tests: *
 "

@@ -25,6 +25,7 @@ ORDER = {
         "active",
         "activity",
         "mirrors",
+        "archive",
         "tasks",
         "rpc",
         "admin",

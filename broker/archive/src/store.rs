@@ -1,0 +1,484 @@
+//! Reads and writes objects by key. A key begins with the prefix `CLUSTER_ID/QUORUM_ID` of the
+//! cluster that wrote it, and the metadata says at which URL each prefix is.
+//!
+//! Invariant: objects are written and deleted only under this cluster's prefix at its own URL.
+
+mod bucket;
+mod directory;
+mod failure;
+mod memory;
+mod s3;
+mod stats;
+mod upload;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use async_stream::try_stream;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use hashlink::LruCache;
+use kuorum_metadata::archive::{self, ObjectRef};
+use kuorum_metadata::config_def::ArchiveConfig;
+use kuorum_metadata::image::MetadataImage;
+#[cfg(feature = "mutations")]
+use kuorum_mutations::without;
+use kuorum_protocol::{QuorumId, Timestamp};
+use kuorum_transport::clock::Clock;
+use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt};
+use parking_lot::Mutex;
+
+use self::bucket::Bucket;
+pub use self::memory::{Fault, Memory};
+use self::stats::Counters;
+pub use self::stats::{Operation, Stats};
+use self::upload::PART_BYTES;
+pub(crate) use self::upload::Upload;
+use crate::checksum::Section;
+use crate::error::{ArchiveError, Cause, ErrorKind, Result};
+use crate::key::{Name, is_within};
+
+/// The most that one request reads, so that one deadline suits objects of any size.
+pub(crate) const READ_BYTES: u64 = PART_BYTES as u64;
+/// The number of keys in one of S3's list responses.
+const LIST_PAGE: usize = 1000;
+/// How many manifest heads and pages are kept. One takes about 3 kB.
+const CACHED_OBJECTS: usize = 4096;
+
+/// An object in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    pub key: String,
+    pub size: u64,
+}
+
+/// A node's access to the archive. It starts no thread and opens nothing until it is used.
+#[derive(Clone)]
+pub struct Store {
+    shared: Arc<Shared>,
+    is_writable: bool,
+    uses_cache: bool,
+}
+
+struct Shared {
+    config: ArchiveConfig,
+    memory: Option<Memory>,
+    clock: Clock,
+    counters: Arc<Counters>,
+    locations: Mutex<Locations>,
+    /// By URL.
+    buckets: Mutex<BTreeMap<String, Arc<Bucket>>>,
+    cache: Mutex<LruCache<ObjectRef, Bytes>>,
+}
+
+#[derive(Default)]
+struct Locations {
+    prefix: Option<String>,
+    /// The URL of each inherited prefix.
+    sources: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Store").field(&self.url()).finish()
+    }
+}
+
+impl Store {
+    /// Creates a store. Simulations pass `memory`, in which every URL is then opened.
+    pub fn new(config: &ArchiveConfig, memory: Option<Memory>, clock: Clock) -> Self {
+        let shared = Shared {
+            config: config.clone(),
+            memory,
+            clock,
+            counters: Arc::default(),
+            locations: Mutex::default(),
+            buckets: Mutex::default(),
+            cache: Mutex::new(LruCache::new(CACHED_OBJECTS)),
+        };
+        Self {
+            shared: Arc::new(shared),
+            is_writable: true,
+            uses_cache: true,
+        }
+    }
+
+    /// Returns a read-only store at `url`, with the same credentials.
+    pub fn reading(&self, url: &str) -> Self {
+        let mut config = self.shared.config.clone();
+        config.url = Some(url.trim_end_matches('/').to_owned());
+        let store = Self::new(
+            &config,
+            self.shared.memory.clone(),
+            self.shared.clock.clone(),
+        );
+        Self {
+            is_writable: false,
+            ..store
+        }
+    }
+
+    /// Returns a handle that bypasses the cache, to find out what the store has now.
+    pub fn uncached(&self) -> Self {
+        Self {
+            uses_cache: false,
+            ..self.clone()
+        }
+    }
+
+    /// Takes this cluster's prefix and the URLs of inherited objects from the metadata.
+    pub fn follow(&self, cluster_id: &str, image: &MetadataImage) {
+        if let Some(quorum_id) = image.quorum_id() {
+            self.set_prefix(cluster_id, quorum_id);
+        }
+        self.shared
+            .locations
+            .lock()
+            .sources
+            .extend(image.archive_sources());
+    }
+
+    pub fn set_prefix(&self, cluster_id: &str, quorum_id: QuorumId) {
+        self.shared.locations.lock().prefix = Some(archive::prefix(cluster_id, quorum_id));
+    }
+
+    /// Reads the keys under `prefix` from `url`.
+    pub fn add_source(&self, prefix: &str, url: &str) {
+        let sources = &mut self.shared.locations.lock().sources;
+        sources.insert(prefix.to_owned(), url.to_owned());
+    }
+
+    pub fn url(&self) -> Option<&str> {
+        self.shared.config.url.as_deref()
+    }
+
+    pub fn prefix(&self) -> Option<String> {
+        self.shared.locations.lock().prefix.clone()
+    }
+
+    /// Whether `key` is under this cluster's prefix.
+    pub fn owns(&self, key: &str) -> bool {
+        self.prefix().is_some_and(|prefix| is_within(key, &prefix))
+    }
+
+    pub fn stats(&self) -> Stats {
+        self.shared.counters.read()
+    }
+
+    /// Returns a key that has never been used.
+    pub fn new_key(&self, name: Name) -> Result<String> {
+        Ok(name.key(
+            &self.known_prefix()?,
+            self.now(),
+            self.shared.clock.random(),
+        ))
+    }
+
+    pub async fn put(&self, key: &str, bytes: Bytes) -> Result<ObjectRef> {
+        let mut upload = self.upload(key, 1)?;
+        upload.write(&bytes).await?;
+        upload.finish().await
+    }
+
+    /// Streams an object to a key of this cluster. The copy appears only if it is as `expected`.
+    pub async fn copy(
+        &self,
+        from: &str,
+        to: &str,
+        expected: Option<&ObjectRef>,
+    ) -> Result<ObjectRef> {
+        let mut upload = self.upload(to, 1)?;
+        for piece in pieces(0..self.size(from).await?) {
+            upload.write(&self.read(from, piece).await?).await?;
+        }
+        if let Some(&ObjectRef { size, crc, .. }) = expected {
+            self.compare(from, 0, Section { size, crc }, upload.written())?;
+        }
+        upload.finish().await
+    }
+
+    /// Deletes an object, if it exists.
+    pub async fn delete(&self, key: &str) -> Result<()> {
+        let bucket = self.own_bucket(key)?;
+        let request = bucket.request(Operation::Delete, key, |objects, path| async move {
+            objects.delete(&path).await
+        });
+        match request.await {
+            Err(error) if error.kind == ErrorKind::Missing => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Reads an object and verifies its checksum.
+    pub async fn get(&self, object: &ObjectRef) -> Result<Bytes> {
+        let section = Section {
+            size: object.size,
+            crc: object.crc,
+        };
+        self.read_section(&object.key, 0, section).await
+    }
+
+    /// Reads an object whose checksum the caller does not know.
+    pub async fn get_unchecked(&self, key: &str) -> Result<Bytes> {
+        self.read(key, 0..self.size(key).await?).await
+    }
+
+    pub async fn size(&self, key: &str) -> Result<u64> {
+        let bucket = self.bucket(key)?;
+        let request = bucket.request(Operation::Head, key, |objects, path| async move {
+            match objects.head(&path).await {
+                // A response to HEAD has no body, so only GET can tell a missing object from a
+                // missing bucket.
+                Err(Error::NotFound { .. }) => Ok(objects.get(&path).await?.meta),
+                result => result,
+            }
+        });
+        Ok(request.await?.size)
+    }
+
+    /// Checks that an object exists and has the right size, without reading it.
+    pub async fn check(&self, object: &ObjectRef) -> Result<()> {
+        let size = self.size(&object.key).await?;
+        if size != object.size {
+            let detail = format!("it has {size} bytes instead of {}", object.size);
+            return Err(self.damaged(&object.key, detail));
+        }
+        Ok(())
+    }
+
+    /// Lists all objects below `directory`, in any order. The stream ends after an error.
+    pub fn list(&self, directory: &str) -> BoxStream<'static, Result<Listed>> {
+        let (store, directory) = (self.clone(), directory.to_owned());
+        Box::pin(try_stream! {
+            let mut listing = None;
+            loop {
+                let (page, rest) = store.list_page(&directory, listing).await?;
+                let is_last = page.len() < LIST_PAGE;
+                for object in page {
+                    yield Listed { key: object.location.into(), size: object.size };
+                }
+                if is_last {
+                    break;
+                }
+                listing = Some(rest);
+            }
+        })
+    }
+
+    async fn list_page(
+        &self,
+        directory: &str,
+        listing: Option<Listing>,
+    ) -> Result<(Vec<ObjectMeta>, Listing)> {
+        let bucket = self.bucket(directory)?;
+        let request = bucket.request(Operation::List, directory, |objects, path| async move {
+            let mut listing = listing.unwrap_or_else(|| objects.list(Some(&path)));
+            let mut page = Vec::new();
+            while page.len() < LIST_PAGE
+                && let Some(object) = listing.next().await
+            {
+                page.push(object?);
+            }
+            Ok((page, listing))
+        });
+        request.await
+    }
+
+    /// Lists the prefix of every cluster and quorum that has objects at this store's URL.
+    pub async fn prefixes(&self) -> Result<Vec<String>> {
+        let mut prefixes = Vec::new();
+        for cluster in self.directories("").await? {
+            // This skips `lost+found`, which only root may list.
+            if kuorum_metadata::rpc::is_cluster_id(&cluster) {
+                prefixes.extend(self.directories(&cluster).await?);
+            }
+        }
+        prefixes.retain(|prefix| {
+            prefix
+                .split_once('/')
+                .is_some_and(|(_, id)| id.parse().map(QuorumId).is_ok())
+        });
+        Ok(prefixes)
+    }
+
+    async fn directories(&self, parent: &str) -> Result<Vec<String>> {
+        let bucket = self.bucket(parent)?;
+        let request = bucket.request(Operation::List, parent, |objects, path| async move {
+            objects.list_with_delimiter(Some(&path)).await
+        });
+        let found = request.await?.common_prefixes;
+        Ok(found.into_iter().map(String::from).collect())
+    }
+
+    /// Deletes the partial files of uploads to a directory that began before `before`, and returns
+    /// their number. In S3, a lifecycle rule has to do this.
+    pub async fn remove_unfinished(&self, before: Timestamp) -> Result<u64> {
+        let prefix = self.known_prefix()?;
+        let bucket = self.own_bucket(&prefix)?;
+        let Some(root) = bucket.directory().map(|root| root.join(&prefix)) else {
+            return Ok(0);
+        };
+        let request = bucket.request(Operation::Delete, &prefix, move |_, _| async move {
+            tokio::task::spawn_blocking(move || directory::remove_unfinished(&root, before)).await?
+        });
+        request.await
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        self.shared.clock.wall()
+    }
+
+    pub(crate) fn known_prefix(&self) -> Result<String> {
+        let cause = || ErrorKind::NotConfigured.because("this node has no metadata yet");
+        self.prefix().ok_or_else(|| cause().at("the archive"))
+    }
+
+    /// Begins an object, of which up to `parallel_parts` parts are sent at once.
+    pub(crate) fn upload(&self, key: &str, parallel_parts: usize) -> Result<Upload> {
+        Ok(Upload::new(self.own_bucket(key)?, key, parallel_parts))
+    }
+
+    /// Reads exactly `range`.
+    pub(crate) async fn read(&self, key: &str, range: Range<u64>) -> Result<Bytes> {
+        let bucket = self.bucket(key)?;
+        let mut parts: Vec<Bytes> = Vec::new();
+        for Range { start, end } in pieces(range) {
+            let size = (end - start) as usize;
+            let request =
+                bucket.transfer(Operation::Get, key, size, move |objects, path| async move {
+                    objects.get_range(&path, start..end).await
+                });
+            let part = request.await?;
+            self.shared.counters.add_read(part.len());
+            if part.len() != size {
+                return Err(self.damaged(key, failure::TRUNCATED));
+            }
+            parts.push(part);
+        }
+        Ok(match parts.as_slice() {
+            [only] => only.clone(),
+            _ => parts.concat().into(),
+        })
+    }
+
+    pub(crate) async fn read_section(
+        &self,
+        key: &str,
+        position: u64,
+        section: Section,
+    ) -> Result<Bytes> {
+        let bytes = self
+            .read(key, position..position.saturating_add(section.size))
+            .await?;
+        self.compare(key, position, section, Section::of(&bytes))?;
+        Ok(bytes)
+    }
+
+    #[cfg_attr(feature = "mutations", without(ArchiveDownloadsUnchecked => Ok(())))]
+    pub(crate) fn compare(
+        &self,
+        key: &str,
+        position: u64,
+        expected: Section,
+        found: Section,
+    ) -> Result<()> {
+        if found != expected {
+            let size = expected.size;
+            let detail = format!("the {size} bytes at position {position} fail their checksum");
+            return Err(self.damaged(key, detail));
+        }
+        Ok(())
+    }
+
+    /// Takes a small object from the cache, or else reads whichever of its copies is intact.
+    pub(crate) async fn get_either(&self, [first, second]: [ObjectRef; 2]) -> Result<Bytes> {
+        let cache = self.uses_cache.then_some(&self.shared.cache);
+        if let Some(bytes) = cache.and_then(|cache| cache.lock().get(&first).cloned()) {
+            return Ok(bytes);
+        }
+        let bytes = match self.get(&first).await {
+            Err(lost) if lost.is_loss() => {
+                let read = self.get(&second).await;
+                read.map_err(|error| if error.is_loss() { lost } else { error })?
+            }
+            read => read?,
+        };
+        if let Some(cache) = cache {
+            // `bytes` may be a slice of a connection's much larger buffer.
+            cache.lock().insert(first, Bytes::copy_from_slice(&bytes));
+        }
+        Ok(bytes)
+    }
+
+    /// Encodes or decodes a large object on a blocking thread. Simulations stay on one thread.
+    pub(crate) async fn compute<T: Send + 'static>(
+        &self,
+        key: &str,
+        work: impl FnOnce() -> Result<T, Cause> + Send + 'static,
+    ) -> Result<T> {
+        let result = match self.shared.memory {
+            Some(_) => work(),
+            None => failure::joined(tokio::task::spawn_blocking(work).await),
+        };
+        result.map_err(|cause| self.error(key, cause))
+    }
+
+    pub(crate) fn damaged(&self, key: &str, detail: impl Into<String>) -> ArchiveError {
+        self.error(key, ErrorKind::Damaged.because(detail))
+    }
+
+    pub(crate) fn error(&self, key: &str, cause: Cause) -> ArchiveError {
+        match self.bucket(key) {
+            Ok(bucket) => cause.at(bucket.location(key)),
+            Err(_) => cause.at(key),
+        }
+    }
+
+    /// The bucket from which `key` is read.
+    fn bucket(&self, key: &str) -> Result<Arc<Bucket>> {
+        let is_inherited = !self.owns(key);
+        let locations = self.shared.locations.lock();
+        let mut sources = locations.sources.iter();
+        let source = sources.find(|(prefix, _)| is_inherited && is_within(key, prefix));
+        self.bucket_at(source.map(|(_, url)| url.as_str()).or(self.url()))
+    }
+
+    /// The bucket in which `key` is written or deleted.
+    fn own_bucket(&self, key: &str) -> Result<Arc<Bucket>> {
+        if !(self.is_writable && self.owns(key)) {
+            let cause = ErrorKind::Invalid.because("it is outside this cluster's own prefix");
+            return Err(self.error(key, cause));
+        }
+        self.bucket_at(self.url())
+    }
+
+    fn bucket_at(&self, url: Option<&str>) -> Result<Arc<Bucket>> {
+        let cause = || ErrorKind::NotConfigured.because("archive.url is not set on this node");
+        let url = url.ok_or_else(|| cause().at("the archive"))?;
+        let shared = &self.shared;
+        let mut buckets = shared.buckets.lock();
+        let bucket = buckets.entry(url.to_owned()).or_insert_with(|| {
+            let counters = Arc::clone(&shared.counters);
+            Arc::new(Bucket::new(
+                url,
+                &shared.config,
+                shared.memory.clone(),
+                counters,
+            ))
+        });
+        Ok(Arc::clone(bucket))
+    }
+}
+
+type Listing = BoxStream<'static, object_store::Result<ObjectMeta>>;
+
+/// Splits a range into those of single requests.
+pub(crate) fn pieces(range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = range.end;
+    range
+        .step_by(PART_BYTES)
+        .map(move |start| start..end.min(start.saturating_add(READ_BYTES)))
+}

@@ -1,0 +1,184 @@
+//! Runs requests against one URL.
+//!
+//! Invariant: every request has a deadline, and a store that hangs holds a bounded number of
+//! threads and buffers, none of which the rest of the node needs.
+
+use std::io;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use kuorum_metadata::config_def::ArchiveConfig;
+use object_store::ObjectStore;
+use object_store::aws::AwsCredentialProvider;
+use object_store::path::Path;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{OnceCell, Semaphore};
+
+use super::memory::Memory;
+use super::stats::{Counters, Operation};
+use super::{directory, failure, s3};
+use crate::error::{Cause, ErrorKind, Result};
+
+/// Includes queueing and retries.
+const DEADLINE: Duration = Duration::from_secs(60);
+const PARALLEL_READS: usize = 64;
+const PARALLEL_WRITES: usize = 32;
+
+/// Requests have their own threads: signing a part takes milliseconds of CPU, and a network file
+/// system can block indefinitely. Neither may delay a produce or the node's shutdown.
+static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    Builder::new_multi_thread()
+        .thread_name("archive")
+        .worker_threads(cores.div_ceil(4))
+        .max_blocking_threads(PARALLEL_READS + PARALLEL_WRITES)
+        .enable_all()
+        .build()
+});
+
+type Objects = Arc<dyn ObjectStore>;
+type Client = (Objects, Option<AwsCredentialProvider>);
+
+#[derive(Debug)]
+pub struct Bucket {
+    url: String,
+    config: ArchiveConfig,
+    memory: Option<Memory>,
+    client: OnceCell<Client>,
+    reads: Arc<Semaphore>,
+    writes: Arc<Semaphore>,
+    pub counters: Arc<Counters>,
+}
+
+impl Bucket {
+    pub fn new(
+        url: &str,
+        config: &ArchiveConfig,
+        memory: Option<Memory>,
+        counters: Arc<Counters>,
+    ) -> Self {
+        Self {
+            url: url.trim_end_matches('/').to_owned(),
+            config: config.clone(),
+            memory,
+            client: OnceCell::new(),
+            reads: Arc::new(Semaphore::new(PARALLEL_READS)),
+            writes: Arc::new(Semaphore::new(PARALLEL_WRITES)),
+            counters,
+        }
+    }
+
+    pub fn location(&self, key: &str) -> String {
+        format!("{}/{key}", self.url)
+    }
+
+    /// The root of a directory store.
+    pub fn directory(&self) -> Option<&std::path::Path> {
+        let path = std::path::Path::new(self.url.strip_prefix("file://")?);
+        (path.is_absolute() && self.memory.is_none()).then_some(path)
+    }
+
+    /// Runs `call`. A request that timed out or was dropped may still take effect.
+    pub fn request<T, F>(
+        self: &Arc<Self>,
+        operation: Operation,
+        key: &str,
+        call: impl FnOnce(Objects, Path) -> F + Send + 'static,
+    ) -> BoxFuture<'static, Result<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = object_store::Result<T>> + Send + 'static,
+    {
+        self.transfer(operation, key, 0, call)
+    }
+
+    /// Runs a request that sends or receives `size` bytes.
+    pub fn transfer<T, F>(
+        self: &Arc<Self>,
+        operation: Operation,
+        key: &str,
+        size: usize,
+        call: impl FnOnce(Objects, Path) -> F + Send + 'static,
+    ) -> BoxFuture<'static, Result<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = object_store::Result<T>> + Send + 'static,
+    {
+        let (this, path) = (Arc::clone(self), Path::parse(key));
+        let work: BoxFuture<'static, Result<T, Cause>> = Box::pin(async move {
+            let path = path.map_err(|error| ErrorKind::Invalid.because(error.to_string()))?;
+            let objects = this.open().await?;
+            call(objects, path)
+                .await
+                .map_err(|error| failure::of_request(operation, &error))
+        });
+        let deadline = match size > s3::LARGE_BYTES {
+            true => s3::TRANSFER_TIMEOUT,
+            false => DEADLINE,
+        };
+        let (this, location) = (Arc::clone(self), self.location(key));
+        Box::pin(async move {
+            this.counters.add_request(operation);
+            let result = tokio::time::timeout(deadline, this.run(operation, &location, work)).await;
+            let result = result.unwrap_or_else(|_| Err(failure::timed_out()));
+            result.map_err(|cause| {
+                this.counters.add_failure(operation);
+                cause.at(location)
+            })
+        })
+    }
+
+    async fn run<T: Send + 'static>(
+        &self,
+        operation: Operation,
+        location: &str,
+        work: BoxFuture<'static, Result<T, Cause>>,
+    ) -> Result<T, Cause> {
+        let permits = match operation {
+            Operation::Put | Operation::Delete => &self.writes,
+            Operation::Get | Operation::Head | Operation::List => &self.reads,
+        };
+        let permit = Arc::clone(permits).acquire_owned().await;
+        if let Some(memory) = &self.memory {
+            return memory.run(operation, location, work).await;
+        }
+        let runtime = RUNTIME.as_ref().map_err(|error| {
+            ErrorKind::Unavailable.because(format!("cannot start threads: {error}"))
+        })?;
+        // File IO cannot be cancelled, so the task keeps its permit after the caller has given up.
+        let task = runtime.spawn(async move {
+            let _permit = permit;
+            work.await
+        });
+        failure::joined(task.await)
+    }
+
+    async fn open(&self) -> Result<Objects, Cause> {
+        if let Some(root) = self.directory() {
+            directory::check(root).await?;
+        }
+        let client = self.client.get_or_try_init(|| async { self.connect() });
+        let (objects, login) = client.await?;
+        // The request would log in by itself, but a failure would then look like the store's.
+        if let Some(login) = login {
+            login
+                .get_credential()
+                .await
+                .map_err(|error| failure::of_login(&error))?;
+        }
+        Ok(Arc::clone(objects))
+    }
+
+    fn connect(&self) -> Result<Client, Cause> {
+        if let Some(memory) = &self.memory {
+            Ok((memory.open(&self.url), None))
+        } else if let Some(root) = self.directory() {
+            Ok((directory::open(root)?, None))
+        } else if let Some(address) = self.url.strip_prefix("s3://") {
+            s3::open(address, &self.config).map(|(objects, login)| (objects, Some(login)))
+        } else {
+            Err(ErrorKind::NotConfigured.because("expected s3://BUCKET/PATH or file:///PATH"))
+        }
+    }
+}

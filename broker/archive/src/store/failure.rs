@@ -1,0 +1,158 @@
+//! Classifies the errors of `object_store`.
+//!
+//! Invariant: of a server's response, only the status and the error code are kept. The rest can
+//! repeat the access key or the session token.
+
+use std::error::Error;
+use std::{io, iter};
+
+use kuorum_transport::tls;
+use object_store::RetryError;
+use object_store::client::{HttpError, HttpErrorKind};
+use tokio::task::JoinError;
+
+use super::stats::Operation;
+use crate::error::{Cause, ErrorKind};
+
+pub const TRUNCATED: &str = "it is shorter than when it was written";
+const ABSENT: &str = "the store has no such object";
+const MISDIRECTED: &str = "check archive.region and archive.endpoint";
+
+pub fn timed_out() -> Cause {
+    ErrorKind::TimedOut.because("the store is too slow or does not answer")
+}
+
+pub fn joined<T>(result: Result<Result<T, Cause>, JoinError>) -> Result<T, Cause> {
+    result.map_err(|error| ErrorKind::Unavailable.because(error.to_string()))?
+}
+
+/// A failure to get a role's temporary keys.
+pub fn of_login(error: &(dyn Error + 'static)) -> Cause {
+    let (kind, why) = match response(error) {
+        Some((status @ (429 | 500..), code)) => (ErrorKind::Unavailable, describe(status, code)),
+        Some((status, code)) => (ErrorKind::Denied, describe(status, code)),
+        None => (ErrorKind::Unavailable, root(error).to_string()),
+    };
+    kind.because(format!("the login with archive.credentials failed ({why})"))
+}
+
+pub fn of_request(operation: Operation, error: &(dyn Error + 'static)) -> Cause {
+    match (operation, response(error)) {
+        // The server took the bucket's name for the key of an object.
+        (Operation::List, Some((_, "NoSuchKey"))) => ErrorKind::NotConfigured
+            .because("archive.endpoint must not include the bucket (NoSuchKey for a listing)"),
+        (_, Some((status, code))) => classify_response(status, code),
+        (_, None) => classify(error),
+    }
+}
+
+/// Classifies an error that has no HTTP status.
+pub fn classify(error: &(dyn Error + 'static)) -> Cause {
+    if let Some(object_store::Error::NotFound { .. }) = error.downcast_ref() {
+        return ErrorKind::Missing.because(ABSENT);
+    }
+    let http = chain(error).find_map(|error| error.downcast_ref::<HttpError>());
+    match http.map(HttpError::kind) {
+        Some(HttpErrorKind::Timeout) => return timed_out(),
+        Some(HttpErrorKind::InvalidRequest) => {
+            return ErrorKind::NotConfigured.because(format!("{MISDIRECTED} ({})", root(error)));
+        }
+        _ => {}
+    }
+    if let Some(why) = tls::explain(error) {
+        // The advice after the semicolon is about `ssl.*` settings, which do not apply here.
+        let why = why.split(';').next().unwrap_or_default();
+        let advice = "check archive.endpoint, and name a private CA's PEM file in SSL_CERT_FILE";
+        return ErrorKind::NotConfigured.because(format!("{why}; {advice}"));
+    }
+    let root = root(error);
+    let detail = root.to_string();
+    match root.downcast_ref::<io::Error>().map(io::Error::kind) {
+        Some(io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
+            ErrorKind::Denied.because(detail)
+        }
+        // `object_store` does not export the types of these two errors.
+        _ if detail.starts_with("Wanted range starting at") => {
+            ErrorKind::Damaged.because(TRUNCATED)
+        }
+        // This is how Amazon answers for a bucket in another region.
+        _ if detail.starts_with("Received redirect without") => classify_response(301, ""),
+        _ => ErrorKind::Unavailable.because(detail),
+    }
+}
+
+fn classify_response(status: u16, code: &str) -> Cause {
+    let (kind, advice) = match (status, code) {
+        (_, "NoSuchKey") => (ErrorKind::Missing, ABSENT),
+        (_, "NoSuchBucket" | "InvalidBucketName") => {
+            (ErrorKind::NoBucket, "the bucket does not exist")
+        }
+        (_, "InvalidObjectState") => (
+            ErrorKind::Denied,
+            "its storage class cannot be read directly",
+        ),
+        (_, "RequestTimeTooSkewed") => (
+            ErrorKind::Denied,
+            "this node's clock differs from the store's",
+        ),
+        (_, "InvalidAccessKeyId") => (ErrorKind::Denied, "check archive.access.key.id"),
+        (_, "SignatureDoesNotMatch") => (ErrorKind::Denied, "check archive.secret.access.key"),
+        _ if status == 429 || code.starts_with("SlowDown") || code.contains("Throttling") => {
+            (ErrorKind::Throttled, "the store asks for fewer requests")
+        }
+        _ if code.starts_with("KMS.") => (ErrorKind::Denied, "check archive.kms.key.id"),
+        (401 | 403, _) | (_, "ExpiredToken" | "InvalidToken" | "TokenRefreshRequired") => (
+            ErrorKind::Denied,
+            "access is denied; check the archive's credentials and their permissions",
+        ),
+        // A 404 without a code comes from a proxy or another service, and says nothing about the
+        // object.
+        (300..400, _)
+        | (400 | 404, "")
+        | (_, "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException") => {
+            (ErrorKind::NotConfigured, MISDIRECTED)
+        }
+        (416, _) => (ErrorKind::Damaged, TRUNCATED),
+        (408, _) | (_, "RequestTimeout") => (ErrorKind::TimedOut, "the request was too slow"),
+        _ => (ErrorKind::Unavailable, "the store failed the request"),
+    };
+    kind.because(format!("{advice} ({})", describe(status, code)))
+}
+
+fn describe(status: u16, code: &str) -> String {
+    format!("HTTP {status} {code}").trim_end().to_owned()
+}
+
+fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    iter::successors(Some(error), |&error| error.source())
+}
+
+fn root<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    chain(error).last().unwrap_or(error)
+}
+
+/// The status and error code of the response that caused `error`.
+fn response<'a>(error: &'a (dyn Error + 'static)) -> Option<(u16, &'a str)> {
+    let failed = chain(error).find_map(|error| error.downcast_ref::<RetryError>())?;
+    let code = failed.body().and_then(error_code);
+    Some((failed.status()?.as_u16(), code.unwrap_or_default()))
+}
+
+fn error_code(body: &str) -> Option<&str> {
+    let (code, _) = body.split_once("<Code>")?.1.split_once("</Code>")?;
+    let is_word = code
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'.');
+    (is_word && code.len() <= 64).then_some(code)
+}
+
+#[cfg(test)]
+mod tests {
+    proptest::proptest! {
+        #[test]
+        fn only_one_word_of_a_response_is_kept(body in "(<Code>|</Code>|Word|key=1|é|<| ){0,8}") {
+            let code = super::error_code(&body).unwrap_or_default();
+            assert_eq!(code.replace("Word", ""), "");
+        }
+    }
+}
