@@ -7,6 +7,8 @@
 #[macro_use(without)]
 extern crate kuorum_mutations;
 
+#[cfg(feature = "allocator")]
+pub mod allocator;
 #[cfg(feature = "http")]
 pub mod audit;
 pub mod backoff;

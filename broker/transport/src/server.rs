@@ -185,7 +185,8 @@ impl<S: Service, L: Accepting> Server<S, L> {
             };
             number += 1;
             let shared = Arc::clone(&self.shared);
-            let (shutdown, abort) = (shutdown.clone(), abort.clone());
+            // Polling a token locks it, so clones would share one lock among all requests.
+            let (shutdown, abort) = (shutdown.child_token(), abort.child_token());
             connections.spawn(async move {
                 tokio::select! {
                     biased;
