@@ -71,7 +71,7 @@ macro_rules! api_keys {
 api_keys! {
     Produce = 0, advertise 0..=13, read 3..=13, flexible 9..;
     Fetch = 1, advertise 4..=18, read 4..=18, flexible 12..;
-    ListOffsets = 2, advertise 1..=10, read 1..=10, flexible 6..;
+    ListOffsets = 2, advertise 1..=11, read 1..=11, flexible 6..;
     Metadata = 3, advertise 0..=13, read 0..=13, flexible 9..;
     OffsetCommit = 8, advertise 2..=10, read 2..=10, flexible 8..;
     OffsetFetch = 9, advertise 1..=10, read 1..=10, flexible 6..;

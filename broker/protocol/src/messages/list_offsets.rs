@@ -13,6 +13,8 @@ pub const MAX_TIMESTAMP: i64 = -3;
 pub const EARLIEST_LOCAL: i64 = -4;
 /// The `timestamp` that requests the latest offset in remote storage (KIP-1005).
 pub const LATEST_TIERED: i64 = -5;
+/// The `timestamp` that requests the earliest offset not yet in remote storage (KIP-1023).
+pub const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 message! {
     /// A ListOffsets request.

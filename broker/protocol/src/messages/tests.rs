@@ -126,10 +126,12 @@ fn redact_like(ours: &str, theirs: &str) -> String {
 
 /// The message versions that this crate supports but the `kafka_protocol` crate does not, so they
 /// cannot be compared. They add topic ids to the offset APIs (KIP-848) and a transaction version to
-/// WriteTxnMarkers (KIP-1228).
-const ONLY_HERE: [(&str, i16); 7] = [
+/// WriteTxnMarkers (KIP-1228). ListOffsets 11 has the fields of version 10.
+const ONLY_HERE: [(&str, i16); 9] = [
     ("AddRaftVoterRequest", 1),
     ("AddRaftVoterResponse", 1),
+    ("ListOffsetsRequest", 11),
+    ("ListOffsetsResponse", 11),
     ("OffsetCommitRequest", 10),
     ("OffsetFetchRequest", 10),
     ("OffsetFetchResponse", 10),
