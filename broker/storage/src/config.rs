@@ -52,6 +52,8 @@ pub struct LogConfig {
     /// releases before `kuorum.version` 4 cannot read.
     /// Also whether compaction lists its segments in `compacted-segments`.
     pub index_checksums: bool,
+    /// Whether small appends are flushed through the log directory's journal.
+    pub journal: bool,
 }
 
 impl Default for LogConfig {
@@ -77,6 +79,7 @@ impl Default for LogConfig {
             preallocate: true,
             file_delete_delay_ms: None,
             index_checksums: false,
+            journal: false,
         }
     }
 }

@@ -344,28 +344,16 @@ impl FlushHandle {
 
     /// Requests a flush that begins after this call. Cheap, and never blocks on the disk.
     pub fn submit(&self) {
-        if self.request() {
-            self.queue.push(Arc::clone(&self.ticket));
-        }
-    }
-
-    /// Like [`Self::submit`], but runs the flush on this thread unless one is queued or running.
-    /// That saves two thread switches for a caller that would only wait. Blocks on the disk.
-    pub fn run_here(&self) {
-        if self.request() {
-            self.queue.flush(Arc::clone(&self.ticket));
-        }
-    }
-
-    /// Notes a request, and returns whether the caller must queue or run the flush.
-    fn request(&self) -> bool {
         let mut state = self.ticket.state.lock();
         let was_idle = *state == State::Idle;
         *state = match *state {
             State::Idle | State::Queued => State::Queued,
             State::Running | State::RunningAndDirty => State::RunningAndDirty,
         };
-        was_idle
+        drop(state);
+        if was_idle {
+            self.queue.push(Arc::clone(&self.ticket));
+        }
     }
 }
 

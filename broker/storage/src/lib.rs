@@ -16,8 +16,12 @@ pub mod config;
 mod disk;
 pub mod error;
 pub mod flush;
+pub mod journal;
 pub mod log;
 pub mod log_dirs;
+mod meta_properties;
+pub mod parallel;
+mod partition_metadata;
 pub mod producer_state;
 pub mod recovery;
 mod retention;
@@ -52,12 +56,12 @@ pub use flush::{DueFlush, FlushHandle, FlushJob, Flushable, Flusher, Flushes};
 pub use log::read_plan::{ReadPlan, UnvalidatedRead};
 pub use log::repair;
 pub use log::{
-    AppendInfo, Backlog, BacklogScan, CheckpointedState, FileJob, Log, RecoveryPoint, SegmentInfo,
-    Verification, Verified,
+    AppendInfo, Backlog, BacklogScan, CheckpointedState, FileJob, Log, ProducerScan, RecoveryPoint,
+    ScannedProducers, SegmentInfo, Verification, Verified,
 };
 pub use log_dirs::kafka::{KafkaDirectory, check_not_kafka};
-pub use log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_to_text};
 pub use log_dirs::{FoundLog, LogDirs, LogDirsError, PendingDeletion, RestorableLog, Stray};
+pub use meta_properties::{META_PROPERTIES, MetaProperties, id_to_text};
 pub use producer_state::ProducerStates;
 pub use producer_state::transactions::EndedTransaction;
 pub use recovery::{Damage, Recovery};

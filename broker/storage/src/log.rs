@@ -27,6 +27,7 @@ use crate::segment::list::Segments;
 use crate::segment::{Segment, SegmentError};
 
 mod append;
+mod archive;
 mod backlog;
 mod checkpoint;
 mod compaction;
@@ -35,6 +36,7 @@ pub(crate) mod deleted;
 mod epochs;
 mod flush;
 mod job;
+mod journal;
 mod mirror;
 mod outcome_check;
 pub(crate) mod producers;
@@ -46,11 +48,13 @@ mod transactions;
 mod truncate;
 
 pub use append::AppendInfo;
+pub use archive::{ProducerScan, ScannedProducers};
 pub use backlog::{Backlog, BacklogScan};
 pub use damage::{Verification, Verified};
 use deleted::DeletedFiles;
 pub use flush::RecoveryPoint;
 pub use job::FileJob;
+use journal::Journaled;
 pub use outcome_check::OutcomeCheck;
 use producers::Producers;
 
@@ -96,6 +100,8 @@ pub struct Log<D: Dir> {
     start: Start,
     flushed: Flushed,
     unsynced: Unsynced<D>,
+    /// `None` for a log outside a broker's log directories.
+    journaled: Option<Journaled<D>>,
     epochs: EpochsFile,
     producers: Producers,
     /// The offset up to which the log is compacted. Below it, each key has at most one record.
@@ -164,6 +170,7 @@ impl<D: Dir> Log<D> {
             start: opened.start,
             flushed: opened.flushed,
             unsynced: opened.unsynced,
+            journaled: None,
             epochs: opened.epochs,
             producers: opened.producers,
             cleaned: known.cleaned.min(cut_back_to).min(opened.flushed.end),

@@ -9,7 +9,7 @@
 
 mod deleted;
 pub(crate) mod kafka;
-pub(crate) mod meta_properties;
+mod lost_journal;
 mod restore;
 mod start;
 
@@ -32,8 +32,10 @@ use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::disk::health::DirHealth;
 use crate::error::{LogError, StorageFailure};
+use crate::journal::{ALL_SEGMENTS, JOURNAL, Journal, MAX_COMMITS};
 use crate::log::{CheckpointedState, Log};
-use crate::log_dirs::meta_properties::{META_PROPERTIES, MetaProperties, id_from_text, id_to_text};
+use crate::meta_properties::{META_PROPERTIES, MetaProperties, has_journal_version};
+use crate::partition_metadata::{partition_metadata, topic_id_of};
 use crate::recovery::Recovery;
 use crate::salvage::SALVAGE;
 
@@ -164,6 +166,9 @@ struct Directory<D: Dir> {
     /// of the earlier quorums that cluster recoveries replaced.
     quorum_ids: Vec<QuorumId>,
     health: Arc<DirHealth>,
+    journal: Arc<Journal<D>>,
+    /// Whether the journal was damaged after a reboot, so that any log may lack flushed records.
+    has_lost_journal: bool,
     was_clean: bool,
     same_boot: bool,
     /// Held while creating or renaming a partition directory.
@@ -261,7 +266,14 @@ impl<D: Dir> LogDirs<D> {
             return;
         }
         for directory in &self.directories {
-            if directory.health.check().is_ok()
+            if directory.has_lost_journal
+                && directory.health.check().is_ok()
+                && let Err(cause) = lost_journal::set_aside(&directory.dir)
+            {
+                directory.fail("rename the damaged journal", cause);
+            }
+            // After this, a start no longer finds the journal damaged.
+            if directory.journal.stop(1).is_ok()
                 && let Err(cause) = keep_boot_id(&directory.dir)
             {
                 // Take the directory offline. The error is returned by the next operation that uses
@@ -394,6 +406,11 @@ impl<D: Dir> LogDirs<D> {
             .map(|directory| (directory.id, &directory.dir))
     }
 
+    /// Returns a directory's journal.
+    pub fn journal(&self, directory: DirectoryId) -> Option<&Arc<Journal<D>>> {
+        Some(&self.directory(directory).ok()?.journal)
+    }
+
     /// Returns whether a log that the metadata assigns to `directory` may be merely offline, rather
     /// than lost. That is the case if the directory has failed. It is also the case if the
     /// directory's id is unknown, and could belong to a directory that was unreadable at startup.
@@ -467,15 +484,27 @@ impl<D: Dir> LogDirs<D> {
         let health = Arc::clone(&directory.health);
         let known = directory.check_start(found);
         let known = known.map_err(|cause| directory.fail("open", cause))?;
-        let opened = Log::open_in(found.dir.clone(), config, known, now, health)?;
-        for name in &opened.1.rebuilt {
+        let (mut log, mut recovery) = Log::open_in(found.dir.clone(), config, known, now, health)?;
+        for name in &recovery.rebuilt {
             directory.note_rebuilt(&found.dir, name);
         }
-        directory
-            .unopened
-            .lock()
-            .remove(&directory_name(&found.topic, found.partition));
-        Ok(opened)
+        let name = directory_name(&found.topic, found.partition);
+        let was_moved_from = |other: &Directory<D>| {
+            !other.same_boot
+                && found
+                    .topic_id
+                    .is_some_and(|id| other.journal.has_skipped(&name, id))
+        };
+        if directory.has_lost_journal || self.directories.iter().any(was_moved_from) {
+            recovery
+                .corruption
+                .get_or_insert(lost_journal::damage(log.end_offset()));
+        }
+        if let Some(topic_id) = found.topic_id {
+            log.use_journal(&directory.journal, &name, topic_id);
+        }
+        directory.unopened.lock().remove(&name);
+        Ok((log, recovery))
     }
 
     /// Replaces a damaged or missing `partition.metadata`.
@@ -498,7 +527,13 @@ impl<D: Dir> LogDirs<D> {
     pub fn rebuilt_files(&self) -> Vec<String> {
         let directories = self.directories.iter();
         directories
-            .flat_map(|it| it.rebuilt.lock().clone())
+            .flat_map(|it| {
+                let journal = it
+                    .journal
+                    .was_damaged()
+                    .then(|| format!("{}/{JOURNAL}", it.dir.path()));
+                it.rebuilt.lock().clone().into_iter().chain(journal)
+            })
             .collect()
     }
 
@@ -567,7 +602,8 @@ impl<D: Dir> LogDirs<D> {
             _ => directory.fail("create a log", cause),
         })?;
         let health = Arc::clone(&directory.health);
-        let (log, _) = Log::open_in(dir, config, CheckpointedState::default(), now, health)?;
+        let (mut log, _) = Log::open_in(dir, config, CheckpointedState::default(), now, health)?;
+        log.use_journal(&directory.journal, &name, topic_id);
         directory.partitions.fetch_add(1, Ordering::Relaxed);
         Ok((directory.id, log))
     }
@@ -584,6 +620,8 @@ impl<D: Dir> LogDirs<D> {
         if dir.exists()? {
             self.rename_conflicting(directory, name, topic_id)?;
         }
+        // Deleting a log leaves its entries in the journal, so that it costs no syncs.
+        directory.journal.release(name, ALL_SEGMENTS)?;
         dir.create()?;
         if is_told_of {
             // The checkpoint files still hold the offsets of an earlier log with this name.
@@ -612,6 +650,7 @@ impl<D: Dir> LogDirs<D> {
                 format!("{name} holds this partition's log already"),
             )),
             _ => {
+                directory.journal.release(name, ALL_SEGMENTS)?;
                 let stray = self.unused_name(directory, name, STRAY)?;
                 tracing::warn!(
                     name,
@@ -711,6 +750,10 @@ impl<D: Dir> LogDirs<D> {
         let dir = directory.dir.subdirectory(name);
         if !dir.exists()? || topic_id_of(&dir)? != Some(topic_id) {
             return Ok(None);
+        }
+        if ending == STRAY {
+            // Replay would not find the log under its new name.
+            directory.journal.release(name, ALL_SEGMENTS)?;
         }
         let unused = self.unused_name(directory, name, ending)?;
         directory.dir.rename(name, &unused)?;
@@ -829,6 +872,7 @@ impl<D: Dir> LogDirs<D> {
             if directory.health.check().is_err() || !is_clean {
                 continue;
             }
+            directory.journal.stop(MAX_COMMITS)?;
             let mark = b"{\"version\":0,\"brokerEpoch\":-1}\n";
             write_atomically(&directory.dir, CLEAN_SHUTDOWN, mark)
                 .map_err(|cause| directory.fail("write the clean shutdown marker", cause))?;
@@ -888,6 +932,7 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
     let Some(meta) = dir.read_file(META_PROPERTIES)? else {
         return Ok(Err(LogDirsError::Unformatted { path }));
     };
+    let has_journal = has_journal_version(&String::from_utf8_lossy(&meta));
     let meta = match identity(path.clone(), &meta, cluster_id, node_id) {
         Ok(meta) => meta,
         Err(refused) => return Ok(Err(refused)),
@@ -899,8 +944,21 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
         let path = dir.subdirectory(&name).path();
         return Ok(Err(LogDirsError::BrokenLink { path }));
     }
-    let was_clean = dir.read_file(CLEAN_SHUTDOWN)?.is_some();
+    let mut was_clean = dir.read_file(CLEAN_SHUTDOWN)?.is_some();
+    if was_clean && has_journal {
+        // A clean stop removes the journal first, so the marker is left from an older copy.
+        take_clean_mark(dir)?;
+        was_clean = false;
+    }
     let same_boot = was_clean || dir.read_file(BOOT_ID)? == Some(boot_id(dir)?);
+    let health = Arc::<DirHealth>::default();
+    let journal = Journal::open(
+        dir,
+        meta.clone(),
+        was_clean,
+        &deleted::kept(dir)?,
+        Arc::clone(&health),
+    )?;
     if was_clean {
         // The stored boot id lets the next start detect a reboot, which may have lost unsynced
         // data. After a clean shutdown there is no such data, so the old id can be overwritten now.
@@ -908,7 +966,11 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
         take_clean_mark(dir)?;
     }
     let mut rebuilt = BTreeSet::new();
-    let (found, listed) = find_logs(dir, meta.directory_id, was_clean, same_boot, &mut rebuilt)?;
+    let (mut found, listed) =
+        find_logs(dir, meta.directory_id, was_clean, same_boot, &mut rebuilt)?;
+    if journal.was_damaged() {
+        found.iter_mut().try_for_each(lost_journal::distrust)?;
+    }
     let openable = found.iter().filter(|found| found.topic_id.is_some());
     let unopened = openable
         .map(|found| directory_name(&found.topic, found.partition))
@@ -917,7 +979,9 @@ fn read_directory<D: Dir>(dir: &D, cluster_id: &str, node_id: i32) -> io::Result
         dir: dir.clone(),
         id: meta.directory_id,
         quorum_ids: read_quorum_ids(dir)?,
-        health: Arc::default(),
+        health,
+        has_lost_journal: journal.was_damaged() && !same_boot,
+        journal: Arc::new(journal),
         was_clean,
         same_boot,
         names: Mutex::new(()),
@@ -1105,29 +1169,6 @@ fn parse_directory_name(name: &str) -> Option<(&str, PartitionIndex)> {
     let digits = !partition.is_empty() && partition.bytes().all(|byte| byte.is_ascii_digit());
     let partition = digits.then(|| partition.parse().ok()).flatten()?;
     (!topic.is_empty()).then_some((topic, partition))
-}
-
-fn partition_metadata(id: TopicId) -> String {
-    format!("version: 0\ntopic_id: {}\n", id_to_text(id.0))
-}
-
-/// Reads the topic id from a partition's `partition.metadata`.
-fn topic_id_of<D: Dir>(dir: &D) -> io::Result<Option<TopicId>> {
-    let Some(bytes) = dir.read_file(PARTITION_METADATA)? else {
-        return Ok(None);
-    };
-    let text = String::from_utf8_lossy(&bytes);
-    let value = |key: &str| {
-        text.lines()
-            .filter_map(|line| line.split_once(':'))
-            .find(|(name, _)| name.trim() == key)
-            .map(|(_, value)| value.trim().to_owned())
-    };
-    let known = value("version").is_some_and(|version| version == "0");
-    Ok(value("topic_id")
-        .filter(|_| known)
-        .and_then(|id| id_from_text(&id))
-        .map(TopicId))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 //! inferred from the segments that remain.
 
 use std::io;
+use std::ops::Range;
 
 use kuorum_protocol::{Offset, Timestamp};
 
@@ -22,7 +23,7 @@ use crate::checkpoint::{TEMPORARY, compacted, write_atomically};
 use crate::config::LogConfig;
 use crate::disk::dir::{Dir, DirFile, Entry};
 use crate::error::{LogError, StorageFailure};
-use crate::flush::unsynced::{Names, Unsynced};
+use crate::flush::unsynced::{Names, Unsynced, sync_initial_files};
 use crate::log::CheckpointedState;
 use crate::log::deleted::parse_deleted_name;
 use crate::log::producers::{Producers, remove_snapshots};
@@ -129,6 +130,8 @@ struct Recoverer<'a, D: Dir> {
     /// point. Empty if the file is unusable.
     epochs_on_file: LeaderEpochs,
     epochs_lost: bool,
+    /// The holes whose leader epochs could not be recovered. Adjacent ones are joined.
+    unknown_epochs: Vec<Range<Offset>>,
     /// Whether recovery has already searched for a batch whose leader epoch was corrupted by a
     /// single flipped bit.
     searched_for_flip: bool,
@@ -190,6 +193,7 @@ impl<D: Dir> Recoverer<'_, D> {
             epochs_lost: epochs.is_none(),
             epochs_on_file: epochs.clone().unwrap_or_default(),
             epochs: epochs.unwrap_or_default(),
+            unknown_epochs: Vec::new(),
             searched_for_flip: false,
             closed_at: None,
             names_dirty: false,
@@ -207,6 +211,11 @@ impl<D: Dir> Recoverer<'_, D> {
         self.note_holes(&mut list, entries)?;
         compacted::mark_stale(self.dir, &mut list)?;
         self.learn_epochs_in_holes(&list)?;
+        if !self.unknown_epochs.is_empty() && self.dir.read_file(EPOCHS)?.is_some() {
+            // The next recovery would trust the file once a checkpoint has passed the damage.
+            self.dir.remove(EPOCHS)?;
+            self.names_dirty = true;
+        }
         let end = list.last().map(|segment| segment.next);
         let found = self.recovery.corruption.take();
         self.recovery.corruption = found.or_else(|| self.claims.lost(end));
@@ -241,9 +250,10 @@ impl<D: Dir> Recoverer<'_, D> {
             true => Names::None,
             false => Names::Directory,
         };
-        let is_written = self.epochs == self.epochs_on_file;
+        let unknown = std::mem::take(&mut self.unknown_epochs);
+        let is_written = self.epochs == self.epochs_on_file && unknown.is_empty();
         let epochs = std::mem::take(&mut self.epochs);
-        let mut epochs = EpochsFile::new(epochs, is_written, self.claims.recovery_point);
+        let mut epochs = EpochsFile::new(epochs, unknown, is_written, self.claims.recovery_point);
         epochs.truncate_from_start(start);
         let claimed = self.known.recovery_point.max(self.known.high_watermark);
         Ok(Opened {
@@ -298,7 +308,11 @@ impl<D: Dir> Recoverer<'_, D> {
                 self.rewrite_tail(segment)?;
             }
         }
-        if self.epochs == self.epochs_on_file {
+        if self.claims.flushed == Offset::ZERO {
+            // The log may never have been flushed, and without its topic id it would be ignored.
+            sync_initial_files(self.dir)?;
+        }
+        if self.epochs == self.epochs_on_file || !self.unknown_epochs.is_empty() {
             self.dir.sync()?;
         } else {
             write_atomically(self.dir, EPOCHS, self.epochs.to_text().as_bytes())?;

@@ -128,6 +128,12 @@ pub enum Mutation {
     RecoveryElectsFirstReplica,
     /// A recovery continues from the highest leader epoch and producer id that it can see.
     RecoveryReusesNumbers,
+    /// Groups are told that they have no offsets on a topic whose offsets are being restored.
+    RestoredOffsetsNotAwaited,
+    /// A restore replaces the topic that has taken the name, even if it has records.
+    RestoreReplacesRecords,
+    /// A recovery ignores what the replicas know about the archive.
+    RecoveryForgetsArchive,
     /// The high watermark is what the leader alone has: acks=all is no more than acks=1.
     LeaderAcknowledgesAlone,
     /// A broker that comes back keeps the places of its replicas, whatever it has left of them
@@ -139,14 +145,38 @@ pub enum Mutation {
     DamageGoesUntold,
     /// A replica never fetches its damaged ranges from the others.
     DamageIsNotRepaired,
+    /// An uncleanly elected leader reuses archived offsets (KAFKA-16890).
+    LeaderIgnoresArchive,
+    /// A log that is as long as the archive counts as agreeing with it.
+    ArchiveEpochsNotCompared,
+    /// A replica that starts at the archived end knows no producer.
+    LoadDropsProducers,
+    /// A restored partition keeps its old producers and transactions (redpanda#15054).
+    RestoreKeepsProducers,
+    /// A damaged range is given up although the archive has it.
+    RepairIgnoresArchive,
     /// Batches are served from disk without a CRC check.
     ReadsGoUnchecked,
+    /// Records from the archive come without their aborted transactions (KAFKA-16780).
+    TieredAbortsShown,
+    /// Records that cannot be read from the archive count as deleted.
+    UnreadableIsOutOfRange,
+    /// A failed read of the archive is not reported.
+    ReadFailuresGoUnnamed,
     /// A broker that finds nothing in a log when it opens it keeps that to itself.
     EmptyLogsGoUntold,
     /// Nobody is told that a directory has failed.
     DiskFailureGoesUntold,
+    /// Batches are archived without a check of their CRCs, offsets and leader epochs.
+    ArchiveUploadsUnchecked,
+    /// What is read from the archive is not compared with its checksum.
+    ArchiveDownloadsUnchecked,
     /// A session ends when the wall clock says so.
     SessionsByWallClock,
+    /// Garbage collection deletes an object when it first finds no reference to it.
+    ArchiveCollectsAtOnce,
+    /// Garbage collection ignores what restore points refer to.
+    ArchiveCollectsWhatPointsNeed,
     /// Only the active controller's config file sets the cluster's defaults.
     ActiveFileWins,
     /// A controller that nobody answers decides alone.
@@ -162,6 +192,26 @@ pub enum Mutation {
     FailedSyncIsRepeated,
     /// Recovery counts records that a failed sync left only in the page cache.
     CachedTailCounts,
+    /// A journal frame counts before the earlier ones are durable.
+    JournalFramesUnordered,
+    /// Journaled records count as flushed although earlier records are not.
+    JournalSkipsGaps,
+    /// Journal frames are freed without syncing their segments.
+    JournalReclaimsUnsynced,
+    /// The journal keeps the entries of truncated and replaced segments.
+    JournalKeepsReleased,
+    /// Appends are journaled although their file's name is not durable.
+    JournalTakesUnnamed,
+    /// A full journal overwrites frames that are still needed.
+    JournalOverwritesLive,
+    /// A damaged journal is not reported.
+    JournalLossUntold,
+    /// Replay skips segments that seem to have the journaled bytes.
+    JournalTrustsCache,
+    /// `meta.properties` does not show that the directory has a journal.
+    JournalUnmarked,
+    /// The journal is not replayed after a crash.
+    JournalNotReplayed,
     /// `log-start-offset-checkpoint` is used without a check.
     LogStartCheckpointIsBelieved,
     /// Who asks for a replay again gets another one, by another producer.
@@ -177,6 +227,12 @@ pub enum Mutation {
     PausesEndSessions,
     /// A new coordinator does not tell partitions what the one before may not have told them.
     OutcomesAreToldOnce,
+    /// Coordinators decide commits while a restore point is cut.
+    PointsDoNotPauseCommits,
+    /// A restore point is cut without waiting for the markers of earlier commits.
+    PointsIgnoreMarkers,
+    /// A restore point cuts groups' offsets after the other partitions.
+    PointsCutOffsetsLast,
     /// Who did not end a transaction in time goes on in the same epoch (KAFKA-6119).
     LateProducersGoOn,
     /// An end that comes late ends the next transaction (KAFKA-17754).
@@ -200,6 +256,12 @@ pub enum Mutation {
     MirrorRejoinsUncompared,
     /// A recopy truncates the leader's log without salvaging the records.
     MirrorRejoinsWithoutSalvage,
+    /// A tiered partition's log start is that of the replica's own log.
+    LogStartFollowsLocalStart,
+    /// Local retention deletes records without reading them back from the archive.
+    LocalRetentionTrustsArchive,
+    /// Compaction passes the archived end.
+    CompactionOutrunsArchive,
     /// A mirror continues although the source may have removed tombstones that it never saw.
     MirrorIgnoresCompactionLag,
     /// A promoted partition remembers the source's producers (redpanda#31659).
@@ -304,21 +366,46 @@ impl Mutation {
         Self::UnknownLogsDeleted,
         Self::RecoveryElectsFirstReplica,
         Self::RecoveryReusesNumbers,
+        Self::RestoredOffsetsNotAwaited,
+        Self::RestoreReplacesRecords,
+        Self::RecoveryForgetsArchive,
         Self::LeaderAcknowledgesAlone,
         Self::WipedCountsAsIntact,
         Self::EmptyEpochsStay,
         Self::DamageGoesUntold,
         Self::DamageIsNotRepaired,
+        Self::LeaderIgnoresArchive,
+        Self::ArchiveEpochsNotCompared,
+        Self::LoadDropsProducers,
+        Self::RestoreKeepsProducers,
+        Self::RepairIgnoresArchive,
         Self::ReadsGoUnchecked,
+        Self::TieredAbortsShown,
+        Self::UnreadableIsOutOfRange,
+        Self::ReadFailuresGoUnnamed,
         Self::EmptyLogsGoUntold,
         Self::DiskFailureGoesUntold,
+        Self::ArchiveUploadsUnchecked,
+        Self::ArchiveDownloadsUnchecked,
         Self::SessionsByWallClock,
+        Self::ArchiveCollectsAtOnce,
+        Self::ArchiveCollectsWhatPointsNeed,
         Self::ActiveFileWins,
         Self::OneControllerDecides,
         Self::WipedControllerVotes,
         Self::TornTailStays,
         Self::FailedSyncIsRepeated,
         Self::CachedTailCounts,
+        Self::JournalFramesUnordered,
+        Self::JournalSkipsGaps,
+        Self::JournalReclaimsUnsynced,
+        Self::JournalKeepsReleased,
+        Self::JournalTakesUnnamed,
+        Self::JournalOverwritesLive,
+        Self::JournalLossUntold,
+        Self::JournalTrustsCache,
+        Self::JournalUnmarked,
+        Self::JournalNotReplayed,
         Self::LogStartCheckpointIsBelieved,
         Self::ReplaysAreForgotten,
         Self::AnswerOutlivesCoordinator,
@@ -326,6 +413,9 @@ impl Mutation {
         Self::GivenUpConnectionsCommit,
         Self::PausesEndSessions,
         Self::OutcomesAreToldOnce,
+        Self::PointsDoNotPauseCommits,
+        Self::PointsIgnoreMarkers,
+        Self::PointsCutOffsetsLast,
         Self::LateProducersGoOn,
         Self::LateEndsCount,
         Self::StagedOffsetsCount,
@@ -337,6 +427,9 @@ impl Mutation {
         Self::MirrorIgnoresTopicId,
         Self::MirrorRejoinsUncompared,
         Self::MirrorRejoinsWithoutSalvage,
+        Self::LogStartFollowsLocalStart,
+        Self::LocalRetentionTrustsArchive,
+        Self::CompactionOutrunsArchive,
         Self::MirrorIgnoresCompactionLag,
         Self::MirrorKeepsProducers,
         Self::MirrorSkipsMarkers,

@@ -4,9 +4,11 @@
 //! the record batches. A flush therefore does not normally have to wait for the file to be written.
 //!
 //! Invariant: the file is rewritten before the recovery point advances past an epoch change that is
-//! missing from the file.
+//! missing from the file. There is no file while some epochs are unknown, so that the next recovery
+//! finds them unknown too.
 
 use std::io;
+use std::ops::Range;
 
 use kuorum_protocol::{LeaderEpoch, Offset};
 
@@ -22,6 +24,8 @@ const EVERYTHING: Offset = Offset(i64::MAX);
 #[derive(Debug)]
 pub(crate) struct EpochsFile {
     known: LeaderEpochs,
+    /// The damaged ranges in which an epoch may begin that `known` lacks or starts too late.
+    unknown: Vec<Range<Offset>>,
     /// The leader epoch checkpoint file matches the epochs in memory for all offsets below this
     /// one.
     accurate_below: Offset,
@@ -34,9 +38,15 @@ pub(crate) struct EpochsFile {
 impl EpochsFile {
     /// Creates the state from the leader epochs in `known`. `is_written` says whether the
     /// checkpoint file already holds exactly these epochs.
-    pub(crate) fn new(known: LeaderEpochs, is_written: bool, recovery_point: Offset) -> Self {
+    pub(crate) fn new(
+        known: LeaderEpochs,
+        unknown: Vec<Range<Offset>>,
+        is_written: bool,
+        recovery_point: Offset,
+    ) -> Self {
         Self {
             known,
+            unknown,
             accurate_below: if is_written { EVERYTHING } else { Offset::ZERO },
             trusted_below: recovery_point,
         }
@@ -44,6 +54,28 @@ impl EpochsFile {
 
     pub(crate) fn known(&self) -> &LeaderEpochs {
         &self.known
+    }
+
+    pub(crate) fn unknown(&self) -> &[Range<Offset>] {
+        &self.unknown
+    }
+
+    /// Adds epochs that recovery could not read because they begin in a hole. Returns whether
+    /// anything changed.
+    pub(crate) fn merge(&mut self, learned: &LeaderEpochs) -> bool {
+        let merged = self.known.merged(learned.entries());
+        let has_changed = merged != self.known;
+        if has_changed {
+            self.known = merged;
+            self.mark_stale(Offset::ZERO);
+        }
+        has_changed
+    }
+
+    /// Notes that the unknown `range` has the epochs `learned`.
+    pub(crate) fn resolve(&mut self, range: &Range<Offset>, learned: &LeaderEpochs) {
+        self.merge(learned);
+        self.unknown.retain(|it| it != range);
     }
 
     /// Notes that `epoch` starts at `start`.
@@ -55,6 +87,7 @@ impl EpochsFile {
 
     /// Removes the epochs that start at or after `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
+        self.unknown.retain(|it| it.start < end);
         if self.known.truncate_from_end(end) {
             self.mark_stale(end);
         }
@@ -63,6 +96,10 @@ impl EpochsFile {
     /// Removes the epochs before `start`. Their stale entries in the file are harmless.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         self.known.truncate_from_start(start);
+        self.unknown.retain_mut(|it| {
+            it.start = it.start.max(start);
+            it.start < it.end
+        });
     }
 
     /// Writes the file if it is out of date.
@@ -72,7 +109,7 @@ impl EpochsFile {
 
     /// Writes the file if it is out of date below `end`, so that the recovery point can move there.
     pub(crate) fn write_below<D: Dir>(&mut self, dir: &D, end: Offset) -> io::Result<()> {
-        if self.accurate_below < end {
+        if self.accurate_below < end && self.unknown.is_empty() {
             write_atomically(dir, EPOCHS, self.known.to_text().as_bytes())?;
             self.accurate_below = EVERYTHING;
         }
@@ -83,12 +120,11 @@ impl EpochsFile {
     /// lock. If that fails, pass the returned offset to [`Self::mark_stale`]. Returns `None` while
     /// [`Self::flushed`] may write the file, since the two must not overlap.
     pub(crate) fn begin_write(&mut self, end: Offset) -> Option<(String, Offset)> {
-        (self.trusted_below..end)
-            .contains(&self.accurate_below)
-            .then(|| {
-                let stale_from = std::mem::replace(&mut self.accurate_below, EVERYTHING);
-                (self.known.to_text(), stale_from)
-            })
+        let is_due = (self.trusted_below..end).contains(&self.accurate_below);
+        (is_due && self.unknown.is_empty()).then(|| {
+            let stale_from = std::mem::replace(&mut self.accurate_below, EVERYTHING);
+            (self.known.to_text(), stale_from)
+        })
     }
 
     /// Notes that the file is out of date from offset `from` on.

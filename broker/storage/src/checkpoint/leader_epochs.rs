@@ -116,7 +116,8 @@ impl LeaderEpochs {
     }
 
     /// Returns the epochs of the records in `[start, end)`.
-    pub(crate) fn within(&self, start: Offset, end: Offset) -> Self {
+    #[must_use]
+    pub fn within(&self, start: Offset, end: Offset) -> Self {
         let mut within = self.clone();
         within.truncate_from_end(end);
         within.truncate_from_start(start);

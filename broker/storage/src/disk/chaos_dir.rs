@@ -3,8 +3,8 @@
 //! [`RealDir`].
 //!
 //! Invariant: data in the page cache survives a killed process. Only [`cut_power`] discards it, and
-//! never anything that a completed sync covered. As on Linux, no sync covers the appended bytes on
-//! which an earlier sync failed, unless they are written again.
+//! never anything that a completed sync covered. As on Linux, no sync covers the bytes on which
+//! an earlier sync failed, unless they are written again.
 //!
 //! `KUORUM_CHAOS_DIR` names the process's chaos directory. If it is unset, this is the plain disk.
 //! The directory holds the `journal`, `removed` files that may have to be restored, the active
@@ -12,13 +12,14 @@
 
 mod lost;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use kuorum_protocol::Timestamp;
@@ -89,6 +90,8 @@ enum Line {
         until: u64,
         /// A hard link to the file, which also keeps its inode number from being reused.
         kept: String,
+        /// What the disk still holds there. Empty if the bytes were appended.
+        old: Vec<u8>,
     },
 }
 
@@ -173,8 +176,9 @@ impl Fault {
 struct ChaosState {
     home: PathBuf,
     journal: Mutex<Journal>,
-    /// Files and directories whose last sync failed.
-    unsynced: Mutex<BTreeSet<u64>>,
+    /// Files and directories whose last sync failed, with the thread that was told. Threads that
+    /// sync one file at once use a descriptor each, so each gets the error.
+    unsynced: Mutex<HashSet<(u64, ThreadId)>>,
 }
 
 #[derive(Debug)]
@@ -182,6 +186,9 @@ struct Journal {
     file: File,
     lines: u64,
     kept: u64,
+    /// The files with overwritten bytes, by inode and line number. A sync deletes those that it
+    /// covers, or a file that is rewritten in place would leave one for each write.
+    saved: BTreeMap<(u64, u64), String>,
 }
 
 impl ChaosState {
@@ -219,6 +226,7 @@ impl ChaosState {
                 file,
                 lines: pending.len() as u64,
                 kept,
+                saved: BTreeMap::new(),
             }),
             unsynced: Mutex::default(),
         })
@@ -244,7 +252,7 @@ impl ChaosState {
                 "no space left on device",
             )),
             Some(Effect::Delay(delay)) => {
-                std::thread::sleep(delay);
+                thread::sleep(delay);
                 Ok(None)
             }
             other => Ok(other),
@@ -271,10 +279,11 @@ impl ChaosState {
         Ok(name)
     }
 
-    /// Saves bytes that are about to be overwritten.
-    fn save(&self, journal: &mut Journal, bytes: &[u8]) -> io::Result<String> {
+    /// Saves the bytes of inode `node` that the journal's next line overwrites.
+    fn save(&self, journal: &mut Journal, node: u64, bytes: &[u8]) -> io::Result<String> {
         let name = journal.next_name();
         fs::write(self.home.join(REMOVED).join(&name), bytes)?;
+        journal.saved.insert((node, journal.lines), name.clone());
         Ok(name)
     }
 
@@ -288,10 +297,11 @@ impl ChaosState {
     ) -> io::Result<()> {
         if let Err(error) = self.fault("sync", path) {
             let mut unsynced = self.unsynced.lock();
-            return match unsynced.remove(&node) {
+            let key = (node, thread::current().id());
+            return match unsynced.remove(&key) {
                 true => Ok(()),
                 false => {
-                    unsynced.insert(node);
+                    unsynced.insert(key);
                     lost::record(self, path, node)?;
                     Err(error)
                 }
@@ -299,9 +309,13 @@ impl ChaosState {
         }
         let lines = self.journal.lock().lines;
         sync()?;
-        self.journal
-            .lock()
-            .append_line(&Line::Synced { node, lines })
+        let mut journal = self.journal.lock();
+        journal.append_line(&Line::Synced { node, lines })?;
+        while let Some((&key, name)) = journal.saved.range((node, 0)..(node, lines)).next() {
+            fs::remove_file(self.home.join(REMOVED).join(name))?;
+            journal.saved.remove(&key);
+        }
+        Ok(())
     }
 }
 
@@ -660,7 +674,7 @@ impl ChaosFile {
         let read = self.real.read_full_at(&mut bytes, at)?;
         match read {
             0 => Ok(None),
-            _ => chaos.save(journal, &bytes[..read]).map(Some),
+            _ => chaos.save(journal, self.node, &bytes[..read]).map(Some),
         }
     }
 }
@@ -821,7 +835,8 @@ pub fn cut_power(home: &Path, seed: u64, everything: bool) -> io::Result<PowerCu
     };
     let root = home.parent().unwrap_or(home);
     let files = open_all(root, &pending)?;
-    let mut left = counts;
+    let mut left = counts.clone();
+    let mut sectors = Vec::new();
     for (_, line) in pending.iter().rev() {
         let node = line.node();
         let index = left.get_mut(&node).expect("every node was counted");
@@ -829,16 +844,31 @@ pub fn cut_power(home: &Path, seed: u64, everything: bool) -> io::Result<PowerCu
         if *index < survive[&node] {
             continue;
         }
-        let tear = *index == survive[&node] && !everything && random.random_bool(0.5);
+        let file = files.get(&node);
+        if let (
+            Line::Written {
+                at, len, before, ..
+            },
+            Some(file),
+        ) = (line, file)
+        {
+            // Writes reach a disk in any order. Any overwrite may survive, whole or torn. Of the
+            // lost appends, the oldest and the newest may be torn.
+            let is_overwrite = at + len <= *before;
+            let is_outermost = *index == survive[&node] || *index + 1 == counts[&node];
+            if !everything && (is_overwrite || is_outermost) && random.random_bool(0.5) {
+                let is_whole = is_overwrite && random.random_bool(0.5);
+                cut.torn += usize::from(!is_whole);
+                let all = read_sectors(file, *at, *len)?.into_iter();
+                let written = all.filter(|_| is_whole || random.random_bool(0.5));
+                sectors.extend(written.map(|sector| (file, sector)));
+            }
+        }
         cut.undone += 1;
-        undo(
-            home,
-            root,
-            line,
-            files.get(&node),
-            tear.then_some(&mut random),
-            &mut cut,
-        )?;
+        undo(home, root, line, file, &mut cut)?;
+    }
+    for (file, (at, bytes)) in sectors.into_iter().rev() {
+        file.write_all_at(&bytes, at)?;
     }
     drop(files);
     cut.bytes_lost += lost::erase(home, &lines)?;
@@ -850,6 +880,20 @@ pub fn cut_power(home: &Path, seed: u64, everything: bool) -> io::Result<PowerCu
         format!("{:016x}", random.random::<u64>()),
     )?;
     Ok(cut)
+}
+
+/// Reads up to `len` bytes from `at`, and returns each sector's part with its position.
+fn read_sectors(file: &File, mut at: u64, len: u64) -> io::Result<Vec<(u64, Vec<u8>)>> {
+    let end = (at + len).min(file.metadata()?.len());
+    let mut sectors = Vec::new();
+    while at < end {
+        let until = (at + 1).next_multiple_of(SECTOR).min(end);
+        let mut bytes = vec![0; (until - at) as usize];
+        file.read_exact_at(&mut bytes, at)?;
+        sectors.push((at, bytes));
+        at = until;
+    }
+    Ok(sectors)
 }
 
 /// Opens the files under `root` that have an unsynced write or resize in `pending`, and returns
@@ -900,7 +944,6 @@ fn undo(
     root: &Path,
     line: &Line,
     file: Option<&File>,
-    tear: Option<&mut StdRng>,
     cut: &mut PowerCut,
 ) -> io::Result<()> {
     let kept = |name: &String| home.join(REMOVED).join(name);
@@ -940,35 +983,16 @@ fn undo(
             Ok(())
         }
         Line::Written {
-            at,
-            len,
-            before,
-            saved,
-            ..
+            at, before, saved, ..
         } => {
             let Some(file) = file else { return Ok(()) };
             let after = file.metadata()?.len();
-            let mut written = vec![0; *len as usize];
-            let got = file.read_at(&mut written, *at).unwrap_or(0);
-            written.truncate(got);
             if let Some(backup) = saved {
                 file.write_all_at(&fs::read(kept(backup))?, *at)?;
             }
             if after > *before {
                 file.set_len(*before)?;
                 cut.bytes_lost += after - before;
-            }
-            if let Some(random) = tear {
-                cut.torn += 1;
-                let mut done = 0;
-                while done < written.len() as u64 {
-                    let until =
-                        (((at + done) / SECTOR + 1) * SECTOR - at).min(written.len() as u64);
-                    if random.random_bool(0.5) {
-                        file.write_all_at(&written[done as usize..until as usize], at + done)?;
-                    }
-                    done = until;
-                }
             }
             Ok(())
         }

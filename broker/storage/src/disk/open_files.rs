@@ -64,6 +64,8 @@ struct Shared {
     /// greater than `synced`.
     written: AtomicU64,
     synced: AtomicU64,
+    /// Held during a sync. Of two concurrent syncs, only one would see an error.
+    syncing: Mutex<()>,
     /// The errno of a failed sync, or 0. It is kept because the kernel reports it only once, while
     /// the unwritten data stays lost.
     lost: AtomicI32,
@@ -114,6 +116,11 @@ impl OpenFiles {
         })
     }
 
+    /// Returns how many files the cache aims to keep open at most.
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// Returns the number of open files.
     pub fn len(&self) -> usize {
         self.ring.lock().len()
@@ -151,6 +158,7 @@ impl OpenFiles {
             idle: AtomicU8::new(0),
             written: AtomicU64::new(0),
             synced: AtomicU64::new(0),
+            syncing: Mutex::new(()),
             lost: AtomicI32::new(0),
             is_retired: AtomicBool::new(false),
             reclaim_device: OnceLock::new(),
@@ -309,6 +317,7 @@ impl Shared {
     }
 
     fn sync(&self, open: &File) -> io::Result<()> {
+        let _syncing = self.syncing.lock();
         self.check()?;
         // Read the write counter before syncing, because the sync may miss writes that are made
         // while it runs.

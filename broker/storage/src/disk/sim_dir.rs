@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kuorum_protocol::Timestamp;
 use parking_lot::Mutex;
@@ -41,6 +42,8 @@ pub struct SimFile {
     disk: Arc<Mutex<Disk>>,
     node: u64,
     generation: u64,
+    /// As in `RealDir`, every later sync through this handle then fails too.
+    has_failed_sync: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for SimFile {
@@ -83,9 +86,12 @@ struct Disk {
     failing_syncs: u32,
     /// The next sync of a file whose name has this suffix fails.
     failing_suffix: Option<String>,
+    /// The sync that raises `syncs` to this number fails.
+    failing_number: Option<u64>,
     failed_syncs: u64,
     failing_writes: u32,
     full: bool,
+    out_of_descriptors: bool,
     /// The number of writes, syncs and directory changes that may still happen before the simulated
     /// power loss. `None` if no power loss is scheduled.
     fuse: Option<u64>,
@@ -164,10 +170,10 @@ fn names_after(mut names: BTreeMap<String, u64>, changes: &[NameChange]) -> BTre
 }
 
 fn write_into(bytes: &mut Vec<u8>, at: usize, data: &[u8]) {
-    if bytes.len() < at + data.len() {
-        bytes.resize(at + data.len(), 0);
-    }
-    bytes[at..at + data.len()].copy_from_slice(data);
+    bytes.resize(bytes.len().max(at), 0);
+    let (inside, beyond) = data.split_at(data.len().min(bytes.len() - at));
+    bytes[at..at + inside.len()].copy_from_slice(inside);
+    bytes.extend_from_slice(beyond);
 }
 
 impl FileNode {
@@ -256,12 +262,20 @@ impl Disk {
     fn sync_allowed(&mut self) -> io::Result<()> {
         self.change()?;
         self.syncs += 1;
+        self.failing_syncs += u32::from(self.failing_number == Some(self.syncs));
         if self.failing_syncs > 0 {
             self.failing_syncs -= 1;
             self.failed_syncs += 1;
             return Err(input_output_error());
         }
         Ok(())
+    }
+
+    fn open_allowed(&self) -> io::Result<()> {
+        match self.out_of_descriptors {
+            true => Err(rustix::io::Errno::MFILE.into()),
+            false => Ok(()),
+        }
     }
 
     fn has_failing_suffix(&self, file: u64) -> bool {
@@ -340,9 +354,11 @@ impl SimDir {
             locks: BTreeSet::new(),
             failing_syncs: 0,
             failing_suffix: None,
+            failing_number: None,
             failed_syncs: 0,
             failing_writes: 0,
             full: false,
+            out_of_descriptors: false,
             fuse: None,
             space: None,
             syncs: 0,
@@ -400,6 +416,12 @@ impl SimDir {
         self.disk.lock().failing_suffix = Some(suffix.to_owned());
     }
 
+    /// Like [`Self::fail_next_sync`], after this many more syncs.
+    pub fn fail_sync_after(&self, syncs: u64) {
+        let mut disk = self.disk.lock();
+        disk.failing_number = Some(disk.syncs + syncs + 1);
+    }
+
     /// Returns the number of injected sync failures that have occurred.
     pub fn failed_syncs(&self) -> u64 {
         self.disk.lock().failed_syncs
@@ -410,13 +432,20 @@ impl SimDir {
         self.disk.lock().failing_writes += 1;
     }
 
-    /// Clears injected sync and write failures and the disk-full state.
+    /// Clears injected sync and write failures, and any lack of space or descriptors.
     pub fn clear_faults(&self) {
         let mut disk = self.disk.lock();
         disk.failing_syncs = 0;
         disk.failing_suffix = None;
         disk.failing_writes = 0;
+        disk.failing_number = None;
         disk.full = false;
+        disk.out_of_descriptors = false;
+    }
+
+    /// Makes opening or creating a file fail with `EMFILE`, until [`Self::clear_faults`].
+    pub fn run_out_of_descriptors(&self) {
+        self.disk.lock().out_of_descriptors = true;
     }
 
     /// Sets whether the disk is full. While it is, writes cannot grow a file.
@@ -499,6 +528,7 @@ impl Dir for SimDir {
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
         let mut disk = self.disk.lock();
+        disk.open_allowed()?;
         let node = *disk
             .dir(&self.path)?
             .live
@@ -510,6 +540,7 @@ impl Dir for SimDir {
             disk: Arc::clone(&self.disk),
             node,
             generation,
+            has_failed_sync: Arc::default(),
         })
     }
 
@@ -519,6 +550,7 @@ impl Dir for SimDir {
             return Ok(file);
         }
         let mut disk = self.disk.lock();
+        disk.open_allowed()?;
         disk.dir(&self.path)?;
         disk.write_allowed(true)?;
         let node = disk.add(Node::File(FileNode::default()));
@@ -530,6 +562,7 @@ impl Dir for SimDir {
             disk: Arc::clone(&self.disk),
             node,
             generation,
+            has_failed_sync: Arc::default(),
         })
     }
 
@@ -673,7 +706,12 @@ impl DirFile for SimFile {
         if disk.fuse == Some(0) {
             return Err(power_is_off());
         }
+        if self.has_failed_sync.load(Ordering::Relaxed) {
+            return Err(input_output_error());
+        }
         let synced = disk.sync_allowed();
+        self.has_failed_sync
+            .store(synced.is_err(), Ordering::Relaxed);
         let file = disk.file(self.node, self.generation)?;
         for change in file.pending.drain(..) {
             match change {

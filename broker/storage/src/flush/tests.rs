@@ -38,12 +38,12 @@ fn everything_submitted_is_covered_by_a_flush_that_began_later() {
         .collect();
     std::thread::scope(|scope| {
         let (targets, handles) = (&targets, &handles);
-        for request in [FlushHandle::submit, FlushHandle::run_here].repeat(2) {
+        for _ in 0..4 {
             scope.spawn(move || {
                 for _ in 0..500 {
                     for (target, handle) in targets.iter().zip(handles) {
                         target.added.fetch_add(1, Ordering::SeqCst);
-                        request(handle);
+                        handle.submit();
                     }
                 }
             });

@@ -46,15 +46,7 @@ impl<D: Dir> Dirty<D> {
             file.sync_data()?;
         }
         if self.names == Names::Directory {
-            for name in [PARTITION_METADATA, START.name] {
-                match dir.open(name) {
-                    Ok(file) => rewrite(&file, 0)?,
-                    // The file may be missing: the cluster metadata log belongs to no topic, so it
-                    // has no `partition.metadata` file.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => return Err(error),
-                }
-            }
+            sync_initial_files(dir)?;
         }
         if self.names >= Names::Files {
             dir.sync()?;
@@ -66,13 +58,27 @@ impl<D: Dir> Dirty<D> {
     }
 }
 
+/// Syncs the files that a new log writes without a sync.
+pub(crate) fn sync_initial_files<D: Dir>(dir: &D) -> io::Result<()> {
+    for name in [PARTITION_METADATA, START.name] {
+        match dir.open(name) {
+            Ok(file) => rewrite(&file, 0)?,
+            // The file may be missing: the cluster metadata log belongs to no topic, so it
+            // has no `partition.metadata` file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
 #[derive(Debug)]
 pub(crate) struct Unsynced<D: Dir> {
     /// The files and directory entries that the next flush must sync.
     next: Dirty<D>,
     /// The files and directory entries that the flush in progress is syncing.
     taken: Option<Dirty<D>>,
-    /// Bytes appended since the last flush began.
+    /// Bytes appended since the last flush began, or the journal last made some durable.
     pub(crate) bytes: u64,
 }
 
@@ -128,6 +134,13 @@ impl<D: Dir> Unsynced<D> {
     pub(crate) fn is_named(&self) -> bool {
         let taken = self.taken.as_ref();
         !self.is_log_new() && taken.is_none_or(|taken| taken.names != Names::Directory)
+    }
+
+    /// Returns whether nothing but the active segment's records needs a sync.
+    #[cfg_attr(feature = "mutations", without(JournalTakesUnnamed => true))]
+    pub(crate) fn has_only_records(&self) -> bool {
+        let mut all = self.taken.iter().chain([&self.next]);
+        all.all(|dirty| dirty.files.is_empty() && dirty.names == Names::None)
     }
 
     /// Returns whether a flush is in progress.

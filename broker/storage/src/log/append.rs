@@ -44,6 +44,19 @@ impl AppendInfo {
     }
 }
 
+/// Checks that a fetched batch, which is meant for `offset`, is whole and has a valid CRC.
+pub(super) fn valid_batch(
+    batch: Option<BatchView<'_>>,
+    offset: Offset,
+) -> Result<BatchView<'_>, AppendError> {
+    let reason = match batch {
+        Some(batch) if batch.crc_is_valid() => return Ok(batch),
+        Some(_) => "the CRC does not match",
+        None => "the batch is incomplete",
+    };
+    Err(AppendError::Corrupt { offset, reason })
+}
+
 impl<D: Dir> Log<D> {
     /// Appends one validated batch as the leader of `epoch`. Sets its offsets, its leader epoch
     /// and, with `LogAppendTime`, its timestamp in place. For a duplicate from an idempotent
@@ -130,14 +143,7 @@ impl<D: Dir> Log<D> {
         // moved the leader's log start into a batch, the leader still sends that whole batch.
         let mut may_begin_before = self.is_empty();
         for batch in batches(records) {
-            let corrupt = |reason| AppendError::Corrupt {
-                offset: expected,
-                reason,
-            };
-            let batch = batch.map_err(|_| corrupt("the batch is incomplete"))?;
-            if !batch.crc_is_valid() {
-                return Err(corrupt("the CRC does not match"));
-            }
+            let batch = valid_batch(batch.ok(), expected)?;
             let (base, next) = (batch.base_offset(), batch.next_offset());
             let contains = may_begin_before && base <= expected && next > expected;
             let follows = base == expected;
@@ -282,8 +288,10 @@ impl<D: Dir> Log<D> {
                     self.latest = batch.max_timestamp().known().or(self.latest);
                 }
                 self.producers.states.apply(&batch, self.wall);
+                self.producers.replay_bytes += batch.size() as u64;
                 self.assign_epoch(batch.leader_epoch(), batch.base_offset());
             }
+            self.journal(first.base_offset(), &rest[..run]);
             rest = &rest[run..];
         }
         Ok(())

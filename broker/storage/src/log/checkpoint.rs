@@ -1,20 +1,27 @@
 //! The files that a log writes for a checkpoint, so that recovery can skip the records before it.
 //!
 //! Invariant: the leader epochs below a recovery point are durable before that point is returned.
+//! Nothing here adds to what the next flush must sync.
 
 use std::io;
+use std::time::Duration;
 
-use kuorum_protocol::Offset;
+use kuorum_protocol::crc::crc32c;
+use kuorum_protocol::{Monotonic, Offset};
 
-use super::producers::{create_snapshot, remove_old_snapshots};
+use super::producers::remove_old_snapshots;
 use super::{Log, RecoveryPoint};
 use crate::checkpoint::epochs_file::EPOCHS;
 use crate::checkpoint::write_atomically;
 use crate::disk::dir::Dir;
 use crate::error::{LogError, is_transient};
+use crate::segment::{SNAPSHOT, file_name};
 
 const WRITE_EPOCHS: &str = "write the leader epoch checkpoint";
 const WRITE_SNAPSHOT: &str = "write a snapshot";
+
+/// A producer snapshot is due once recovery would have to replay this much of a log.
+const SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024;
 
 impl<D: Dir> Log<D> {
     /// Plans a [job](Self::next_job) that writes the leader epochs if they have changed, so that
@@ -39,8 +46,7 @@ impl<D: Dir> Log<D> {
     }
 
     /// Returns the flushed end for the recovery-point checkpoint, after writing the leader epochs
-    /// if necessary. Plans a [job](Self::next_job) that writes a producer snapshot. Pass the result
-    /// to `checkpointed` once the checkpoint is written.
+    /// if necessary. Pass the result to `checkpointed` once the checkpoint is written.
     ///
     /// # Errors
     /// `Storage`.
@@ -49,33 +55,65 @@ impl<D: Dir> Log<D> {
         let written = self.epochs.write_below(&self.dir, self.flushed.end);
         written.map_err(|cause| self.fail_unless_transient(WRITE_EPOCHS, cause))?;
         let written = self.segments.active_mut().write_hints();
-        written.map_err(|cause| self.fail_unless_transient(WRITE_SNAPSHOT, cause))?;
-        let end = self.end_offset();
-        let snapshot = self.producers.begin_snapshot(end, &self.aborted);
-        let bases: Vec<Offset> = self.segments.iter().map(|segment| segment.base).collect();
-        self.defer(WRITE_SNAPSHOT, move |dir| {
-            // The state can be rebuilt from the batches, so a snapshot may be left out.
-            let written = snapshot.map(|bytes| unless_transient(create_snapshot(dir, end, &bytes)));
-            let written = written.transpose()?;
-            unless_transient(remove_old_snapshots(dir, &bases, end))?;
-            Ok(move |log: &mut Self| match written {
-                Some(Some(file)) => log.unsynced.add_files([file]),
-                Some(None) => log.producers.snapshot_failed(end),
-                None => {}
-            })
-        });
+        written.map_err(|cause| self.fail_unless_transient("write the indexes", cause))?;
         Ok(self.flushed_point())
     }
 
-    /// Like [`Self::begin_checkpoint`], but also runs the job.
+    /// If a producer snapshot is due, returns the bytes of replay that it would save. A log that
+    /// has grown is due once per `interval`, at a time that depends on its path, so that logs take
+    /// turns.
+    pub fn snapshot_due(&mut self, now: Monotonic, interval: Duration) -> Option<u64> {
+        let producers = &mut self.producers;
+        let bytes = producers.replay_bytes;
+        if bytes > 0 && producers.due_at.is_none() {
+            let phase = crc32c(self.dir.path().as_bytes());
+            producers.due_at = Some(next_slot(now, interval, phase));
+        }
+        (producers.due_at? <= now || bytes >= SNAPSHOT_BYTES).then_some(bytes)
+    }
+
+    /// Plans a [job](Self::next_job) that durably writes a producer snapshot at the log end, and
+    /// then removes older ones.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn begin_snapshot(&mut self) -> Result<(), LogError> {
+        self.finish_jobs()?;
+        let end = self.end_offset();
+        let Some(bytes) = self.producers.begin_snapshot(end, &self.aborted) else {
+            return Ok(());
+        };
+        let bases: Vec<Offset> = self.segments.iter().map(|segment| segment.base).collect();
+        self.defer(WRITE_SNAPSHOT, move |dir| {
+            let written = write_atomically(dir, &file_name(end, SNAPSHOT), &bytes)
+                .and_then(|()| remove_old_snapshots(dir, &bases, end));
+            // The state can be rebuilt from the batches, so a snapshot may be left out.
+            let written = unless_transient(written)?;
+            Ok(move |log: &mut Self| {
+                if written.is_none() {
+                    log.producers.snapshot_failed(end);
+                }
+            })
+        });
+        Ok(())
+    }
+
+    /// Like [`Self::begin_checkpoint`], but also writes a producer snapshot, due or not.
     ///
     /// # Errors
     /// `Storage`.
     pub fn prepare_checkpoint(&mut self) -> Result<RecoveryPoint, LogError> {
         let point = self.begin_checkpoint()?;
+        self.begin_snapshot()?;
         self.finish_jobs()?;
         Ok(point)
     }
+}
+
+/// Returns the first time after `now` that is `phase` milliseconds before a multiple of `interval`.
+fn next_slot(now: Monotonic, interval: Duration, phase: u32) -> Monotonic {
+    let elapsed = (now.0.as_millis() + u128::from(phase)) % interval.as_millis().max(1);
+    Monotonic(now.0 + interval.saturating_sub(Duration::from_millis(elapsed as u64)))
 }
 
 /// Turns a transient error into `None`, so that it does not fail the log.
@@ -85,3 +123,6 @@ fn unless_transient<T>(result: io::Result<T>) -> io::Result<Option<T>> {
         result => result.map(Some),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -165,7 +165,9 @@ impl<D: Dir> Log<D> {
         let is_delayed = self.delay_deletion();
         let removes_markers = !compacted.removed_markers.is_empty();
         let (is_listed, start) = (self.config.index_checksums, self.start.at);
+        let release = self.plan_release(compacted.segment.base..=compacted.bases[count - 1]);
         self.defer(COMPACT, move |dir| {
+            release()?;
             for base in compacted.bases.iter().filter(|_| is_delayed) {
                 // The swap needs the old names, so link. Compaction must go on without hard links.
                 if let Err(cause) = dir.link(&file_name(*base, LOG), dir, &deleted_name(*base)) {

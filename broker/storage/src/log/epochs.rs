@@ -2,6 +2,7 @@
 //!
 //! Invariant: an epoch is only repaired if its original value is certain.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use kuorum_protocol::{LeaderEpoch, Offset};
@@ -13,6 +14,12 @@ use crate::error::LogError;
 use crate::recovery;
 
 impl<D: Dir> Log<D> {
+    /// Returns the damaged ranges that may hide the start of a leader epoch, until a repair asks
+    /// the other replicas. [`Self::leader_epochs`] may be too low within them.
+    pub fn unknown_epochs(&self) -> &[Range<Offset>] {
+        self.epochs.unknown()
+    }
+
     /// Notes that `epoch` starts at `start`, the log end. Called on becoming leader, even without
     /// any data (KAFKA-7415). The entry becomes durable with the epoch's first record.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {

@@ -17,7 +17,7 @@ use crate::flush::FlushJob;
 const WRITE_BEHIND_BYTES: u64 = 4 * 1024 * 1024;
 
 /// An offset below which the log is flushed, ready to be written to the recovery point checkpoint.
-/// See [`Log::prepare_checkpoint`].
+/// See [`Log::begin_checkpoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryPoint {
     /// The offset below which all records are durable.
@@ -82,7 +82,8 @@ impl<D: Dir> Log<D> {
             Err(cause) => return Err(self.fail("flush", cause).into()),
         }
         self.unsynced.finish();
-        Ok(self.flushed.end)
+        // Later records may have been waiting in the journal for this flush.
+        self.journal_committed()
     }
 
     /// Returns the offset below which the log is flushed. This is for a caller that does not use

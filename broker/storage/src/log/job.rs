@@ -70,6 +70,17 @@ impl<D: Dir> FileJob<D> {
 }
 
 impl<D: Dir> Log<D> {
+    /// Plans a job for a file that the caller keeps in the log's directory. As a job, it cannot run
+    /// after the log is deleted and its path reused. `work` is dropped if the log has failed.
+    pub fn begin_foreign_job(&mut self, work: impl FnOnce(&D) + Send + 'static) {
+        if self.finish_jobs().is_ok() {
+            self.defer_cleanup("write a checkpoint", move |dir| {
+                work(dir);
+                Ok(())
+            });
+        }
+    }
+
     /// Applies the result of the job that has run, and returns the job to run next. Does no I/O.
     ///
     /// # Errors

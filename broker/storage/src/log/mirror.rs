@@ -8,6 +8,7 @@ use kuorum_protocol::record::{
 };
 use kuorum_protocol::{LeaderEpoch, Now, Offset, ProducerId};
 
+use super::append::valid_batch;
 use super::{AppendInfo, Log};
 use crate::disk::dir::Dir;
 use crate::error::{AppendError, ReadError};
@@ -45,17 +46,13 @@ impl<D: Dir> Log<D> {
         let mut end = first;
         let mut run = Vec::with_capacity(records.len() + HEADER_SIZE);
         for batch in batches(records) {
-            let corrupt = |reason| AppendError::Corrupt {
-                offset: end,
-                reason,
-            };
-            let batch = batch.map_err(|_| corrupt("the batch is incomplete"))?;
-            if !batch.crc_is_valid() {
-                return Err(corrupt("the CRC does not match"));
-            }
+            let batch = valid_batch(batch.ok(), end)?;
             let (base, next) = (batch.base_offset(), batch.next_offset());
             if base.0.saturating_sub(first.0) > MAX_APPEND_OFFSETS {
-                return Err(corrupt("its offset is too far beyond the log end"));
+                return Err(AppendError::Corrupt {
+                    offset: end,
+                    reason: "its offset is too far beyond the log end",
+                });
             }
             if next <= end.max(base) || (base < end && batch.record_count() > 0) {
                 return Err(AppendError::OutOfSequence {

@@ -9,7 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use kuorum_protocol::{Offset, Timestamp};
+use kuorum_protocol::{Monotonic, Offset, Timestamp};
 
 use crate::checkpoint::write_atomically;
 use crate::compaction::Source;
@@ -30,6 +30,10 @@ pub(crate) struct Producers {
     pub(crate) states: ProducerStates,
     /// Offset of the newest snapshot.
     pub(crate) snapshot_at: Option<Offset>,
+    /// The size of the batches after the newest snapshot.
+    pub(super) replay_bytes: u64,
+    /// When the next snapshot is due, if one is scheduled.
+    pub(super) due_at: Option<Monotonic>,
     /// The aborted transaction index files that existed when the loaded snapshot was written, by
     /// base offset. Recovery uses the list to notice a missing file.
     pub(crate) indexes: Vec<Offset>,
@@ -50,6 +54,7 @@ impl Producers {
         let mut loaded = Self::from_snapshots(dir, end, now)?;
         let from = loaded.snapshot_at.unwrap_or(segments.first().base);
         let read_bytes = replay(segments, from, end, now, &mut loaded.states)?;
+        loaded.replay_bytes = read_bytes;
         Ok((loaded, read_bytes))
     }
 
@@ -74,6 +79,7 @@ impl Producers {
                         snapshot_at,
                         indexes,
                         checksums,
+                        ..Self::default()
                     });
                 }
                 Err(BadSnapshot::Damaged) => {
@@ -107,8 +113,17 @@ impl Producers {
         }
         let bytes = self.states.encode(&aborted.bases(), &aborted.checksums());
         unsynced.add_files([create_snapshot(dir, end, &bytes)?]);
-        self.snapshot_at = Some(end);
+        self.note_snapshot(end);
         Ok(())
+    }
+
+    fn note_snapshot(&mut self, at: Offset) {
+        (self.snapshot_at, self.replay_bytes, self.due_at) = (Some(at), 0, None);
+    }
+
+    /// Makes a snapshot due at once, even if the log has not grown.
+    fn require_snapshot(&mut self) {
+        (self.snapshot_at, self.due_at) = (None, Some(Monotonic::default()));
     }
 
     /// Like [`Self::write`], but returns the contents for the caller to write without the log's
@@ -118,22 +133,25 @@ impl Producers {
         end: Offset,
         aborted: &AbortedIndex<D>,
     ) -> Option<Vec<u8>> {
-        let is_new =
-            self.states.incomplete_from.is_none() && self.snapshot_at.replace(end) != Some(end);
-        is_new.then(|| self.states.encode(&aborted.bases(), &aborted.checksums()))
+        if self.snapshot_at == Some(end) || self.states.incomplete_from.is_some() {
+            return None;
+        }
+        self.note_snapshot(end);
+        Some(self.states.encode(&aborted.bases(), &aborted.checksums()))
     }
 
     /// Notes that the snapshot from [`Self::begin_snapshot`] was not written, so that it is retried.
     pub(super) fn snapshot_failed(&mut self, end: Offset) {
-        self.snapshot_at.take_if(|at| *at == end);
+        if self.snapshot_at == Some(end) {
+            self.require_snapshot();
+        }
     }
 
-    /// Has the next checkpoint or shutdown write a snapshot even if the log has not grown, unless
-    /// the loaded one has the current checksums.
+    /// Requires a new snapshot, unless the loaded one has the current checksums.
     pub(super) fn indexes_changed<D: Dir>(&mut self, aborted: &AbortedIndex<D>) {
         let checksums = aborted.checksums();
         if !checksums.is_empty() && checksums != self.checksums {
-            self.snapshot_at = None;
+            self.require_snapshot();
         }
     }
 
@@ -148,7 +166,7 @@ impl Producers {
         let bytes = self.states.encode(&aborted.bases(), &aborted.checksums());
         write_atomically(dir, &file_name(end, SNAPSHOT), &bytes)?;
         self.checksums = aborted.checksums();
-        self.snapshot_at = Some(end);
+        self.note_snapshot(end);
         Ok(())
     }
 }
@@ -209,11 +227,7 @@ fn apply_batches<F: DirFile>(
 }
 
 /// Writes the snapshot at offset `at` without syncing it.
-pub(super) fn create_snapshot<D: Dir>(
-    dir: &D,
-    at: Offset,
-    bytes: &[u8],
-) -> io::Result<Arc<D::File>> {
+fn create_snapshot<D: Dir>(dir: &D, at: Offset, bytes: &[u8]) -> io::Result<Arc<D::File>> {
     let file = dir.create_file(&file_name(at, SNAPSHOT))?;
     // Unlike `write_at`, `write_hint_at` lets the descriptor be closed before the next flush.
     // Otherwise thousands of idle logs would each hold their snapshot open.
@@ -254,7 +268,7 @@ pub(super) fn remove_old_snapshots<D: Dir>(
     let is_between = |at: &Offset| *at <= end && bases.binary_search(at).is_err();
     let between = snapshots(dir)?.into_iter().filter(is_between);
     // Of the producer snapshots that are not at a segment boundary, keep the newest two, because
-    // the newest one may not be durable yet.
+    // a power loss or a truncation may end the log before the newest one.
     for at in between.rev().skip(2) {
         dir.remove(&file_name(at, SNAPSHOT))?;
     }

@@ -6,6 +6,7 @@
 //! other replica has answered that it lacks it.
 
 mod deletions;
+mod epochs;
 mod peer;
 mod rewrite;
 #[cfg(test)]
@@ -57,7 +58,7 @@ pub struct Progress {
 pub enum Repaired {
     /// The log is not damaged.
     Nothing,
-    /// A suspected segment was scanned.
+    /// A suspected segment was scanned, or the leader epochs of a range were learned.
     Surveyed,
     /// A segment, or the producer state, was rebuilt from the log's own bytes.
     Locally,
@@ -124,6 +125,16 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
         locked(replica, |log| log.finish_survey(&survey, found))??;
         return Ok(Repaired::Surveyed);
     }
+    if locked(replica, |log| !log.unknown_epochs().is_empty())? {
+        let (answered, silent) = connect(peers).await;
+        let others: Vec<_> = answered.iter().map(|it| &it.holdings).collect();
+        let resolved =
+            replica.with(|log, progress| log.resolve_epochs(progress, &others, silent.is_none()));
+        return match resolved.ok_or(RepairError::Offline)? {
+            Err(error @ RepairError::NoSource) => Err(silent.unwrap_or(error)),
+            resolved => resolved.map(|()| Repaired::Surveyed),
+        };
+    }
     let plans = locked(replica, Log::plan_repairs)??;
     if plans.is_empty() {
         return locked(replica, |log| match log.producers.states.incomplete_from {
@@ -137,13 +148,7 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
             return Ok(Repaired::Locally);
         }
     }
-    let (mut answered, mut silent) = (Vec::new(), None);
-    for id in peers.ids() {
-        match Peer::connect(peers, id).await {
-            Ok(peer) => answered.push(peer),
-            Err(error) => silent = Some(error),
-        }
-    }
+    let (answered, silent) = connect(peers).await;
     let mut failure = RepairError::NoSource;
     for plan in &plans {
         match repair_segment(replica, plan, &answered, silent.is_none()).await {
@@ -152,6 +157,18 @@ pub async fn step(replica: &impl Replica, peers: &impl Peers) -> Result<Repaired
         }
     }
     Err(silent.unwrap_or(failure))
+}
+
+/// Returns the replicas that answer, and the error of one that does not.
+async fn connect<P: Peers>(peers: &P) -> (Vec<Peer<'_, P>>, Option<RepairError>) {
+    let (mut answered, mut silent) = (Vec::new(), None);
+    for id in peers.ids() {
+        match Peer::connect(peers, id).await {
+            Ok(peer) => answered.push(peer),
+            Err(error) => silent = Some(error),
+        }
+    }
+    (answered, silent)
 }
 
 async fn repair_segment<R: Replica, P: Peers>(

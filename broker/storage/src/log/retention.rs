@@ -212,14 +212,7 @@ impl<D: Dir> Log<D> {
         self.producers.states.expire(now.wall, expiration);
         self.roll_expired(now)
             .map_err(|cause| self.fail_unless_transient("roll", cause))?;
-        let expired = retention::expired(
-            &self.candidates(Segment::confirmed_newest),
-            &self.config,
-            // A damaged segment's age and size are unknown.
-            high_watermark.min(self.damaged_at().unwrap_or(high_watermark)),
-            self.start.at,
-            now.wall,
-        );
+        let expired = self.expired(now, high_watermark);
         let (count, start) = expired.map_or((0, self.start.at), |(count, deletion)| {
             (count, self.start.at.max(deletion.end))
         });
@@ -227,9 +220,51 @@ impl<D: Dir> Log<D> {
         Ok(expired.map(|(_, deletion)| deletion))
     }
 
+    /// Returns how many closed segments are past retention, and what they hold. Changes nothing.
+    pub fn expired(&self, now: Now, high_watermark: Offset) -> Option<(usize, Deletion)> {
+        retention::expired(
+            &self.candidates(Segment::confirmed_newest),
+            &self.config,
+            // A damaged segment's age and size are unknown.
+            high_watermark.min(self.damaged_at().unwrap_or(high_watermark)),
+            self.start.at,
+            now.wall,
+        )
+    }
+
     /// Returns what retention would delete now if it had these limits. Changes nothing.
     pub fn would_delete(
         &self,
+        retention_ms: Option<i64>,
+        retention_bytes: Option<i64>,
+        now: Now,
+        high_watermark: Offset,
+    ) -> Option<Deletion> {
+        self.preview(
+            Segment::newest,
+            retention_ms,
+            retention_bytes,
+            now,
+            high_watermark,
+        )
+    }
+
+    /// Like [`Self::would_delete`], for records that stay in the archive. A segment is no newer than
+    /// its last write, so that one future timestamp does not keep all later segments on the disk.
+    pub fn would_delete_locally(
+        &self,
+        retention_ms: Option<i64>,
+        retention_bytes: Option<i64>,
+        now: Now,
+        high_watermark: Offset,
+    ) -> Option<Deletion> {
+        let newest = |it: &Segment<D>| it.newest().min(Some(it.written()));
+        self.preview(newest, retention_ms, retention_bytes, now, high_watermark)
+    }
+
+    fn preview(
+        &self,
+        newest: fn(&Segment<D>) -> Option<Timestamp>,
         retention_ms: Option<i64>,
         retention_bytes: Option<i64>,
         now: Now,
@@ -241,7 +276,7 @@ impl<D: Dir> Log<D> {
             delete: true,
             ..LogConfig::default()
         };
-        let mut candidates = self.candidates(Segment::newest);
+        let mut candidates = self.candidates(newest);
         if self.has_active_expired(&config, now) {
             // Stands for the empty segment that retention would roll to.
             candidates.push(Candidate {

@@ -686,6 +686,19 @@ fn retention_takes_whole_segments_below_the_high_watermark() {
     assert_eq!(append(&mut log, plain(1, 10, 1)).first_offset, end);
 }
 
+#[test]
+fn a_future_timestamp_delays_retention_but_not_local_retention() {
+    let dir = SimDir::new(1);
+    let mut log = fresh(&dir);
+    for _ in 0..10 {
+        append(&mut log, builder(1, 400, 1, 1_000_000).build().to_vec());
+    }
+    let (later, end) = (now(10_000), log.end_offset());
+    assert_eq!(log.would_delete(Some(1_000), None, later, end), None);
+    let local = log.would_delete_locally(Some(1_000), None, later, end);
+    assert_eq!(local.unwrap().end, log.segments.active().base);
+}
+
 fn untimed_write_at(records: usize, size: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Codec::None);
     for _ in 0..records {
@@ -1745,7 +1758,7 @@ fn begin_anew(
 
 /// A round of checkpoints, as a broker writes them.
 fn tell(log: &mut Log<SimDir>, told: &mut CheckpointedState) -> Result<(), LogError> {
-    let point = log.prepare_checkpoint()?;
+    let point = log.begin_checkpoint()?;
     told.recovery_point = point.offset;
     told.high_watermark = point.offset.min(log.end_offset());
     told.log_start = log.start_offset();
@@ -2300,7 +2313,11 @@ impl Model {
                 self.log().assign_epoch(epoch, end);
             }
             Step::Checkpoint => {
-                let point = self.log().prepare_checkpoint().unwrap();
+                // Only some checkpoints come with a producer snapshot.
+                if self.log().end_offset().0 % 2 == 0 {
+                    self.log().begin_snapshot().unwrap();
+                }
+                let point = self.log().begin_checkpoint().unwrap();
                 self.checkpoint = point.offset;
                 self.start_checkpoint = self.start.min(self.log().flushed_end());
                 self.log().checkpointed(point).unwrap();

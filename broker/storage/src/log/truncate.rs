@@ -9,22 +9,26 @@ use kuorum_protocol::{Offset, PartitionIndex, TopicId};
 
 use super::Log;
 use super::producers::{Producers, remove_snapshots};
-use crate::checkpoint::compacted;
+use crate::checkpoint::{compacted, write_atomically};
 use crate::disk::dir::{Dir, DirFile};
 use crate::error::LogError;
+use crate::producer_state::ProducerStates;
 use crate::salvage::{self, Bounds, Cause, Item, SalvageOutcome, Source};
 use crate::segment::scan::BatchHeader;
-use crate::segment::{Segment, SegmentError};
+use crate::segment::{SNAPSHOT, Segment, SegmentError, file_name};
 
 impl<D: Dir> Log<D> {
     /// Durably truncates the log to `end` and reloads the producer state. Returns the new log end,
-    /// which is below `end` if a batch straddles it. An `end` at or below the log start empties the
-    /// log.
+    /// which is below `end` if a batch straddles it, or if the log would end in an unknown leader
+    /// epoch. An `end` at or below the log start empties the log.
     ///
     /// # Errors
     /// `Corrupt` if the truncation point cannot be found, or `Storage`.
     pub fn truncate_to(&mut self, end: Offset) -> Result<Offset, LogError> {
         self.usable()?;
+        let last = end.min(self.end_offset()).plus(-1);
+        let unknown = self.unknown_epochs().iter().find(|it| it.contains(&last));
+        let end = unknown.map_or(end, |it| it.start);
         if end >= self.end_offset() {
             self.epochs.truncate_from_end(end);
             return Ok(self.end_offset());
@@ -51,6 +55,24 @@ impl<D: Dir> Log<D> {
         let newest = self.segments.iter().rev().find_map(|it| it.max_timestamp);
         self.latest = newest.map(|(time, _)| time);
         Ok(self.end_offset())
+    }
+
+    /// Truncates all records. Unlike [`Self::truncate_to`], keeps the state of the producers whose
+    /// batches are below the log start, provided that a segment begins there.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn truncate_to_start(&mut self) -> Result<Offset, LogError> {
+        self.finish_jobs()?;
+        let start = self.start.at;
+        if self.segments.first().base != start || self.end_offset() == start {
+            return self.truncate_to(start);
+        }
+        self.history += 1;
+        let cut = self.cut(start);
+        cut.map_err(|error| self.fail_segment("truncate", error))?;
+        self.latest = None;
+        Ok(start)
     }
 
     /// Salvages the records that are about to be truncated, which means saving a durable copy of
@@ -83,8 +105,9 @@ impl<D: Dir> Log<D> {
             .max(self.start.at);
         // Segments are saved by hard-linking them, which does not make their contents durable. Sync
         // their unflushed data first, so that the saved records survive a power loss.
+        let released = self.release_journal();
         let mut unflushed = self.segments.from(first.max(self.flushed.end)).iter();
-        let synced = unflushed.try_for_each(|segment| segment.log.sync_data());
+        let synced = released.and_then(|()| unflushed.try_for_each(|it| it.log.sync_data()));
         synced.map_err(|cause| self.fail("salvage records", cause))?;
         let source = Source {
             dir: &self.dir,
@@ -151,6 +174,7 @@ impl<D: Dir> Log<D> {
     }
 
     fn cut(&mut self, end: Offset) -> Result<(), SegmentError> {
+        self.release_journal()?;
         self.flushed.lower_floor(&self.dir, end)?;
         remove_snapshots(&self.dir, |at| at > end)?;
         compacted::forget(&self.dir, end..Offset(i64::MAX))?;
@@ -184,9 +208,18 @@ impl<D: Dir> Log<D> {
     /// # Errors
     /// `Storage`.
     pub fn reset_to(&mut self, start: Offset) -> Result<(), LogError> {
+        self.reset_with(start, ProducerStates::new())
+    }
+
+    /// Like [`Self::reset_to`], for a log whose earlier batches exist elsewhere and have left the
+    /// state `producers`.
+    ///
+    /// # Errors
+    /// `Storage`.
+    pub fn reset_with(&mut self, start: Offset, producers: ProducerStates) -> Result<(), LogError> {
         self.finish_jobs()?;
         self.history += 1;
-        self.try_reset_to(start)
+        self.try_reset_to(start, producers)
             .map_err(|cause| self.fail("reset", cause))?;
         self.flushed.set(start);
         self.cleaned = self.cleaned.min(start);
@@ -194,12 +227,19 @@ impl<D: Dir> Log<D> {
         Ok(())
     }
 
-    fn try_reset_to(&mut self, start: Offset) -> io::Result<()> {
+    fn try_reset_to(&mut self, start: Offset, states: ProducerStates) -> io::Result<()> {
         self.settle_raised_start()?;
         let lowest = start.min(self.start.at);
         self.flushed.lower_floor(&self.dir, lowest)?;
         remove_snapshots(&self.dir, |_| true)?;
         self.producers = Producers::default();
+        if !states.is_empty() {
+            // The snapshot must not meet the old batches, and must be durable before the new start.
+            self.restart_at(self.start.at, self.start.at)?;
+            let name = file_name(start, SNAPSHOT);
+            write_atomically(&self.dir, &name, &states.to_snapshot(&[]))?;
+            (self.producers.states, self.producers.snapshot_at) = (states, Some(start));
+        }
         self.restart_at(start, start)
     }
 
@@ -208,6 +248,7 @@ impl<D: Dir> Log<D> {
     /// loss of flushed data. To prevent that, this first lowers the truncation floor: the persisted
     /// offset above which recovery does not expect records to exist, whatever the checkpoints say.
     pub(super) fn restart_at(&mut self, base: Offset, start: Offset) -> io::Result<()> {
+        self.release_journal()?;
         self.settle_raised_start()?;
         let lowest = base.min(self.start.at);
         self.flushed.lower_floor(&self.dir, lowest)?;

@@ -8,9 +8,10 @@ use std::io;
 
 use kuorum_protocol::{DirectoryId, PartitionIndex, Timestamp, TopicId};
 
-use super::{DELETED, LogDirs, PendingDeletion};
+use super::{DELETED, LogDirs, PendingDeletion, topic_id_of};
 use crate::disk::dir::Dir;
 use crate::error::{LogError, ignore_missing};
+use crate::journal::Renamed;
 
 const UNTIL: &str = ".until-";
 
@@ -59,6 +60,21 @@ pub(super) fn find<D: Dir>(dir: &D) -> io::Result<BTreeSet<(Timestamp, String)>>
                 "finishing the deletion of a log"
             );
             remove(dir, &entry.name)?;
+        }
+    }
+    Ok(kept)
+}
+
+/// Returns the names of the deleted logs in `dir` that have a deadline.
+pub(super) fn kept<D: Dir>(dir: &D) -> io::Result<Renamed> {
+    let mut kept = Renamed::new();
+    for entry in dir.list()?.into_iter().filter(|entry| entry.is_dir) {
+        if let Some(name) = entry.name.strip_suffix(DELETED)
+            && let Some((numbered, _)) = name.rsplit_once(UNTIL)
+            && let Some((former, _)) = numbered.rsplit_once('.')
+            && let Some(id) = topic_id_of(&dir.subdirectory(&entry.name))?
+        {
+            kept.insert((former.to_owned(), id), entry.name.clone());
         }
     }
     Ok(kept)

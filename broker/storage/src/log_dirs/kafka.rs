@@ -5,8 +5,8 @@
 
 use thiserror::Error;
 
-use super::meta_properties::META_PROPERTIES;
 use crate::disk::dir::Dir;
+use crate::meta_properties::META_PROPERTIES;
 
 /// Files that only a Kuorum broker or controller writes.
 const OWN_FILES: [&str; 4] = [".boot-id", "quorum-id", "vote", "audit.jsonl"];

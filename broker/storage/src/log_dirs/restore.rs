@@ -12,6 +12,7 @@ use super::{
 };
 use crate::checkpoint::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use crate::disk::dir::{Dir, DirFile};
+use crate::journal::ALL_SEGMENTS;
 use crate::log::CheckpointedState;
 
 /// A stray log (kept on disk, but no longer in use) that has records and whose topic and partition
@@ -94,6 +95,7 @@ impl<D: Dir> LogDirs<D> {
                     .map_err(io::Error::other)?;
             }
         }
+        directory.journal.release(&name, ALL_SEGMENTS)?;
         directory.dir.rename(stray, &name)?;
         directory.dir.sync()?;
         directory.partitions.fetch_add(1, Ordering::Relaxed);

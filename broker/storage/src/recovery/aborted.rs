@@ -66,6 +66,18 @@ impl<D: Dir> Recoverer<'_, D> {
             producers.distrust(self.dir, damaged_at.min(*base).max(first))?;
         }
         files.retain(|_, entries| entries.last().is_some_and(|last| last.marker >= first));
+        let active = segments.active().base;
+        // A replay of earlier segments may differ from a correct index, because of compaction.
+        if producers.snapshot_at.unwrap_or(first) >= active
+            && producers.states.incomplete_from.is_none()
+            && let Some(entries) = files.get(&active)
+        {
+            self.check_flushed(
+                active,
+                entries,
+                stored.get(&active).map_or(&[], Vec::as_slice),
+            );
+        }
 
         for (base, entries) in &files {
             let bytes = encode(entries);
@@ -84,6 +96,16 @@ impl<D: Dir> Recoverer<'_, D> {
             producers.correct(self.dir, end, &aborted)?;
         }
         Ok(aborted)
+    }
+
+    /// Reports the file at `base` as rebuilt if its `stored` bytes lack flushed `entries`. No
+    /// checksum covers those that are newer than the snapshot.
+    fn check_flushed(&mut self, base: Offset, entries: &[EndedTransaction], stored: &[u8]) {
+        let flushed = entries.partition_point(|it| it.marker < self.claims.flushed);
+        let (name, rebuilt) = (file_name(base, TXN_INDEX), &mut self.recovery.rebuilt);
+        if !stored.starts_with(&encode(&entries[..flushed])) && !rebuilt.contains(&name) {
+            rebuilt.push(name);
+        }
     }
 
     /// Takes the entries of the `doubtful` files from the batches. Returns the base offset of the

@@ -98,6 +98,9 @@ impl<D: Dir> Recoverer<'_, D> {
                 let is_followed = next.is_some_and(|it| it.hole_at(end).is_none());
                 let stored = hole.epoch(&*segment.log)?;
                 if end > self.claims.start && !self.learn_epochs_in(hole, stored, is_followed) {
+                    let adjacent = self.unknown_epochs.pop_if(|it| it.end == at);
+                    self.unknown_epochs
+                        .push(adjacent.map_or(at, |it| it.start)..end);
                     let reason = format!("a leader epoch may begin in the damage at offset {at}");
                     self.recovery
                         .corruption

@@ -362,7 +362,7 @@ fn restore_epochs(mut bytes: &mut [u8], epochs: &LeaderEpochs) {
 /// A filler is a batch without records that covers offsets removed by compaction. If `batch` is a
 /// filler and `from` is strictly inside it, returns a filler that starts at `from`, so that it does
 /// not overlap offsets the reader already has. Otherwise returns `None`.
-fn part_of_filler(batch: &BatchView<'_>, from: Offset) -> Option<Vec<u8>> {
+pub(crate) fn part_of_filler(batch: &BatchView<'_>, from: Offset) -> Option<Vec<u8>> {
     let is_inside = batch.base_offset() < from && from < batch.next_offset();
     (is_filler(batch) && is_inside).then(|| filler(from, batch.next_offset(), batch.leader_epoch()))
 }

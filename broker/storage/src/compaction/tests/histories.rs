@@ -119,7 +119,11 @@ impl World {
                 self.crash();
             }
             Step::Checkpoint => {
-                let point = self.log.prepare_checkpoint().expect("a point");
+                // Only some checkpoints come with a producer snapshot.
+                if self.log.end_offset().0 % 2 == 0 {
+                    self.log.begin_snapshot().unwrap();
+                }
+                let point = self.log.begin_checkpoint().expect("a point");
                 self.known = CheckpointedState {
                     recovery_point: point.offset,
                     high_watermark: self.high_watermark,

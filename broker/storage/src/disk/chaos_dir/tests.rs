@@ -284,3 +284,49 @@ fn bytes_of_a_failed_sync_are_lost_unless_they_are_written_again() {
     place.cut(0);
     assert_eq!(dir.read_file("f").unwrap().unwrap(), b"ab\0d\0");
 }
+
+/// Creates the durable file `f`.
+fn durable_file(dir: &ChaosDir, bytes: &[u8]) -> ChaosFile {
+    write_atomically(dir, "f", bytes).unwrap();
+    dir.open("f").unwrap()
+}
+
+#[test]
+fn unsynced_overwrites_survive_in_any_order() {
+    let mut seen = BTreeSet::new();
+    for seed in 0..60 {
+        let place = Place::new();
+        let dir = place.dir();
+        let file = durable_file(&dir, &[0; 1536]);
+        file.write_at(&[1; 512], 0).unwrap();
+        file.sync_data().unwrap();
+        let saved = fs::read_dir(place.home().join(REMOVED)).unwrap();
+        assert_eq!(saved.count(), 0, "a synced overwrite leaves no copy");
+        file.write_at(&[2; 512], 512).unwrap();
+        file.write_at(&[3; 512], 1024).unwrap();
+        place.cut(seed);
+        let bytes = dir.read_file("f").unwrap().unwrap();
+        seen.insert([bytes[0], bytes[512], bytes[1024]]);
+    }
+    assert_eq!(
+        seen,
+        BTreeSet::from([[1, 0, 0], [1, 0, 3], [1, 2, 0], [1, 2, 3]])
+    );
+}
+
+#[test]
+fn an_overwrite_whose_sync_failed_is_undone_unless_it_is_written_again() {
+    let place = Place::new();
+    let dir = place.dir();
+    let file = durable_file(&dir, b"abcde");
+    file.write_at(b"xx", 1).unwrap();
+    file.write_at(b"BCD", 1).unwrap();
+    fs::write(place.home().join(FAULTS), "sync * eio").unwrap();
+    file.sync_data().unwrap_err();
+    fs::remove_file(place.home().join(FAULTS)).unwrap();
+    file.write_at(b"C", 2).unwrap();
+    file.sync_data().unwrap();
+    assert_eq!(place.dir().read_file("f").unwrap().unwrap(), b"aBCDe");
+    place.cut(0);
+    assert_eq!(dir.read_file("f").unwrap().unwrap(), b"abCde");
+}

@@ -201,6 +201,8 @@ fn failures_are_as_ordered() {
     file.write_at(b"x", 0).unwrap();
     dir.fail_next_sync();
     assert!(file.sync_data().is_err());
+    assert!(file.sync_data().is_err());
+    let file = dir.open("f").unwrap();
     file.sync_data().unwrap();
     dir.set_full(true);
     assert_eq!(

@@ -43,9 +43,9 @@ const OPERATIONS: [(&str, Action); 6] = [
         Some(())
     }),
     ("the leader epochs", |log| log.begin_writing_epochs().ok()),
-    ("a checkpoint", |log| {
+    ("a producer snapshot", |log| {
         log.begin_writing_epochs().ok()?;
-        log.begin_checkpoint().ok().map(drop)
+        log.begin_snapshot().ok()
     }),
 ];
 
@@ -122,6 +122,8 @@ fn nothing_is_synced_under_the_lock() {
     assert_eq!(run_jobs(&mut log), 2, "the leader epochs");
     under_lock(&mut log, |log| log.begin_checkpoint().unwrap());
     assert_eq!(run_jobs(&mut log), 0, "a checkpoint");
+    under_lock(&mut log, |log| log.begin_snapshot().unwrap());
+    assert_eq!(run_jobs(&mut log), 2, "a producer snapshot");
     under_lock(&mut log, |log| log.begin_advance_start(Offset(2)).unwrap());
     assert_eq!(run_jobs(&mut log), 2, "DeleteRecords");
     under_lock(&mut log, |log| log.raise_start(Offset(3)).unwrap());

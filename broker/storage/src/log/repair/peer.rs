@@ -37,6 +37,27 @@ pub struct Response {
     body: Body,
 }
 
+/// The replies of a source that is not a log, and never changes.
+impl Response {
+    /// Answers [`Request::Holdings`] for a source that has all of `offsets`.
+    pub fn holdings(offsets: Range<Offset>, epochs: LeaderEpochs) -> Self {
+        let body = Body::Holdings(Holdings {
+            stable: offsets.end,
+            offsets,
+            missing: Vec::new(),
+            epochs,
+            unknown_epochs: Vec::new(),
+        });
+        Self { history: 0, body }
+    }
+
+    /// Answers [`Request::Batches`] with the batches of `page` that begin before `end`.
+    pub fn batches(page: &Bytes, end: Offset) -> Self {
+        let body = Body::Batches(BASE64_STANDARD.encode(batches_before(page, end)));
+        Self { history: 0, body }
+    }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Body {
@@ -53,7 +74,8 @@ pub(super) struct Holdings {
     pub(super) missing: Vec<Range<Offset>>,
     /// The replica knows the outcome of every transaction below this offset.
     pub(super) stable: Offset,
-    epochs: LeaderEpochs,
+    pub(super) epochs: LeaderEpochs,
+    pub(super) unknown_epochs: Vec<Range<Offset>>,
 }
 
 impl Holdings {
@@ -64,6 +86,7 @@ impl Holdings {
             missing: log.missing(),
             stable: stable.min(log.producers().incomplete_from.unwrap_or(stable)),
             epochs: log.leader_epochs().clone(),
+            unknown_epochs: log.unknown_epochs().to_vec(),
         }
     }
 
@@ -218,9 +241,13 @@ fn read(replica: &impl Replica, range: Range<Offset>) -> Result<Bytes> {
     let read = plan.read();
     let found = locked(replica, |log| log.finish_read(&plan, read))??;
     let page = found.ok_or(RepairError::Changed)?.batches;
-    let wanted = batches(&page).flatten();
-    let wanted = wanted.take_while(|batch| batch.base_offset() < range.end);
-    Ok(page.slice(..wanted.map(|batch| batch.size()).sum::<usize>()))
+    Ok(batches_before(&page, range.end))
+}
+
+fn batches_before(page: &Bytes, end: Offset) -> Bytes {
+    let wanted = batches(page).flatten();
+    let wanted = wanted.take_while(|batch| batch.base_offset() < end);
+    page.slice(..wanted.map(|batch| batch.size()).sum::<usize>())
 }
 
 /// Answers another replica's request. Blocks on the disk.

@@ -116,19 +116,6 @@ impl<D: Dir> Log<D> {
             history: self.history,
         })
     }
-
-    /// Adds the leader epochs that recovery could not read because they begin in a hole.
-    fn learn_epochs(&mut self, copied: &LeaderEpochs) -> Result<()> {
-        let merged = self.epochs.known().merged(copied.entries());
-        if merged == *self.epochs.known() {
-            return Ok(());
-        }
-        self.epochs.truncate_from_end(Offset::ZERO);
-        for entry in merged.entries() {
-            self.epochs.assign(entry.epoch, entry.start);
-        }
-        Ok(self.epochs.write(&self.dir)?)
-    }
 }
 
 /// Removes the copy's files unless they have been given their final names.
@@ -414,11 +401,15 @@ impl<'a, R: Replica> Rewrite<'a, R> {
             let position = log.segments.position_of(&[base]);
             let position = position.filter(|_| log.history == self.plan.history);
             let position = position.ok_or(RepairError::Changed)?;
-            log.learn_epochs(&self.copied_epochs)?;
+            if log.epochs.merge(&self.copied_epochs) {
+                log.epochs.write(&log.dir)?;
+            }
             let (old, now) = (log.segments.get(position).files(), log.wall);
             let is_listed = log.config.index_checksums && base < log.cleaned;
             let start = log.start.at;
+            let release = log.plan_release(base..=base);
             log.defer(REPAIR, move |dir| {
+                release()?;
                 for file in old {
                     file.retire();
                 }

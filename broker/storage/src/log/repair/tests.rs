@@ -624,6 +624,61 @@ fn damage_before_a_checkpoint_hides_no_leader_epoch_or_is_reported() {
     }
 }
 
+/// Returns a replica with one batch of 69 bytes for each of `epochs`.
+fn with_epochs(epochs: &[i32], leads: bool) -> Node {
+    let dir = SimDir::new(1).subdirectory("t-0");
+    let mut log = open(&dir, LogConfig::default(), CheckpointedState::default());
+    for epoch in epochs.iter().copied().map(LeaderEpoch) {
+        let batch = BatchBuilder::new(Codec::None).push(Timestamp(1), None, Some(b"v"), &[]);
+        log.append_as_leader(&mut batch.build().to_vec(), epoch, Now::default())
+            .unwrap();
+    }
+    Node {
+        dir,
+        log: RefCell::new(log),
+        is_down: Cell::new(false),
+        leads,
+    }
+}
+
+/// The damaged log took the range for part of the epoch before it, and so copied the records of a
+/// replica that had diverged there.
+#[test]
+fn hidden_epochs_stay_unknown_across_restarts_until_a_replica_supplies_them() {
+    const EPOCHS: [i32; 6] = [1, 2, 2, 3, 4, 4];
+    // Whether the damaged replica leads, the source's length, and whether that is enough.
+    for row @ (leads, length, is_repaired) in [
+        (false, 6, true),
+        (true, 6, true),
+        (true, 4, true),
+        (false, 4, false),
+    ] {
+        let nodes = [
+            with_epochs(&EPOCHS, leads),
+            with_epochs(&[1; 6], false),
+            with_epochs(&EPOCHS[..length], false),
+        ];
+        nodes[0].harm(State::Killed, 0, Fault::Zeros(69));
+        nodes[2].is_down.set(true);
+        for state in STATES {
+            nodes[0].while_in(state, || {});
+            assert_eq!(repair(&nodes), [], "{row:?}, {state:?}");
+            let unknown = nodes[0].log.borrow().unknown_epochs().first().cloned();
+            assert_eq!(unknown, Some(Offset(1)..Offset(4)), "{row:?}, {state:?}");
+        }
+        nodes[2].is_down.set(false);
+        assert_eq!(repair(&nodes).len(), usize::from(is_repaired), "{row:?}");
+        let mut log = nodes[0].log.borrow_mut();
+        if is_repaired {
+            let sound = with_epochs(&EPOCHS, false).log.into_inner();
+            assert_eq!(log.leader_epochs(), sound.leader_epochs(), "{row:?}");
+        } else {
+            assert_eq!(log.truncate_to(Offset(4)).unwrap(), Offset(1));
+        }
+        assert_eq!((log.unknown_epochs().len(), log.damaged_at()), (0, None));
+    }
+}
+
 #[test]
 fn a_shortened_time_index_is_rebuilt_by_recovery_or_the_scrub() {
     for (value_bytes, needs_scrub) in [(5_000, false), (100_000, true)] {

@@ -345,7 +345,11 @@ impl Model {
                 self.log.settle_transactions(self.high_watermark);
             }
             Step::Checkpoint => {
-                let point = self.log.prepare_checkpoint().unwrap();
+                // Only some checkpoints come with a producer snapshot.
+                if self.log.end_offset().0 % 2 == 0 {
+                    self.log.begin_snapshot().unwrap();
+                }
+                let point = self.log.begin_checkpoint().unwrap();
                 self.checkpoint = point.offset;
                 self.log.checkpointed(point).unwrap();
             }

@@ -10,6 +10,9 @@ use uuid::Uuid;
 /// The file's name.
 pub const META_PROPERTIES: &str = "meta.properties";
 
+/// The version while the directory has a journal. Releases that would not replay it refuse this.
+const JOURNAL_VERSION: &str = "2";
+
 /// The identity of one log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
@@ -24,8 +27,16 @@ pub struct MetaProperties {
 impl MetaProperties {
     /// Formats the file's contents.
     pub fn to_text(&self) -> String {
+        self.to_text_as("1")
+    }
+
+    pub(crate) fn to_text_with_journal(&self) -> String {
+        self.to_text_as(JOURNAL_VERSION)
+    }
+
+    fn to_text_as(&self, version: &str) -> String {
         format!(
-            "version=1\ncluster.id={}\nnode.id={}\ndirectory.id={}\n",
+            "version={version}\ncluster.id={}\nnode.id={}\ndirectory.id={}\n",
             self.cluster_id,
             self.node_id,
             id_to_text(self.directory_id.0)
@@ -38,17 +49,14 @@ impl MetaProperties {
     /// A message that names the missing or invalid line.
     pub fn from_text(text: &str) -> Result<Self, String> {
         let value = |key: &str| {
-            text.lines()
-                .filter(|line| !line.trim_start().starts_with('#'))
-                .filter_map(|line| line.split_once('='))
-                .find(|(name, _)| name.trim() == key)
-                .map(|(_, value)| value.trim().to_owned())
+            property(text, key)
+                .map(str::to_owned)
                 .ok_or_else(|| format!("{META_PROPERTIES} has no {key}"))
         };
         let version = value("version")?;
-        if version != "1" {
+        if version != "1" && version != JOURNAL_VERSION {
             return Err(format!(
-                "{META_PROPERTIES} has version {version}, but only version 1 is supported"
+                "{META_PROPERTIES} has version {version}, but only versions 1 and 2 are supported"
             ));
         }
         let node_id = value("node.id")?;
@@ -83,6 +91,19 @@ impl MetaProperties {
         }
         Ok(())
     }
+}
+
+fn property<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    text.lines()
+        .filter(|line| !line.trim_start().starts_with('#'))
+        .filter_map(|line| line.split_once('='))
+        .find(|(name, _)| name.trim() == key)
+        .map(|(_, value)| value.trim())
+}
+
+/// Returns whether the file's `text` says that the directory has a journal.
+pub(crate) fn has_journal_version(text: &str) -> bool {
+    property(text, "version") == Some(JOURNAL_VERSION)
 }
 
 /// Kafka's encoding of ids. Like Java's decoder, it ignores the unused bits of the last digit.
@@ -148,6 +169,6 @@ mod tests {
                     .contains(word)
             );
         }
-        assert!(MetaProperties::from_text(&text.replace("version=1", "version=2")).is_err());
+        assert!(MetaProperties::from_text(&text.replace("version=1", "version=3")).is_err());
     }
 }
