@@ -42,6 +42,10 @@ pub struct MetadataDelta {
     pub quotas_changed: bool,
     /// Whether a mirror, or the mirror state of a topic or partition, changed.
     pub mirrors_changed: bool,
+    /// Existing partitions whose remote log or pending restore changed.
+    pub archives_changed: BTreeSet<(TopicId, PartitionIndex)>,
+    /// Whether the URL of the archive, or of inherited objects, changed.
+    pub archive_locations_changed: bool,
     /// The SCRAM credentials that were set or deleted, by user and mechanism.
     pub credentials_changed: BTreeSet<(String, ScramMechanism)>,
     /// Those of `credentials_changed` that were deleted, even if they were then set again.
@@ -61,6 +65,7 @@ impl MetadataDelta {
         self.topics_created.extend(later.topics_created);
         self.partitions_changed.extend(later.partitions_changed);
         self.leader_causes.extend(later.leader_causes);
+        self.archives_changed.extend(later.archives_changed);
         for (topic_id, topic) in later.topics_removed {
             self.forget_topic(topic_id, topic);
         }
@@ -72,6 +77,7 @@ impl MetadataDelta {
         self.acls_changed |= later.acls_changed;
         self.quotas_changed |= later.quotas_changed;
         self.mirrors_changed |= later.mirrors_changed;
+        self.archive_locations_changed |= later.archive_locations_changed;
         self.credentials_changed.extend(later.credentials_changed);
         self.credentials_removed.extend(later.credentials_removed);
     }
@@ -81,6 +87,7 @@ impl MetadataDelta {
         self.topics_created.remove(&topic_id);
         self.partitions_changed.retain(|(id, _)| *id != topic_id);
         self.leader_causes.retain(|(id, _), _| *id != topic_id);
+        self.archives_changed.retain(|(id, _)| *id != topic_id);
         self.topics_removed.insert(topic_id, topic);
     }
 }

@@ -3,6 +3,7 @@
 //! Invariant: events are derived from committed records alone, so every controller derives the same
 //! events with the same ids. Ids only increase.
 
+mod chunk;
 mod derivation;
 mod differences;
 mod display;

@@ -9,6 +9,7 @@
 extern crate kuorum_mutations as _;
 
 pub mod acl;
+pub mod archive;
 pub mod backup;
 pub mod command;
 pub mod config_def;
@@ -24,6 +25,7 @@ pub mod parts;
 pub mod quota;
 pub mod record;
 mod refusal;
+pub mod restore;
 pub mod retention_change;
 pub mod rpc;
 pub mod snapshot;

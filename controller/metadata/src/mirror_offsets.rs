@@ -215,9 +215,9 @@ impl Round {
         round
     }
 
-    /// Returns the round to go on with. That is this waiting one, without the topics that were
-    /// deleted since. If the source has lost records, it is `later`, because the mirror might never
-    /// reach this round's ends.
+    /// Chooses between this waiting round and a `later` one. This one is kept, without the topics
+    /// that were deleted since, unless the source has lost records. The mirror might then never
+    /// reach this round's end offsets.
     #[must_use]
     pub fn or_later(mut self, later: Self) -> Self {
         let mut is_outdated = !later.recreated.is_empty();

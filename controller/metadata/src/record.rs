@@ -17,12 +17,14 @@ use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
 use crate::acl::AclBinding;
+use crate::archive::{PendingRestore, RemoteLog, RestoredLog};
 use crate::command::CommandReply;
 use crate::mirror::{
     AccessFact, FormerMirror, MirrorEpoch, MirrorGroup, MirrorLink, MirrorOpened, MirrorRejoin,
     MirrorStop, MirrorTopic,
 };
 use crate::quota::{QuotaEntity, QuotaKey, QuotaValue};
+use crate::restore::TopicRestore;
 
 /// The name of the metadata log. No topic may have it.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -271,6 +273,36 @@ pub enum MetadataRecord {
         fact: AccessFact,
         holds: bool,
     },
+    /// Sets or forgets the URL of the archived objects under a [prefix](crate::archive::prefix).
+    /// Like all archive records, it needs `kuorum.version` 4.
+    ArchiveLocation { prefix: String, url: Option<String> },
+    /// Sets or forgets what the archive holds of a partition.
+    RemoteLog {
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        log: Option<RemoteLog>,
+    },
+    /// Begins a partition's restore in its current leader epoch, or with `None` ends it.
+    PendingRestore {
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        pending: Option<PendingRestore>,
+    },
+    /// Keeps the epoch and end of the last `PendingRestore` in a snapshot.
+    RestoredLog {
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        log: RestoredLog,
+    },
+    /// Makes a topic refuse produces for the deletion or replacement `holder`, or ends that. A new
+    /// controller epoch ends the closures of all topics that still exist.
+    TopicClosure {
+        topic_id: TopicId,
+        holder: u64,
+        closed: bool,
+    },
+    /// Records where a restored topic came from. Needs `kuorum.version` 4.
+    TopicRestore(TopicRestore),
     /// Adds an operator's note to the event history. It needs `kuorum.version` 3.
     Annotation(Annotation),
     /// Names the client whose request produced a range of this log entry's records, for the event
@@ -385,6 +417,8 @@ pub enum RecoverySource {
     Controller,
     /// No metadata survived, so it is rebuilt from the brokers' logs alone.
     Brokers,
+    /// The metadata and the records come from a restore point. Needs `kuorum.version` 4.
+    Archive,
 }
 
 /// The client that requested a change.

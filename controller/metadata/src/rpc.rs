@@ -4,6 +4,9 @@
 //! an unexpected value, the request is rejected before its body is read.
 
 pub mod activity;
+pub mod archive;
+pub mod archive_check;
+pub mod archive_points;
 pub mod condition;
 pub mod damage;
 pub mod inspection;

@@ -22,7 +22,7 @@ const ENVELOPE: usize = HEADER + 4;
 /// A fast zstd level, because snapshots are written while the cluster is running.
 const LEVEL: i32 = 1;
 /// Maximum uncompressed size of a snapshot, enough for a few million partitions.
-const LIMIT: u64 = 2 << 30;
+pub const LIMIT: u64 = 2 << 30;
 
 /// Why a snapshot cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,7 +68,8 @@ pub(crate) fn seal_history(offset: i64, text: &[u8]) -> Vec<u8> {
     seal(HISTORY_MAGIC, offset, text)
 }
 
-pub(crate) fn seal(magic: [u8; 8], offset: i64, text: &[u8]) -> Vec<u8> {
+/// Compresses `text` and prepends an envelope. The archive uses the same format.
+pub fn seal(magic: [u8; 8], offset: i64, text: &[u8]) -> Vec<u8> {
     let body = zstd::bulk::compress(text, LEVEL).expect("compressing into memory does not fail");
     let mut bytes = Vec::with_capacity(ENVELOPE + body.len());
     bytes.extend(magic);
@@ -107,7 +108,8 @@ pub fn split(bytes: &[u8]) -> (&[u8], &[u8]) {
     bytes.split_at(image)
 }
 
-pub(crate) fn open(magic: [u8; 8], bytes: &[u8]) -> Result<(i64, Vec<u8>), SnapshotError> {
+/// Validates what [`seal`] returned, and returns its offset and text.
+pub fn open(magic: [u8; 8], bytes: &[u8]) -> Result<(i64, Vec<u8>), SnapshotError> {
     if bytes.len() < 10 || bytes[..8] != magic {
         return Err(SnapshotError::NotASnapshot);
     }
@@ -128,15 +130,20 @@ pub(crate) fn open(magic: [u8; 8], bytes: &[u8]) -> Result<(i64, Vec<u8>), Snaps
     if expected != found {
         return Err(SnapshotError::WrongLength { expected, found });
     }
-    let body = &bytes[ENVELOPE..];
-    let crc = crc32c_concat(&bytes[..HEADER], body);
-    if crc.to_be_bytes() != bytes[HEADER..ENVELOPE] {
+    if !checksum_matches(bytes) {
         return Err(SnapshotError::Damaged);
     }
     if text_length > LIMIT {
         return Err(SnapshotError::TooLarge(text_length));
     }
-    Ok((offset, unpack(body, text_length)?))
+    Ok((offset, unpack(&bytes[ENVELOPE..], text_length)?))
+}
+
+/// Whether `bytes` are as they were sealed, whatever format they declare.
+pub fn checksum_matches(bytes: &[u8]) -> bool {
+    bytes.get(ENVELOPE..).is_some_and(|body| {
+        crc32c_concat(&bytes[..HEADER], body).to_be_bytes() == bytes[HEADER..ENVELOPE]
+    })
 }
 
 fn unpack(body: &[u8], text_length: u64) -> Result<Vec<u8>, SnapshotError> {

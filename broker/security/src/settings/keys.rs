@@ -150,6 +150,8 @@ pub fn is_secret_key(key: &str) -> bool {
         "ssl.truststore.certificates",
         ".passphrase",
         ".private.key.pem",
+        ".access.key.id",
+        ".secret.access.key",
     ];
     endings.iter().any(|ending| key.ends_with(ending))
 }

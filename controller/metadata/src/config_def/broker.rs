@@ -8,8 +8,9 @@ use std::time::Duration;
 use kuorum_protocol::BrokerId;
 
 use super::address::{ConnectionOverrides, ListenAddress, Voter};
+use super::archive::ArchiveConfig;
 use super::key::Kind::{Boolean, Choice, Double, List, ListOf, Text};
-use super::key::{INT_MAX, int, long};
+use super::key::{INT_MAX, LONG_MAX, int, long};
 use super::listeners::{self, ListenerConfig, Role};
 use super::node::{LogFormat, require_controllers};
 use super::security::SecurityConfig;
@@ -66,6 +67,9 @@ settings! {
             Choice(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]), Null;
         /// How long a follower may lag behind the leader before it is removed from the ISR.
         replica_lag_time_max: Duration = "replica.lag.time.max.ms", long(1), "30000";
+        /// The number of fetchers that replicate from each leader. Each can use one core. At most
+        /// 64 run, and only one below `kuorum.version` 4.
+        num_replica_fetchers: usize = "num.replica.fetchers", int(1), "1", dynamic();
         /// The minimum number of bytes that a follower's fetch waits for.
         replica_fetch_min_bytes: i32 = "replica.fetch.min.bytes", int(0), "1";
         /// The maximum number of bytes that a follower fetches per partition. A larger first batch is
@@ -107,6 +111,10 @@ settings! {
         log_scrub_interval: Duration = "log.scrub.interval.ms", long(1), "86400000", dynamic();
         /// The maximum rate at which the scrub reads each log directory. 0 pauses it. Kuorum only.
         log_scrub_bytes_per_second: u64 = "log.scrub.io.max.bytes.per.second", long(0), "8388608", dynamic();
+        /// The size of each log directory's journal, which lets small flushed writes to many
+        /// partitions share one sync. A start after a crash reads it into memory. With 0, each
+        /// partition syncs its own file. Kuorum only.
+        log_journal_bytes: u64 = "log.journal.bytes", int(0), "67108864";
         /// The maximum total size of salvaged data on this broker. Salvaged data is a copy of the
         /// records that a replica truncated after an unclean election. The oldest data is deleted
         /// first. Kuorum only.
@@ -175,12 +183,28 @@ settings! {
         /// How often to remove expired transactional ids.
         transactional_id_expiry_interval: Duration = "transaction.remove.expired.transaction.cleanup.interval.ms",
             int(1), "3600000";
+
+        /// The memory for records and indexes that were read from the archive. Kuorum only.
+        archive_cache_bytes: u64 = "archive.cache.bytes", long(1), "134217728";
+        /// How long ListOffsets waits for the archive, unless the request has a timeout.
+        remote_list_offsets_request_timeout_ms: u64 = "remote.list.offsets.request.timeout.ms",
+            long(1), "30000", dynamic();
+        /// The bytes per second at which a broker uploads chunks to the archive.
+        remote_log_manager_copy_max_bytes_per_second: u64 =
+            "remote.log.manager.copy.max.bytes.per.second", long(1), LONG_MAX, dynamic();
+        /// The bytes per second at which a broker reads from the archive for consumers.
+        remote_log_manager_fetch_max_bytes_per_second: u64 =
+            "remote.log.manager.fetch.max.bytes.per.second", long(1), LONG_MAX, dynamic();
+        /// How often a leader looks for records to upload to the archive or to expire there.
+        remote_log_manager_task_interval: Duration = "remote.log.manager.task.interval.ms",
+            long(1), "30000";
     }
     computed(values: &mut Values) {
         node_id: BrokerId = BrokerId(values.get("node.id"));
         voters: Vec<Voter> = values.get("controller.quorum.voters");
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
+        archive: ArchiveConfig = ArchiveConfig::read(values);
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
         /// This broker's estimate of the longest time that the controller waits for a heartbeat
         /// before fencing it. It is only an estimate, because the controller takes the real timeout

@@ -32,6 +32,14 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
     "transaction.state.log.min.isr", int(1), "2", "The `min.insync.replicas` of `__transaction_state`.";
     "transaction.state.log.segment.bytes", int(14), "104857600", "The segment size of `__transaction_state`.";
 
+    "archive.interval.ms", int(100), "60000", "The time between restore points. Kuorum only.";
+    "archive.retention.ms", long(1), "604800000",
+        "How long restore points are kept. The newest always stays. Kuorum only.";
+    "archive.chunk.bytes", int(1), "134217728",
+        "The size at which a partition's new records are archived as a chunk. Kuorum only.";
+    "archive.chunk.ms", long(1), "3600000",
+        "The time after which a smaller chunk is archived. Kuorum only.";
+
     "balancer.mode", Choice(&["off", "heal", "balance"]), "heal",
         "With `heal`, the replicas of lost brokers and log directories are made anew elsewhere. `balance` also \
          evens out disks, racks, replicas and preferred leaders. Upgraded clusters start with `off`. Kuorum only.";

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::address::{ListenAddress, Voter};
+use super::archive::ArchiveConfig;
 use super::key::Kind::{Boolean, List, Text};
 use super::key::{int, long};
 use super::listeners::{self, ListenerConfig, Role};
@@ -86,6 +87,7 @@ settings! {
         voters: Vec<Voter> = values.get("controller.quorum.voters");
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
+        archive: ArchiveConfig = ArchiveConfig::read(values);
         session_timeout: Option<Duration> = values.get("broker.session.timeout.ms");
         /// The full configuration of the listener whose address is `controller_listener`.
         controller: ListenerConfig = listeners::single(values, Role::Controller, &controller_listener);

@@ -11,7 +11,7 @@ use super::key::{ConfigKey, Scope};
 use super::listeners::ListenerConfig;
 use super::security::{AuditConfig, SecurityConfig};
 use super::topic::TopicConfig;
-use super::{authentication, cluster, listeners, node, topic, unused};
+use super::{archive, authentication, cluster, listeners, node, topic, unused};
 
 static TOPIC_KEYS: LazyLock<Vec<ConfigKey>> =
     LazyLock::new(|| sorted([TopicConfig::KEYS, topic::OTHER_KEYS].concat()));
@@ -20,6 +20,7 @@ static FILE_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| {
     let tables = [
         cluster::KEYS,
         node::KEYS,
+        archive::KEYS,
         listeners::KEYS,
         listeners::BROKER_KEYS,
         authentication::KEYS,

@@ -38,7 +38,8 @@ const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 
 pub(super) const BROKER_KEYS: &[ConfigKey] = keys! { Broker;
     "listeners", List, Required,
-        "The listeners for Kafka's protocol, each as `NAME://host:port`. An empty host binds all IPv4 and IPv6 interfaces.";
+        "The listeners for Kafka's protocol, each as `NAME://host:port`. An empty host binds \
+         all IPv4 and IPv6 interfaces.";
     "advertised.listeners", List, Null,
         "The addresses that clients and other nodes connect to, each as `NAME://host:port`. Defaults to `listeners`.";
 };

@@ -6,6 +6,7 @@
 //! Invariant: validated configs are typed, and keys missing from the tables are rejected.
 
 mod address;
+mod archive;
 mod authentication;
 mod broker;
 mod cluster;
@@ -27,6 +28,7 @@ mod value;
 mod values;
 
 pub use address::{ConnectionOverrides, ListenAddress, SingleNode, Voter};
+pub use archive::{ArchiveConfig, ArchiveCredentials};
 pub use broker::BrokerConfig;
 pub use controller::{ControllerConfig, StartupNote};
 pub use error::{ConfigError, ConfigErrors};

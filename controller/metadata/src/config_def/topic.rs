@@ -175,29 +175,41 @@ settings! {
     computed(values: &Lookup<'_>) {}
 }
 
-const NO_TIERING: &str = "tiered storage is not supported";
-const TIERING: &str = "Only the default is accepted: tiered storage is not supported.";
+const COPY_LAG: &str = "No effect: `archive.chunk.bytes` and `archive.chunk.ms` time the uploads.";
 
 /// The topic keys that have no field in [`TopicConfig`].
 pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
+    "archive.enable", Boolean, "true",
+        "Whether records are copied to the archive, if `archive.url` is set. Otherwise the topic \
+         is restored empty. Kuorum only.",
+        synonyms(&[is("log.archive.enable")]);
     "errors.deadletterqueue.group.enable", Boolean, "false", "No effect: share groups are not supported.";
     "follower.replication.throttled.replicas", Replicas, "",
         "The replicas that `follower.replication.throttled.rate` applies to.";
     "leader.replication.throttled.replicas", Replicas, "",
         "The replicas that `leader.replication.throttled.rate` applies to.";
-    "local.retention.bytes", long(-2), "-2", TIERING, only_default(NO_TIERING),
+    "local.retention.bytes", long(-2), "-2",
+        "With `remote.storage.enable`, the size above which a replica deletes archived segments \
+         from its disk; -1 for no limit, -2 for `retention.bytes`.",
         synonyms(&[is("log.local.retention.bytes")]);
-    "local.retention.ms", long(-2), "-2", TIERING, only_default(NO_TIERING), synonyms(&[is("log.local.retention.ms")]);
+    "local.retention.ms", long(-2), "-2",
+        "With `remote.storage.enable`, the age at which a replica deletes archived segments from \
+         its disk; -1 for no limit, -2 for `retention.ms`.",
+        synonyms(&[is("log.local.retention.ms")]);
     "max.decompressed.message.bytes", int(1), "2147483639",
         "Only the default is accepted: limiting the decompressed size of a record is not supported.",
         only_default("limiting the decompressed size of a record is not supported"),
         synonyms(&[is("max.decompressed.message.bytes")]);
-    "remote.copy.lag.bytes", long(-1), "-1", TIERING, only_default(NO_TIERING),
-        synonyms(&[is("log.remote.copy.lag.bytes")]);
-    "remote.copy.lag.ms", long(-1), "0", TIERING, only_default(NO_TIERING), synonyms(&[is("log.remote.copy.lag.ms")]);
-    "remote.log.copy.disable", Boolean, "false", TIERING, only_default(NO_TIERING);
-    "remote.log.delete.on.disable", Boolean, "false", TIERING, only_default(NO_TIERING);
-    "remote.storage.enable", Boolean, "false", TIERING, only_default(NO_TIERING);
+    "remote.copy.lag.bytes", long(-1), "-1", COPY_LAG, synonyms(&[is("log.remote.copy.lag.bytes")]);
+    "remote.copy.lag.ms", long(-1), "0", COPY_LAG, synonyms(&[is("log.remote.copy.lag.ms")]);
+    "remote.log.copy.disable", Boolean, "false",
+        "Keeps all further records on the brokers' disks. Archived records stay readable.";
+    "remote.log.delete.on.disable", Boolean, "false",
+        "Allows turning `remote.storage.enable` off, which deletes the records that only the \
+         archive holds.";
+    "remote.storage.enable", Boolean, "false",
+        "Whether records beyond the local retention are kept only in the archive. It needs \
+         `archive.url`, and is refused for compacted topics.";
 };
 
 /// Wraps a function that returns the effective value of a topic config key, given its name.

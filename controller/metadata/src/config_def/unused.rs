@@ -10,7 +10,6 @@ pub(super) const ASSIGNED_AT_ONCE: &str =
 pub(super) const SHARE_GROUPS: &str = "No effect: share groups are not supported.";
 pub(super) const STREAMS_GROUPS: &str = "No effect: streams groups are not supported.";
 const THREADS: &str = "No effect: all work shares one thread per processor.";
-const TIERING: &str = "No effect: tiered storage is not supported.";
 const QUOTA_WINDOWS: &str = "No effect: quotas are measured over eleven windows of one second.";
 const CLEANER: &str = "No effect: logs are compacted one at a time, in steps of 1 MiB.";
 
@@ -19,6 +18,8 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Broker;
     "quota.window.size.seconds", int(1), "1", QUOTA_WINDOWS;
     "controller.quota.window.num", int(1), "11", QUOTA_WINDOWS;
     "controller.quota.window.size.seconds", int(1), "1", QUOTA_WINDOWS;
+    "remote.log.storage.system.enable", Boolean, "false",
+        "No effect: `archive.url` enables tiered storage.";
     "replica.socket.timeout.ms", int(1), "30000",
         "No effect: a follower's fetch times out five seconds after `replica.fetch.wait.max.ms`.";
     "log.flush.scheduler.interval.ms", long(1), LONG_MAX, "No effect: `flush.ms` is checked ten times per second.";
@@ -34,8 +35,6 @@ pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
     "background.threads", int(1), "10", THREADS;
     "num.io.threads", int(1), "8", THREADS;
     "num.network.threads", int(1), "3", THREADS;
-    "num.replica.fetchers", int(1), "1",
-        "No effect: there is one fetcher per leader, and its partitions do not block each other.";
     "num.recovery.threads.per.data.dir", int(1), "2", "No effect: eight logs are recovered at a time.";
     "metric.reporters", List, "", "No effect: metrics are served at `http.listener`.";
     "config.providers", List, "",
@@ -46,16 +45,16 @@ pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
     "log.cleaner.io.buffer.load.factor", Double { min: 0.0, max: f64::INFINITY }, "0.9", CLEANER;
     "log.cleaner.io.buffer.size", int(0), "524288", CLEANER;
     "log.cleaner.threads", int(0), "1", CLEANER;
-    "follower.fetch.last.tiered.offset.enable", Boolean, "false", TIERING;
-    "remote.fetch.max.wait.ms", int(1), "500", TIERING;
-    "remote.list.offsets.request.timeout.ms", long(1), "30000", TIERING;
-    "remote.log.index.file.cache.total.size.bytes", long(1), "1073741824", TIERING;
-    "remote.log.manager.copier.thread.pool.size", int(1), "10", TIERING;
-    "remote.log.manager.copy.max.bytes.per.second", long(1), LONG_MAX, TIERING;
-    "remote.log.manager.expiration.thread.pool.size", int(1), "10", TIERING;
-    "remote.log.manager.fetch.max.bytes.per.second", long(1), LONG_MAX, TIERING;
-    "remote.log.manager.follower.thread.pool.size", int(1), "2", TIERING;
-    "remote.log.reader.threads", int(1), "10", TIERING;
+    "follower.fetch.last.tiered.offset.enable", Boolean, "false",
+        "No effect: a new follower of a tiered partition always starts at the archived end.";
+    "remote.fetch.max.wait.ms", int(1), "500",
+        "No effect: a fetch waits as long as it asks to, and the download continues for the next.";
+    "remote.log.index.file.cache.total.size.bytes", long(1), "1073741824",
+        "No effect: indexes count towards `archive.cache.bytes`.";
+    "remote.log.manager.copier.thread.pool.size", int(1), "10", THREADS;
+    "remote.log.manager.expiration.thread.pool.size", int(1), "10", THREADS;
+    "remote.log.manager.follower.thread.pool.size", int(1), "2", THREADS;
+    "remote.log.reader.threads", int(1), "10", THREADS;
     "errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", SHARE_GROUPS;
     "errors.deadletterqueue.topic.name.prefix", Text, "dlq.", SHARE_GROUPS;
     "group.consumer.assignment.interval.ms", int(0), "1000", ASSIGNED_AT_ONCE;

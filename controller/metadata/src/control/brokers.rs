@@ -150,7 +150,12 @@ fn revoke_roles(
         }
         let reported = request.logs.get(topic.id, index);
         let state = reported.max(state_by_directory(partition, known, request));
-        let intact = is_intact(state);
+        // Until its directory is recorded, a log that was deleted looks like one that was never
+        // created. If another replica leads, this one can rejoin the ISR from there.
+        let may_be_deleted = state == LogState::New
+            && partition.directory(id).is_none()
+            && partition.leader.is_some_and(|leader| leader != id);
+        let intact = is_intact(state) && !may_be_deleted;
         let mut before = PartitionImage::clone(partition);
         if !intact {
             before.isr.retain(|member| *member != id);

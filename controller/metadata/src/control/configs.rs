@@ -12,7 +12,7 @@ use kuorum_protocol::error_code::ErrorCode;
 use super::command::{
     AlterConfigs, AlterConfigsResult, ConfigOp, ConfigOpKind, Outcome, ReplaceConfigs,
 };
-use super::{Decision, Refusal, brokers, mirrored_topics};
+use super::{Decision, Refusal, archived_topics, brokers, mirrored_topics};
 use crate::config_def::{
     ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group, items,
     topic_key, unknown_key, why_not_dynamic,
@@ -102,6 +102,7 @@ fn check_cross_key_constraints(
     resource: &ConfigResource,
     values: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
+    archived_topics::check_settings(image, resource, &difference(image, resource, values))?;
     if !matches!(resource, ConfigResource::Topic(_)) {
         return Ok(());
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kuorum_protocol::BrokerId;
 
 use super::{Command, CommandReply, Heartbeats};
-use crate::events::{EventKind, History};
+use crate::events::{EventFilter, EventKind, History};
 use crate::image::MetadataImage;
 use crate::record::MetadataRecord;
 
@@ -22,7 +22,11 @@ impl Deletions {
     /// has to confirm these, which its first heartbeat normally does.
     pub fn inherit(image: &MetadataImage, history: &History) -> Self {
         let brokers: BTreeSet<BrokerId> = image.brokers().map(|broker| broker.id).collect();
-        let events = history.events();
+        let filter = EventFilter {
+            kinds: ["topic_deleted".to_owned()].into(),
+            ..EventFilter::default()
+        };
+        let events = history.select(0..i64::MAX, filter);
         let deleted = events.filter(|it| matches!(it.what, EventKind::TopicDeleted { .. }));
         let pending =
             deleted.filter_map(|it| Some((it.topic.clone()?, (it.id.offset(), brokers.clone()))));

@@ -72,8 +72,9 @@ pub(super) fn check_deletion(image: &MetadataImage, topic: &TopicImage) -> Resul
     }
 }
 
-/// Returns the records that keep mirrors from copying the promoted ones of `deleted` again. A topic
-/// that was failed over is copied again, because deleting it is how a rehearsal ends.
+/// Returns the records that stop mirrors from copying promoted topics again once they are
+/// `deleted`. A topic that was failed over is copied again, because deleting it is how an operator
+/// ends a failover test.
 pub(super) fn release(image: &MetadataImage, deleted: &BTreeSet<TopicId>) -> Vec<MetadataRecord> {
     let mut links = BTreeMap::new();
     for topic in deleted.iter().filter_map(|id| image.topic_by_id(*id)) {

@@ -6,6 +6,8 @@
 
 pub mod activation;
 pub mod annotations;
+pub mod archive;
+mod archived_topics;
 pub mod balance;
 pub mod brokers;
 pub mod config_files;
@@ -29,6 +31,7 @@ pub mod recovery;
 pub mod reports;
 pub mod restarted;
 pub mod restarts;
+pub mod restore;
 pub mod salvage;
 pub mod security;
 pub mod tick;

@@ -94,6 +94,16 @@ impl Placer {
         }
     }
 
+    /// Creates a placer that uses only `brokers`, as if they were active and had no replicas.
+    pub(super) fn empty(image: &MetadataImage, brokers: &[BrokerId], random: &mut Random) -> Self {
+        let mut placer = Self::new(image, random);
+        placer.brokers.retain(|it| brokers.contains(&it.id));
+        for broker in &mut placer.brokers {
+            (broker.active, broker.leads, broker.holds, broker.held) = (true, 0, 0, 0);
+        }
+        placer
+    }
+
     /// Returns a scratch copy of the placer for placing one topic's replicas. If the topic is
     /// rejected halfway, the copy is dropped, so that the replicas placed so far do not count
     /// towards the brokers' load.

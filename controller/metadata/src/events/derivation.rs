@@ -374,6 +374,12 @@ impl Derivation {
             | MetadataRecord::MirrorAccess { .. }
             | MetadataRecord::MirrorEpoch(_)
             | MetadataRecord::MirrorOffsetsCopied { .. }
+            | MetadataRecord::ArchiveLocation { .. }
+            | MetadataRecord::RemoteLog { .. }
+            | MetadataRecord::PendingRestore { .. }
+            | MetadataRecord::TopicRestore(_)
+            | MetadataRecord::TopicClosure { .. }
+            | MetadataRecord::RestoredLog { .. }
             | MetadataRecord::CommandDecided { .. }
             | MetadataRecord::RequestedBy { .. } => {}
         }

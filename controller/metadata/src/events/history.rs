@@ -5,17 +5,21 @@
 //! evicted.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::chunk::{self, Chunk, line};
 use super::{Event, EventFilter, EventId};
 use crate::snapshot::{self, SnapshotError};
 
-/// Recent events. Cloning copies one pointer per event.
+/// Recent events. Cloning is cheap, because clones share the chunks.
 #[derive(Clone, Debug)]
 pub struct History {
-    events: VecDeque<(Arc<Event>, usize)>,
+    /// Oldest first. The last one is never compressed.
+    chunks: VecDeque<Arc<Chunk>>,
+    len: usize,
     bytes: usize,
     /// The id of the last evicted event.
     floor: EventId,
@@ -45,7 +49,8 @@ impl History {
     /// Creates an empty history with the given limits.
     pub fn new(max_events: usize, max_bytes: usize) -> Self {
         Self {
-            events: VecDeque::new(),
+            chunks: VecDeque::from([Arc::default()]),
+            len: 0,
             bytes: 0,
             floor: EventId(0),
             end: EventId(0),
@@ -75,14 +80,47 @@ impl History {
 
     fn keep(&mut self, event: Arc<Event>, bytes: usize) {
         self.bytes += bytes;
-        self.events.push_back((event, bytes));
-        while self.events.len() > self.max_events || self.bytes > self.max_bytes {
-            let Some((dropped, bytes)) = self.events.pop_front() else {
-                break;
+        self.len += 1;
+        let newest = Arc::make_mut(self.chunks.back_mut().expect("one chunk always remains"));
+        newest.last = event.id;
+        newest.plain.push_back(event);
+        newest.sizes.push_back(bytes);
+        if newest.plain.len() == chunk::EVENTS {
+            newest.compress();
+            let next = newest.successor();
+            self.chunks.push_back(Arc::new(next));
+        }
+        while self.len > self.max_events || self.bytes > self.max_bytes {
+            let Some((dropped, bytes)) = Arc::make_mut(&mut self.chunks[0]).pop() else {
+                self.chunks.pop_front();
+                continue;
             };
+            self.len -= 1;
             self.bytes -= bytes;
             self.floor = dropped.id;
         }
+    }
+
+    /// Returns the retained events that have one of `ids` and pass `filter`, oldest first. Events
+    /// are decompressed as the iterator reaches them.
+    pub fn select(
+        &self,
+        ids: Range<i64>,
+        filter: EventFilter,
+    ) -> impl DoubleEndedIterator<Item = Arc<Event>> {
+        let chunk_of = |id: i64| self.chunks.partition_point(|chunk| chunk.last.0 < id);
+        let (first, last) = (chunk_of(ids.start), chunk_of(ids.end));
+        let chunks = self.chunks.iter().take(last + 1).skip(first);
+        chunks
+            .flat_map(move |chunk| chunk.matching(&filter))
+            .filter(move |event| ids.contains(&event.id.0))
+    }
+
+    /// Returns the retained events, oldest first, except rebalances and created and deleted topics.
+    /// This decompresses nothing.
+    pub fn without_routine(&self) -> impl DoubleEndedIterator<Item = &Arc<Event>> {
+        let events = self.chunks.iter().flat_map(|chunk| &chunk.plain);
+        events.filter(|event| !chunk::is_routine(event))
     }
 
     /// Returns the events after `id`, oldest first.
@@ -94,17 +132,20 @@ impl History {
     pub fn after(
         &self,
         id: EventId,
-    ) -> Result<impl DoubleEndedIterator<Item = &Arc<Event>>, Overrun> {
-        if id < self.floor {
-            return Err(Overrun { floor: self.floor });
+    ) -> Result<impl DoubleEndedIterator<Item = Arc<Event>>, Overrun> {
+        Ok(self.select(self.ids_after(id)?, EventFilter::default()))
+    }
+
+    fn ids_after(&self, id: EventId) -> Result<Range<i64>, Overrun> {
+        match id < self.floor {
+            true => Err(Overrun { floor: self.floor }),
+            false => Ok(id.0.saturating_add(1)..i64::MAX),
         }
-        let begin = self.events.partition_point(|(event, _)| event.id <= id);
-        Ok(self.events.range(begin..).map(|(event, _)| event))
     }
 
     /// Returns all retained events, oldest first.
-    pub fn events(&self) -> impl DoubleEndedIterator<Item = &Arc<Event>> {
-        self.events.iter().map(|(event, _)| event)
+    pub fn events(&self) -> impl DoubleEndedIterator<Item = Arc<Event>> {
+        self.select(0..i64::MAX, EventFilter::default())
     }
 
     /// Returns up to `limit` matching events after `id`, and the id of the last event scanned.
@@ -117,17 +158,12 @@ impl History {
         filter: &EventFilter,
         limit: usize,
     ) -> Result<(Vec<Arc<Event>>, EventId), Overrun> {
-        let mut wanted = Vec::new();
-        let mut seen = id;
-        for event in self.after(id)? {
-            if wanted.len() == limit {
-                break;
-            }
-            seen = event.id;
-            if filter.matches(event) {
-                wanted.push(Arc::clone(event));
-            }
-        }
+        let matching = self.select(self.ids_after(id)?, filter.clone());
+        let wanted: Vec<_> = matching.take(limit).collect();
+        let seen = match wanted.len() == limit {
+            true => wanted.last().map_or(id, |event| event.id),
+            false => self.end.max(id),
+        };
         Ok((wanted, seen))
     }
 
@@ -143,12 +179,12 @@ impl History {
 
     /// Returns the number of retained events.
     pub fn len(&self) -> usize {
-        self.events.len()
+        self.len
     }
 
     /// Whether no events are retained.
     pub fn is_empty(&self) -> bool {
-        self.events.is_empty()
+        self.len == 0
     }
 
     /// Serializes the event history for a metadata snapshot, where it is stored after the image.
@@ -157,7 +193,8 @@ impl History {
             floor: self.floor,
             end: self.end,
         });
-        for (event, _) in &self.events {
+        text.reserve(self.bytes);
+        for event in self.events() {
             text.extend(line(event.as_ref()));
         }
         snapshot::seal_history(self.end.offset(), &text)
@@ -195,10 +232,4 @@ impl History {
         history.end = head.end;
         Ok(history)
     }
-}
-
-fn line(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = serde_json::to_vec(value).expect("events serialize to JSON");
-    bytes.push(b'\n');
-    bytes
 }

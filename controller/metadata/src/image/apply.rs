@@ -29,6 +29,7 @@ const MAX_DELETED_TOPICS: usize = 10_000;
 /// The result of applying a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
+#[allow(clippy::large_enum_variant, reason = "a batch is rarely skipped")]
 pub enum Applied {
     /// All its records were applied.
     Done(MetadataDelta),
@@ -88,6 +89,7 @@ impl MetadataImage {
                 self.controller_epoch = *epoch;
                 self.controller_id = Some(*controller_id);
                 delta.controller_changed = true;
+                self.end_closures(delta);
             }
             MetadataRecord::Part { .. } => {}
             MetadataRecord::RegisterBroker(register) => {
@@ -159,8 +161,10 @@ impl MetadataImage {
                 if matches!(record, MetadataRecord::RemoveTopic { .. }) {
                     self.deleted_topics.push_back(*topic_id);
                 }
-                if self.deleted_topics.len() > MAX_DELETED_TOPICS {
-                    self.deleted_topics.pop_front();
+                if self.deleted_topics.len() > MAX_DELETED_TOPICS
+                    && let Some(oldest) = self.deleted_topics.pop_front()
+                {
+                    self.archive.forget_closures(oldest);
                 }
                 let Some(topic) = self.topics.remove(topic_id) else {
                     return;
@@ -175,6 +179,7 @@ impl MetadataImage {
                     self.balancer_moves.remove(&(*topic_id, *index));
                 }
                 self.forget_replays_into(*topic_id);
+                self.archive.remove_topic(&topic);
                 delta.mirrors_changed |= self.mirrors.remove_topic(*topic_id);
                 delta.forget_topic(*topic_id, topic);
             }
@@ -337,6 +342,31 @@ impl MetadataImage {
                 self.mirrors.open(opened);
                 delta.mirrors_changed = true;
             }
+            MetadataRecord::ArchiveLocation { prefix, url } => {
+                self.archive.set_location(prefix, url.clone());
+                delta.archive_locations_changed = true;
+            }
+            MetadataRecord::RemoteLog {
+                topic_id,
+                partition,
+                log,
+            } => self.set_remote_log((*topic_id, *partition), log.as_ref(), delta),
+            MetadataRecord::PendingRestore {
+                topic_id,
+                partition,
+                pending,
+            } => self.set_pending_restore((*topic_id, *partition), pending.as_ref(), delta),
+            MetadataRecord::RestoredLog {
+                topic_id,
+                partition,
+                log,
+            } => self.set_restored_log((*topic_id, *partition), *log),
+            MetadataRecord::TopicClosure {
+                topic_id,
+                holder,
+                closed,
+            } => self.set_closure(*topic_id, *holder, *closed, delta),
+            MetadataRecord::TopicRestore(restore) => self.set_topic_restore(restore),
             MetadataRecord::BrokerEvent(event) => {
                 if self.is_new_report(event)
                     && let Some(broker) = self.brokers.get_mut(&event.broker_id)

@@ -90,6 +90,7 @@ impl MetadataImage {
             self.topic_value(key, overrides)
         });
         config.unclean_leader_election_enable &= !is_internal_topic(topic);
+        config.cleanup_policy.compact &= !self.depends_on_archive(topic);
         config
     }
 

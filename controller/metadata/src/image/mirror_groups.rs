@@ -54,8 +54,8 @@ impl MetadataImage {
         self.mirror_groups.copied.get(&link.name).copied()
     }
 
-    /// The term for a commit on a mirror's topic. It is void from the start if the topic is open,
-    /// because such a topic follows again only by giving up what was written here.
+    /// The [`MirrorGroup::term`] to store with a commit on a mirror's topic. A switched topic gives
+    /// a term below all others, so that the commit is replaced if the topic ever follows again.
     pub fn mirror_term(&self, group: &str, topic: &str) -> Option<Timestamp> {
         Some(match self.link_and_switch(topic)? {
             (link, None) => self.group_term(link, group),
@@ -80,8 +80,8 @@ impl MetadataImage {
         link.groups.matches(group).then_some(span)
     }
 
-    /// If a fail-back or recopy has put another history into a partition: from which offset on, and
-    /// when.
+    /// Returns the first offset at which a fail-back or recopy has replaced the partition's
+    /// records, and when.
     pub fn replaced_from(
         &self,
         id: TopicId,

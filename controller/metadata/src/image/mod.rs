@@ -6,6 +6,7 @@
 
 pub mod acls;
 mod apply;
+mod archive;
 pub mod configs;
 mod mirror_access;
 mod mirror_groups;
@@ -85,6 +86,7 @@ pub struct MetadataImage {
     mirrors: mirrors::Mirrors,
     mirror_access: mirror_access::MirrorAccess,
     mirror_groups: mirror_groups::MirrorGroups,
+    archive: archive::Archive,
 }
 
 /// A registered broker.
@@ -228,6 +230,7 @@ impl Default for MetadataImage {
             mirrors: mirrors::Mirrors::default(),
             mirror_access: mirror_access::MirrorAccess::default(),
             mirror_groups: mirror_groups::MirrorGroups::default(),
+            archive: archive::Archive::default(),
         }
     }
 }

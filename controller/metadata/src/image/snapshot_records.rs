@@ -130,6 +130,7 @@ impl MetadataImage {
         records.extend(self.mirrors.to_records());
         records.extend(self.mirror_access.records());
         records.extend(self.mirror_groups.to_records());
+        self.archive.write_records(&mut records);
         records
     }
 
@@ -156,6 +157,7 @@ impl MetadataImage {
             mirrors_changed: self.mirrors != earlier.mirrors,
             ..MetadataDelta::default()
         };
+        self.compare_archives(earlier, &mut delta);
         for (topic_id, topic) in &earlier.topics {
             if !self.topics.contains_key(topic_id) {
                 delta.topics_removed.insert(*topic_id, Arc::clone(topic));

@@ -33,7 +33,7 @@ pub enum AccessFact {
 }
 
 impl AccessFact {
-    /// The facts that each say that a mirror owns `acl`.
+    /// The facts that mark `acl` as a mirror's. Any one of them is enough.
     pub fn owning(acl: &AclBinding) -> [Self; 2] {
         [Self::Copied(acl.clone()), Self::CopiedTooWide(acl.clone())]
     }

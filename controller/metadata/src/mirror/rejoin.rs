@@ -15,8 +15,8 @@ pub struct MirrorRejoin {
     pub leader_epoch: LeaderEpoch,
     pub kind: RejoinKind,
     pub step: RejoinStep,
-    /// Whether the partition only lacked or outlived records of the source, so that each offset keeps
-    /// its meaning for groups.
+    /// Whether the two logs differed only in which records they had kept. Groups' offsets then
+    /// still point to the same records.
     #[serde(default)]
     pub same_history: bool,
 }

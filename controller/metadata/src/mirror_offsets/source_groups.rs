@@ -3,7 +3,7 @@
 //! The protocol does not tell when an offset was committed, and a consumer that assigns its own
 //! partitions is no member. So the controller compares what it reads from round to round.
 //!
-//! Invariant: a group without membership counts as running until it was seen to stand still.
+//! Invariant: a group without members counts as running until its offsets have stopped changing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +13,12 @@ use super::GroupOffset;
 use crate::MetadataImage;
 use crate::mirror::MirrorLink;
 
-/// How long a group without membership must stand still. Flink commits at checkpoints, which are
-/// often a minute apart.
+/// How long the offsets of a group without members must stay unchanged. Flink commits at
+/// checkpoints, which are often a minute apart.
 pub const QUIET_MS: i64 = 90_000;
-/// The same after a single commit of a group that has had members, one of which may have come and
-/// gone between two rounds. It is twice the default `auto.commit.interval.ms`.
+/// The shorter wait after a single commit of a group that has had members. A member may have
+/// joined, committed and left between two rounds. This is twice the default
+/// `auto.commit.interval.ms`.
 const BRIEF_QUIET_MS: i64 = 10_000;
 /// How long an unlisted group is remembered. Its coordinator may only be restarting.
 const REMEMBERED_MS: i64 = 3_600_000;

@@ -6,6 +6,8 @@ use kuorum_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::archive::RemoteLog;
+
 /// GET → [`Inventory`]. POST takes an array of [`StrayReport`], puts those unused logs back into
 /// use, and returns the new [`Inventory`]. Both return 409 unless the broker is waiting for a
 /// cluster recovery.
@@ -35,6 +37,8 @@ pub struct LogReport {
     pub directory: DirectoryId,
     /// The leader epoch of the last record, or `None` if the log has no records.
     pub last_epoch: Option<LeaderEpoch>,
+    #[serde(default)]
+    pub start_offset: Offset,
     pub end_offset: Offset,
     pub bytes: u64,
     /// The size of the first segment, which retention would delete first.
@@ -48,6 +52,9 @@ pub struct LogReport {
     pub damaged: bool,
     /// Whether the log was an unused (stray) log until this recovery put it back into use.
     pub restored: bool,
+    /// What the replica last saved about the archived part of its partition.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote: Option<RemoteLog>,
 }
 
 /// A stray log: a partition log that its broker no longer uses but has kept on disk. It is not

@@ -22,6 +22,9 @@ pub struct CopyOffsets {
     /// Whether the sender can read [`CopyResult::Kept`], which 0.3.0 cannot.
     #[serde(default)]
     pub reports_kept: bool,
+    /// If set, the offsets come from the archive instead, and are for this restored topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<TopicId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use kuorum_metadata::LogState;
+use kuorum_metadata::control::Decision;
 use kuorum_metadata::control::heartbeats::FenceReason;
 use kuorum_metadata::control::tick::Ticked;
-use kuorum_metadata::record::{ConfigResource, MetadataRecord};
+use kuorum_metadata::record::{ConfigResource, MetadataRecord, PartitionChange};
 use kuorum_metadata::rpc::AssignDirectoriesRequest;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, TopicId};
@@ -1297,6 +1298,36 @@ fn nobody_who_is_due_to_be_fenced_is_elected() {
         let fenced = |id| Ticked::Fenced(BrokerId(id), FenceReason::SessionExpired);
         assert_eq!(world.tick(), [fenced(1), fenced(2)]);
         assert_eq!(world.line("t"), format!("leader=none epoch=1 {expected}"));
+    }
+}
+
+#[test]
+fn a_missing_log_without_a_recorded_directory_leaves_the_elr() {
+    let rows = [
+        (LogState::Intact, "leader=1 epoch=0 isr=1 elr=3"),
+        (LogState::New, "leader=1 epoch=0 isr=1"),
+    ];
+    for (state, expected) in rows {
+        let mut world = World::with_brokers(3);
+        let topic = world.topic("t", "1,2,3");
+        let resource = ConfigResource::Topic("t".to_owned());
+        world.set(resource, "min.insync.replicas", Some("2"));
+        world.fence(2);
+        world.fence(3);
+        let epoch = world.partition("t", 0).partition_epoch.next();
+        let unrecorded = MetadataRecord::PartitionChange(PartitionChange {
+            directories: Some(vec![DirectoryId::ZERO; 3]),
+            ..PartitionChange::of(topic, 0, epoch, "test")
+        });
+        world.commit(Decision {
+            records: vec![unrecorded],
+            response: (),
+        });
+        assert_eq!(world.partition("t", 0).directory(BrokerId(3)), None);
+        let mut request = world.request(3);
+        request.logs.insert(topic, 0, state);
+        world.register(&request).unwrap();
+        assert_eq!(world.line("t"), expected, "{state:?}");
     }
 }
 

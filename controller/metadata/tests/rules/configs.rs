@@ -1061,17 +1061,6 @@ fn a_topic_has_the_settings_of_kafka() {
         let outcome = world.set(topic("t"), name, Some(default));
         assert!(outcome.is_ok(), "{name}: {outcome:?}");
     }
-    for (name, value) in [
-        ("remote.storage.enable", "true"),
-        ("local.retention.ms", "1000"),
-    ] {
-        let outcome = world.set(topic("t"), name, Some(value));
-        let message = outcome.message.unwrap_or_default();
-        assert!(
-            message.contains("tiered storage is not supported"),
-            "{message}"
-        );
-    }
 }
 
 /// Each broker setting that Kafka 4.4's `kafka-configs --help` lists can be set dynamically, or is
@@ -1370,4 +1359,33 @@ fn settings_of_groups_are_not_stored_before_the_feature_level_is_raised() {
     assert_eq!(outcome.code(), ErrorCode::UnsupportedVersion);
     assert!(outcome.message.unwrap().contains("kuorum.version=1"));
     assert_eq!(world.image.configured_groups().count(), 0);
+}
+
+#[test]
+#[rustfmt::skip] // Keeps the table's layout.
+fn the_archive_is_validated_without_showing_keys() {
+    let rows = [
+        ("url=file:///a/b/", "Some(\"file:///a/b\")"),
+        ("url=s3://b credentials=static access.key.id=HUSH secret.access.key=HUSH", "Static"),
+        ("url=s3://b/p", "missing key archive.credentials"),
+        ("credentials=static access.key.id=HUSH", "missing key archive.secret.access.key"),
+        ("secret.access.key=HUSH", "only with archive.credentials=static"),
+        ("url=s3://id:HUSH@b/p", "a login"),
+        ("url=s3://127.0.0.1:9000/b", "belongs in archive.endpoint"),
+        ("url=s3://b//p", "a path without"),
+        ("url=s3://b/../p", "a path without"),
+        ("region='eu-west-1'", "without quotes"),
+        ("url=file:///a kms.key.id=k", "cannot encrypt a directory"),
+        ("url=s3://b/p?key=HUSH", "or a query"),
+        ("url=s3://", "must be s3://BUCKET/PATH"),
+        ("url=file://relative", "or file:///PATH"),
+        ("url=/a/b", "or file:///PATH"),
+        ("endpoint=127.0.0.1:9000", "must be https://"),
+    ];
+    for (settings, expected) in rows {
+        let lines = format!(" {settings}").replace(' ', "\narchive.");
+        for shown in [format!("{:?}", broker(&lines)), format!("{:?}", controller(&lines))] {
+            assert!(shown.contains(expected) && !shown.contains("HUSH"), "{settings}: {shown}");
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The events of each decision, and the bounded history that keeps them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kuorum_metadata::control::command::{CreatePartitions, NewPartitions, NewTopic};
 use kuorum_metadata::control::{Command, reports};
@@ -790,6 +791,78 @@ fn numbered(id: i64) -> Event {
     }
 }
 
+/// Nine of ten are of a kind that the history compresses.
+fn mostly_routine(id: i64) -> Event {
+    let what = match id % 10 {
+        0 => return numbered(id),
+        1 => EventKind::TopicDeleted { partitions: 3 },
+        _ => EventKind::GroupRebalanced {
+            group: format!("\"é\n{}", id % 7),
+            generation: 1,
+            members: 1,
+            happened_at_ms: Timestamp(id),
+        },
+    };
+    Event {
+        what,
+        ..numbered(id)
+    }
+}
+
+#[test]
+fn compressed_events_are_read_and_evicted_like_the_others() {
+    let all = EventFilter::default;
+    let kind = |name: &str| EventFilter {
+        kinds: [name.to_owned()].into(),
+        ..all()
+    };
+    let filters = [
+        all(),
+        kind("topic_deleted"),
+        kind("leader_recovered"),
+        EventFilter {
+            topic: Some("topic-1".to_owned()),
+            ..all()
+        },
+        EventFilter {
+            group: Some("\"é\n3".to_owned()),
+            ..all()
+        },
+    ];
+    for (kept, pushed) in [(1, 300), (127, 300), (128, 256), (400, 600)] {
+        let mut history = History::new(kept as usize, 1 << 20);
+        history.push((1..=pushed).map(mostly_routine));
+        assert_eq!(
+            (history.len() as i64, history.floor().0),
+            (kept, pushed - kept)
+        );
+        let retained = Vec::from_iter((pushed - kept + 1..=pushed).map(mostly_routine));
+        for filter in &filters {
+            for ids in [0..i64::MAX, 256..257, 257..385, 300..300] {
+                let wanted = |it: &&Event| ids.contains(&it.id.0) && filter.matches(it);
+                let expected = Vec::from_iter(retained.iter().filter(wanted).rev().cloned());
+                let found = history.select(ids.clone(), filter.clone()).rev();
+                let found = Vec::from_iter(found.map(Arc::unwrap_or_clone));
+                assert_eq!(found, expected, "{kept} {ids:?} {filter:?}");
+            }
+        }
+        let others = retained.iter().map(|it| it.id.0).filter(|id| id % 10 == 0);
+        assert!(history.without_routine().map(|it| it.id.0).eq(others));
+        let restored = History::decode(&history.encode(), 400, 1 << 20).unwrap();
+        assert!(restored.events().eq(history.events()));
+    }
+}
+
+#[test]
+fn few_routine_events_stay_uncompressed() {
+    let mut history = History::new(2_000, 1 << 24);
+    history.push((1..=3_000).map(mostly_routine));
+    let shared = history
+        .events()
+        .filter(|it| it.id.0 % 10 != 0 && Arc::strong_count(it) > 1);
+    assert!(shared.count() < 256);
+}
+
 fn ids_of(history: &History) -> Vec<i64> {
     history.events().map(|event| event.id.0).collect()
 }
@@ -875,7 +948,7 @@ fn filters() {
     world.topic("b", "2,3");
     world.pass(50);
     world.fence(1);
-    let all: Vec<_> = world.history.events().cloned().collect();
+    let all: Vec<_> = world.history.events().collect();
     let kinds = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
     let rows: [(&str, EventFilter, &[&str]); 6] = [
         (
@@ -951,6 +1024,6 @@ fn a_kinds_name_is_its_type_in_json() {
         assert!(EventKind::NAMES.contains(&event.what.name()));
         assert!(json["details"].is_object(), "{json}");
         let back: Event = serde_json::from_value(json).unwrap();
-        assert_eq!(back, **event);
+        assert_eq!(back, *event);
     }
 }

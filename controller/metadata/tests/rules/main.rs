@@ -51,6 +51,7 @@
 )]
 
 mod acls;
+mod archive;
 mod balance;
 mod brokers;
 mod committed;
@@ -75,6 +76,7 @@ mod reassignment;
 mod recovery;
 mod restarted;
 mod restarts;
+mod restore;
 mod salvage;
 mod security;
 mod topics;

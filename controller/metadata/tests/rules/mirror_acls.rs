@@ -168,11 +168,13 @@ fn a_copy_applies_only_to_what_the_mirror_copies() {
         ("", "allow analytics read *, deny hr all *", "allow analytics read pay, deny hr all pay"),
         ("", "allow a read pay+, allow a read payroll, allow a read other", "allow a read pay"),
         ("", "allow a read g:*, allow b read g:other", "allow a read g:bill+, allow a read g:bill1"),
-        ("", "allow a read g:bill2+, deny a read g:bill23", "allow a read g:bill2+, allow a read g:bill23, deny a read g:bill23"),
+        ("", "allow a read g:bill2+, deny a read g:bill23",
+            "allow a read g:bill2+, allow a read g:bill23, deny a read g:bill23"),
         ("allow hr read g:bill9", "deny * read g:b+", "deny * read g:bill1"),
         ("", "allow a write pay, allow a write x:a+, allow b write x:b+", "allow a write pay, allow a write x:a+"),
         ("", "allow a write pay, allow a write x:*, deny hr write x:*", "allow a write pay"),
-        ("", "allow a write pay, allow a write x:a+, deny * write x:*", "allow a write pay, allow a write x:a+, deny * write x:a+"),
+        ("", "allow a write pay, allow a write x:a+, deny * write x:*",
+            "allow a write pay, allow a write x:a+, deny * write x:a+"),
         ("allow a read *", "allow a read *", ""),
         ("allow hr write x:ab", "allow a write pay, allow a write x:a+", "allow a write pay"),
     ];
@@ -240,11 +242,14 @@ fn lost_write_is_named_and_restored_only_for_those_who_are_named() {
     // allow.everyone.if.no.acl.found, the source before and after, who lost, who is named, the result.
     #[rustfmt::skip]
     let rows = [
-        (false, "allow a write *", "allow a write *, deny a write pay, deny a describe pay", "a", "all", "allow a write pay"),
+        (false, "allow a write *", "allow a write *, deny a write pay, deny a describe pay", "a",
+            "all", "allow a write pay"),
         (false, "allow a write pay, allow b all p+", "", "a b", "User:b", "allow b write pay"),
-        (false, "allow a write pay, allow b write pay", "allow a write pay, allow b write pay, deny * write *", "a b", "User:a",
+        (false, "allow a write pay, allow b write pay",
+            "allow a write pay, allow b write pay, deny * write *", "a b", "User:a",
             "allow a write pay, allow b write pay, deny b write pay"),
-        (false, "allow * write pay, deny b write pay", "allow * write pay, deny a write pay, deny b write pay", "a", "all",
+        (false, "allow * write pay, deny b write pay",
+            "allow * write pay, deny a write pay, deny b write pay", "a", "all",
             "allow * write pay, deny b write pay"),
         (false, "allow a@10.0.0.1 write pay", "", "a", "all", "allow a@10.0.0.1 write pay"),
         (false, "allow a write pay, allow a write x:a+", "", "a a", "all", "allow a write pay, allow a write x:a+"),
@@ -362,14 +367,14 @@ fn a_large_first_copy_takes_several_decisions_and_splits_no_topics_acls() {
     };
     for (topics, is_partial) in [(334, true), (6, false)] {
         let before = site.world.image.clone();
-        assert!(site.target().is_like(&before));
+        assert!(site.target().has_same_inputs(&before));
         let Decision { records, response } = acls::follow(&site.target(), &source).unwrap();
         assert_eq!(
             (response.created.len(), response.is_partial),
             (30 * topics, is_partial)
         );
         site.world.image.apply_records(0, &records);
-        assert!(!site.target().is_like(&before));
+        assert!(!site.target().has_same_inputs(&before));
     }
 }
 

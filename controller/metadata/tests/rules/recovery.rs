@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kuorum_metadata::MetadataImage;
+use kuorum_metadata::archive::RemoteLog;
 use kuorum_metadata::backup::{Backup, BackupError};
 use kuorum_metadata::control::command::{DeleteTopics, TopicSelector};
 use kuorum_metadata::control::recovery::{self, Action, Choices, Plan, Survey};
@@ -474,5 +475,53 @@ fn an_empty_disk_does_not_stand_for_the_one_it_replaced() {
         recovering.choices.without_brokers = ids("2");
         recovering.finish();
         assert_eq!(recovering.world.line("t"), "leader=none epoch=1000 isr=");
+    }
+}
+
+#[test]
+#[rustfmt::skip] // Keeps the table's layout.
+fn tiered_records_survive_a_recovery() {
+    use crate::archive::{put, tiered, untiered, world};
+    let (old, new) = (|| Some(tiered(1, 0, 5)), || Some(tiered(4, 2, 20)));
+    let recopied = || Some(RemoteLog { committed_at: Timestamp(1), ..tiered(2, 0, 12) });
+    // The remote log in the backup, on two brokers whose logs start at 10, and afterwards.
+    let rows = [
+        ("a replica knows more", old(), [old(), new()], new()),
+        ("the backup knows more", new(), [old(), None], new()),
+        ("recopied since", new(), [recopied(), None], recopied()),
+        ("tiered since", None, [None, new()], new()),
+        ("only a backup", Some(untiered(1, 0, 5)), [None, None], None),
+        ("no longer tiered", old(), [Some(untiered(2, 0, 5)), old()], None),
+        ("excluded since", old(), [Some(untiered(0, 0, 0)), None], None),
+        ("a gap", old(), [None, None], old()),
+    ];
+    for (name, backup, copies, expected) in rows {
+        let mut lost = world();
+        put(&mut lost, backup);
+        let id = lost.image.topic("t").unwrap().id;
+        let mut it = Recovering::new(&lost.image, RecoverySource::Backup, "1,2");
+        for (broker, copy) in (1..).zip(copies) {
+            let log = it.log(broker, ("t", id), 0, 30);
+            (log.start_offset, log.remote) = (Offset(10), copy);
+        }
+        let notes = it.finish().topics[0].partitions[0].differences.concat();
+        assert_eq!(notes.contains("only up to 5"), name == "a gap", "{name}");
+        let image = &it.world.image;
+        assert_eq!(image.remote_log(id, 0), expected.as_ref(), "{name}");
+        assert_eq!(it.setting("t", "retention.ms") == "-1", expected.is_some(), "{name}");
+        assert_eq!((image.archive_url(), image.archive_sources().len()), (None, 1));
+    }
+}
+
+#[test]
+fn a_restore_that_finished_after_the_backup_is_not_repeated() {
+    let mut lost = crate::archive::world();
+    crate::archive::begin_restore(&mut lost, 8);
+    let id = lost.image.topic("t").unwrap().id;
+    for (end, is_pending) in [(3, true), (9, false)] {
+        let mut it = Recovering::new(&lost.image, RecoverySource::Backup, "1,2");
+        it.log(1, ("t", id), 0, end);
+        it.finish();
+        assert_eq!(it.world.image.pending_restore(id, 0).is_some(), is_pending);
     }
 }

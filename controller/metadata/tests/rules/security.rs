@@ -112,7 +112,7 @@ fn changes_survive_the_log_and_snapshots_and_become_events() {
         .history
         .after(start)
         .unwrap()
-        .map(ToString::to_string)
+        .map(|event| event.to_string())
         .collect();
     let expected = [
         "ACL created: ALLOW User:alice from host * to READ on TOPIC:LITERAL:t",

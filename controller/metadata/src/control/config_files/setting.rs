@@ -33,6 +33,7 @@ impl Risk {
             | "min.compaction.lag.ms"
             | "max.compaction.lag.ms"
             | "file.delete.delay.ms"
+            | "archive.retention.ms"
             | "salvage.retention.ms"
             | "salvage.retention.bytes" => Self::Retention,
             _ if BROKER_RETENTION_KEYS.contains(&name) => Self::Retention,
@@ -51,7 +52,7 @@ impl Risk {
             | "transaction.state.log.replication.factor" => Self::ReplicationFactor,
             "min.insync.replicas" | "transaction.state.log.min.isr" => Self::MinIsr,
             "acks.durability" => Self::Unless("flushed"),
-            "salvage.enable" => Self::Unless("true"),
+            "archive.enable" | "salvage.enable" => Self::Unless("true"),
             "unclean.leader.election.enable" | "delete.topic.enable" => Self::Unless("false"),
             _ => Self::None,
         }

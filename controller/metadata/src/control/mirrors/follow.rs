@@ -55,7 +55,8 @@ pub fn follow(
                     round.stop_recreated(ours, mirrored, theirs.id);
                     continue;
                 }
-                // The source's retention and compaction must not reach records of another history.
+                // The source's retention and compaction must not delete records that did not come
+                // from it.
                 let mut reasons = mirrored.stops().map(|stop| stop.reason);
                 if reasons.any(|it| {
                     matches!(

@@ -35,7 +35,7 @@ pub(super) fn fail_back(
     Ok(records)
 }
 
-/// Resumes or recopies one partition, or with `None` what does not follow of the topic.
+/// Resumes or recopies one partition. `None` selects all that do not follow the source.
 pub(super) fn request(
     image: &MetadataImage,
     link: &MirrorLink,
@@ -162,7 +162,8 @@ fn has_same_history(mirrored: &MirrorTopicImage, partition: PartitionIndex) -> b
     }
 }
 
-/// `following` is the topic's state, if it has followed this very source topic so far.
+/// Returns the records that start comparing the wanted partitions with the source. `following` is
+/// the topic's state, if it has been following the same source topic.
 fn compare(
     topic: &TopicImage,
     following: Option<&MirrorTopicImage>,

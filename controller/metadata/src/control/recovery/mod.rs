@@ -11,6 +11,8 @@
 //! logs. Epochs, producer ids and offsets are not reused.
 
 mod partitions;
+pub mod point;
+mod remote_logs;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +27,7 @@ pub use partitions::PartitionPlan;
 pub use topics::{Action, TopicPlan};
 
 use super::features::{self, ControllerFeatures};
+use super::restore::EPOCH_JUMP;
 use super::{Command, Decision, Refusal};
 use crate::image::MetadataImage;
 use crate::log_state::LogState;
@@ -33,9 +36,6 @@ use crate::record::{
 };
 use crate::rpc::inventory::{Inventory, StrayReport};
 
-/// The margin that a recovery adds to the highest known epoch. It is needed because the cluster may
-/// have used higher epochs after the backup was taken, and those need not appear in any log.
-const EPOCH_JUMP: i32 = 1_000;
 const PRODUCER_ID_JUMP: i64 = 1 << 32;
 const OFFSET_JUMP: i64 = 1 << 30;
 /// If a log has a leader epoch above this value, the epoch is treated as corrupt. A batch's
@@ -59,7 +59,12 @@ pub fn begin(
         // topics' logs. The last entries of a surviving controller's log may never have been
         // committed, so a deletion may never have taken effect. If brokers still have such a topic,
         // the recovery adds it back.
-        records.retain(|record| !matches!(record, MetadataRecord::RemoveTopic { .. }));
+        records.retain(|record| {
+            !matches!(
+                record,
+                MetadataRecord::RemoveTopic { .. } | MetadataRecord::TopicClosure { .. }
+            )
+        });
     }
     records.iter_mut().for_each(revoke_roles);
     // Use this release's feature levels, not those in the restored metadata. The levels may have
@@ -161,6 +166,8 @@ pub struct Choices {
     /// The brokers that the recovery should proceed without, even though their logs could not be
     /// listed.
     pub without_brokers: Vec<BrokerId>,
+    /// Whether to restore from the archive although objects were missing from it.
+    pub allow_missing: bool,
 }
 
 /// What finishing the recovery would do.
@@ -228,18 +235,14 @@ pub fn plan(image: &MetadataImage, survey: &Survey, choices: &Choices) -> Result
     let inventories = survey.inventories.iter().map(|(id, it)| (*id, it));
     let inventories: BTreeMap<BrokerId, &Inventory> =
         inventories.filter(|(id, it)| is_current(*id, it)).collect();
+    if recovery.source == RecoverySource::Archive {
+        return Ok(point::plan(image, recovery, &inventories, choices));
+    }
 
     let mut predecessors = image.quorum_predecessors();
     let mut warnings = warnings(recovery, &predecessors, &inventories);
     predecessors.extend(inventories.values().flat_map(|it| &it.quorum_ids));
-    if image.mirrors().any(|link| link.paused) {
-        warnings.push(
-            "mirrors are paused and their topics stopped, because they may have been promoted and \
-             written to since: fail those topics over, or resume the mirror and then them. A \
-             backup lacks the sources' client properties: set them with `kuorum mirrors update`"
-                .to_owned(),
-        );
-    }
+    warnings.extend(mirror_warning(image));
     let brokers = brokers(image, survey, &inventories);
     let missing = brokers.iter().filter(|broker| broker.missing.is_some());
     let missing: Vec<BrokerId> = missing.map(|broker| broker.id).collect();
@@ -373,6 +376,16 @@ fn broker_blockers(brokers: &[BrokerPlan], choices: &Choices) -> Vec<String> {
     blockers
 }
 
+fn mirror_warning(image: &MetadataImage) -> Option<String> {
+    let warning = "mirrors are paused and their topics stopped, because they may have been promoted and \
+         written to since: fail those topics over, or resume the mirror and then them. A \
+         backup lacks the sources' client properties: set them with `kuorum mirrors update`";
+    image
+        .mirrors()
+        .any(|link| link.paused)
+        .then(|| warning.to_owned())
+}
+
 fn warnings(
     recovery: Recovery,
     predecessors: &BTreeSet<QuorumId>,
@@ -383,7 +396,7 @@ fn warnings(
             "nothing records which brokers there were: check that the list is complete",
             "users, ACLs, quotas and settings are lost: create them again",
         ],
-        RecoverySource::Backup | RecoverySource::Controller => &[
+        RecoverySource::Backup | RecoverySource::Controller | RecoverySource::Archive => &[
             "brokers that were added since are listed only if they run: check that the list is \
              complete",
             "users, passwords and ACLs are as they were then: revoked ones return, and newer ones \

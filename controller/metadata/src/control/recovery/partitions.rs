@@ -157,6 +157,19 @@ fn doubts(leader: BrokerId, best: &LogReport, logs: &[(BrokerId, &LogReport)]) -
 }
 
 impl PartitionPlan {
+    /// Plans a partition that its first replica loads from the archive.
+    pub(super) fn restored(index: PartitionIndex, replicas: Vec<BrokerId>, end: Offset) -> Self {
+        Self {
+            index,
+            directories: vec![DirectoryId::ZERO; replicas.len()],
+            unfilled: replicas.iter().skip(1).copied().collect(),
+            leader: replicas.first().copied(),
+            replicas,
+            end_offset: Some(end),
+            differences: Vec::new(),
+        }
+    }
+
     /// Keeps `broker`, which runs on a new disk, from leading this partition with an empty log.
     pub(super) fn exclude_new_disk(&mut self, broker: BrokerId) {
         let mut replicas = self.replicas.iter().zip(&self.directories);

@@ -9,9 +9,12 @@ use kuorum_protocol::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
 
 use super::list;
 use super::partitions::{self, Copies, PartitionPlan};
+use super::remote_logs::RemoteLogPlan;
+use crate::control::placement::Placer;
 use crate::control::topics::{internal_configs, partitions_key};
+use crate::control::{Refusal, restore};
 use crate::image::configs::replication_factor_key;
-use crate::image::{MetadataImage, is_internal_topic};
+use crate::image::{MetadataImage, TopicImage, is_internal_topic};
 use crate::mirror::{MirrorStop, StopReason};
 use crate::record::{CLUSTER_METADATA, ConfigResource, MetadataRecord, Recovery};
 use crate::rpc::inventory::{Inventory, LogReport, StrayReport};
@@ -41,6 +44,10 @@ pub enum Action {
     Delete,
     /// Several topics had this name, and the operator has not chosen one yet.
     Undecided,
+    /// The topic's records come from the archive.
+    Restore,
+    /// The restore point lacks the topic's records, so it starts empty.
+    Empty,
 }
 
 /// A topic after the recovery.
@@ -51,6 +58,7 @@ pub struct TopicPlan {
     pub action: Action,
     /// Empty unless the topic is kept or adopted.
     pub partitions: Vec<PartitionPlan>,
+    remote_logs: Vec<RemoteLogPlan>,
     /// The settings that the recovery sets.
     overrides: BTreeMap<String, String>,
     /// The values that the most important settings will have.
@@ -200,7 +208,7 @@ fn describe(found: &Found<'_>, what_happens: &str) -> String {
 impl TopicPlan {
     fn new(name: &str, id: TopicId, action: Action, found: &Found<'_>) -> Self {
         let difference = match (action, found.is_empty()) {
-            (Action::Keep, _) => None,
+            (Action::Keep | Action::Restore | Action::Empty, _) => None,
             (Action::Drop, true) => Some("no log was found, so it is dropped".to_owned()),
             (_, true) => Some("no log was found, but a missing broker may have one".to_owned()),
             (Action::Adopt, _) => Some(describe(found, "is not in the metadata, and is adopted")),
@@ -213,10 +221,42 @@ impl TopicPlan {
             id,
             action,
             partitions: Vec::new(),
+            remote_logs: Vec::new(),
             overrides: BTreeMap::new(),
             settings: BTreeMap::new(),
             differences: Vec::from_iter(difference),
         }
+    }
+
+    /// Plans a topic of a cluster that is restored from the archive onto that many `brokers`. Also
+    /// returns why it cannot be placed, if so.
+    pub(super) fn restored(
+        image: &MetadataImage,
+        topic: &TopicImage,
+        placer: &mut Placer,
+        brokers: usize,
+    ) -> (Self, Option<Refusal>) {
+        let origin = image.topic_restore(topic.id);
+        let action = match origin.is_some_and(|it| !it.ranges.is_empty()) {
+            true => Action::Restore,
+            false => Action::Empty,
+        };
+        let mut plan = Self::new(&topic.name, topic.id, action, &Found::new());
+        let notes = origin
+            .into_iter()
+            .flat_map(|it| it.missing.iter().chain(&it.notes));
+        plan.differences.extend(notes.cloned());
+        plan.show_settings(image);
+        let factor = restore::replication_factor(topic, brokers, &mut plan.differences);
+        *placer = placer.trial(&topic.name);
+        let placed = placer.place_all(topic.partitions.len(), factor);
+        for (index, replicas) in (0..).zip(placed.iter().flatten()) {
+            let end = image.pending_restore(topic.id, index).map(|it| it.end);
+            let partition =
+                PartitionPlan::restored(index, replicas.clone(), end.unwrap_or_default());
+            plan.partitions.push(partition);
+        }
+        (plan, placed.err())
     }
 
     /// Plans the recovery of each partition of this topic, from index 0 to the highest index found
@@ -251,7 +291,11 @@ impl TopicPlan {
             let known = image.partition(self.id, index);
             let replicas = known.map_or(&[][..], |known| &known.replicas[..]);
             let copies = found.get(&index).unwrap_or(&none);
-            let partition = partitions::plan(index, replicas, copies, missing, &fallback);
+            let mut partition = partitions::plan(index, replicas, copies, missing, &fallback);
+            let logs: Vec<_> = copies.logs.values().copied().collect();
+            let remote = RemoteLogPlan::new(image, self.id, index, &logs);
+            partition.differences.extend(remote.gap(&logs));
+            self.remote_logs.push(remote);
             self.partitions.push(partition);
         }
         if recorded > 0 && count > recorded {
@@ -310,6 +354,20 @@ impl TopicPlan {
                 ));
             }
         }
+        if self.has_remote_records()
+            && (self.action == Action::Adopt || !image.topic_archive(&self.name).tiering)
+        {
+            // Tiering may have been turned on since, and turning it off can delete records.
+            self.overrides
+                .insert("remote.storage.enable".to_owned(), "true".to_owned());
+            let difference = "its oldest records are in the archive, so remote.storage.enable \
+                              becomes true. If it had local.retention.*, set that again afterwards";
+            self.differences.push(difference.to_owned());
+        }
+        self.show_settings(image);
+    }
+
+    fn show_settings(&mut self, image: &MetadataImage) {
         // For a topic that is rebuilt from the brokers' logs, look up settings under the empty
         // topic name, which yields the cluster defaults. A lookup under the real name could find
         // the settings of an older topic of that name, which the recovery drops.
@@ -324,10 +382,16 @@ impl TopicPlan {
         }
     }
 
+    fn has_remote_records(&self) -> bool {
+        self.remote_logs
+            .iter()
+            .any(RemoteLogPlan::has_remote_records)
+    }
+
     /// Returns the retention settings in the restored metadata that would make a broker delete a
     /// log segment of this topic right away, as names and values. The age of a stray log (an unused
     /// log kept on disk) is unknown until the log is opened, so such a log is assumed to exceed the
-    /// limits.
+    /// limits. So are records that only the archive holds.
     fn limits_exceeded(
         &self,
         image: &MetadataImage,
@@ -340,7 +404,9 @@ impl TopicPlan {
         }
         let has_strays = found.values().any(|copies| !copies.strays.is_empty());
         let any = |is_due: &dyn Fn(&LogReport) -> bool| {
-            has_strays || logs(found).any(|log| log.restored || is_due(log))
+            has_strays
+                || self.has_remote_records()
+                || logs(found).any(|log| log.restored || is_due(log))
         };
         let by_time = config.retention_ms.filter(|limit| {
             let horizon = recovery.started_at.0.saturating_sub(*limit);
@@ -371,7 +437,12 @@ impl TopicPlan {
             Action::Drop if image.topic_by_id(topic_id).is_some() => {
                 records.push(MetadataRecord::ForgetTopic { topic_id });
             }
-            Action::Keep | Action::Drop | Action::Delete | Action::Undecided => {}
+            Action::Keep
+            | Action::Drop
+            | Action::Delete
+            | Action::Undecided
+            | Action::Restore
+            | Action::Empty => {}
         }
         for (name, value) in &self.overrides {
             records.push(MetadataRecord::Config {
@@ -382,6 +453,9 @@ impl TopicPlan {
         }
         let partitions = self.partitions.iter();
         records.extend(partitions.map(|partition| partition.record(image, topic_id, epoch)));
+        for remote in &self.remote_logs {
+            remote.write_records(image, topic_id, records);
+        }
         let Some(mirrored) = image.mirror_topic(topic_id) else {
             return;
         };

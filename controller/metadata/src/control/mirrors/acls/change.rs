@@ -47,8 +47,9 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// Whether a pass would decide the same on `other`. This costs far less than the pass.
-    pub fn is_like(&self, other: &MetadataImage) -> bool {
+    /// Whether `other` has the same inputs for copying ACLs. Checking costs far less than planning
+    /// the copy again.
+    pub fn has_same_inputs(&self, other: &MetadataImage) -> bool {
         let (image, link) = (self.image, self.link);
         let owner = |image: &MetadataImage, id| {
             let mirrored = image.mirror_topic(id).filter(|it| it.mirror == link.name);

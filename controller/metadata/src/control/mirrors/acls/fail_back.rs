@@ -6,8 +6,9 @@ use crate::acl::{AclBinding, Permission, WILDCARD_PRINCIPAL};
 use crate::image::Acls;
 use crate::mirror::AccessFact;
 
-/// Gives the mirror the ACLs that name `topic`, once. Wildcards and prefixes also apply to other
-/// topics and must stay, so this returns Denies for what they allow and the source does not.
+/// Makes the mirror the owner of the ACLs that name `topic`, unless that was done before. Wildcard
+/// and prefixed ACLs must stay, because they also apply to other topics. Returns Denies for
+/// whatever those allow and the source does not.
 pub(super) fn take_over(
     target: &Target<'_>,
     source: &Acls,
@@ -41,15 +42,18 @@ pub(super) fn take_over(
             if theirs.iter().any(agrees) || (is_open && is_allow(acl)) {
                 continue;
             }
-            // No ACL cancels a Deny, and a Deny must not catch a client that the source allows.
-            let is_caught = |it: &&AclBinding| {
+            // No ACL can override a Deny, so add one only if it matches no client that the source
+            // allows.
+            let would_be_denied = |it: &&AclBinding| {
                 let from_there = AclBinding {
                     host: it.host.clone(),
                     ..denial.clone()
                 };
                 is_allow(it) && decides(it, &from_there) && decides(&denial, &from_there)
             };
-            if is_allow(acl) && acl.principal != WILDCARD_PRINCIPAL && !theirs.iter().any(is_caught)
+            if is_allow(acl)
+                && acl.principal != WILDCARD_PRINCIPAL
+                && !theirs.iter().any(would_be_denied)
             {
                 denials.push(denial);
             } else {

@@ -12,7 +12,7 @@ use crate::acl::{AclBinding, WILDCARD, WILDCARD_PRINCIPAL};
 use crate::control::{Decision, Refusal};
 use crate::mirror::{AccessFact, Patterns, is_never_mirrored};
 
-/// After so many new ACLs, the topics and groups that have none yet wait for the next decision.
+/// Limits the size of a decision. Topics and groups that have no ACLs yet wait for the next one.
 const CREATED_PER_DECISION: usize = 10_000;
 
 /// Returns the records that make the ACLs that still follow equal to the source's.
@@ -43,7 +43,8 @@ pub fn follow(target: &Target<'_>, source: &SourceAcls) -> Result<Decision<AclCh
     let own: BTreeSet<_> = source.acls.iter().filter(|acl| is_own(acl)).collect();
     for scope in &selection.following {
         let mut rules = scope.rules(&source.acls);
-        // Such a principal would count as a user of every id, and all would move with its topics.
+        // Skip Allows on all transactional ids. Their principal would count as a user of every id,
+        // so promoting its topics would stop the ACLs of all ids from following the source.
         rules.retain(|it| {
             !(scope.kind == TransactionalId && is_allow(it) && Scope::of(it).is_wildcard())
         });
@@ -205,7 +206,7 @@ impl Pass<'_> {
                 }
                 _ => false,
             };
-            // An Allow beside other ACLs takes nothing away.
+            // A new Allow restricts others only if the resource had no ACL and was open to all.
             let had_none = target.open && scope.rules(before).is_empty();
             if !was_copied || !(had_none || restricted.contains(&scope)) {
                 continue;
@@ -242,7 +243,7 @@ impl Pass<'_> {
         allows.retain(|acl| self.is_narrowed(acl) || was_noted(acl));
         denials.retain(|deny| {
             let scope = Scope::of(deny);
-            // A later Deny on what has moved is there to keep its clients out of the source.
+            // A Deny that was added after a switch only keeps the moved clients out of the source.
             (was_noted(deny) || within(&self.selection.moved, scope).next().is_none())
                 && allows
                     .iter()

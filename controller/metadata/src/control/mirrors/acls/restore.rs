@@ -1,7 +1,7 @@
-//! What the clients of promoted topics lack here, and giving it to those that an operator names.
+//! Finds the rights that the clients of promoted topics lack here, and restores them on request.
 //!
-//! A revocation that only stopped a producer for the move looks like any other, so nothing is
-//! restored unasked.
+//! Nothing is restored automatically, because a right that was revoked to stop a producer for the
+//! migration cannot be told from one that was revoked for good.
 
 use std::collections::BTreeSet;
 

@@ -20,7 +20,7 @@ pub struct SourceAcls {
     pub groups: BTreeSet<String>,
 }
 
-/// The mirror deletes its copies on any scope that is in neither set.
+/// The scopes on which the mirror keeps copied ACLs. It deletes its copies on all others.
 #[derive(Debug, Default)]
 pub(super) struct Selection<'a> {
     pub following: BTreeSet<Scope<'a>>,
@@ -119,7 +119,8 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Applications invent group names, so a prefix is kept if all its names follow the source.
+    /// Group names are not known in advance, so a prefix is kept if all its names follow the
+    /// source.
     fn add_groups(&mut self, target: &'a Target<'_>, source: &'a SourceAcls, taken: &[Scope<'_>]) {
         let (image, link) = (target.image, target.link);
         let of_globs = link
@@ -152,7 +153,8 @@ impl<'a> Selection<'a> {
             let has_group = |set| within(set, prefix).any(|it| !it.is_prefix);
             match (has_group(&self.moved), has_group(&self.following)) {
                 (true, false) => self.add(prefix, false),
-                // One rule cannot both stay and follow. Each of the groups has copies of its own.
+                // The prefix covers both moved and following groups, so each group gets its own
+                // ACLs.
                 (true, true) => {}
                 (false, _) => {
                     if scopes.contains(&prefix)

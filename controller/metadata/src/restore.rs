@@ -1,0 +1,61 @@
+//! What the metadata records about topics that were restored from the archive.
+
+use std::ops::Range;
+
+use kuorum_protocol::{Offset, Timestamp, TopicId};
+use serde::{Deserialize, Serialize};
+
+/// The quorum setting that names the restore point from which the whole cluster was restored.
+pub(crate) const RESTORED_POINT: &str = "restored.point";
+
+/// The origin of a restored topic. It lets any controller finish the restore and report on it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicRestore {
+    pub topic_id: TopicId,
+    /// The id of the restore point.
+    pub point: String,
+    pub taken_at: Timestamp,
+    pub restored_at: Timestamp,
+    /// The topic's id in the restore point.
+    pub source: TopicId,
+    /// The restored offsets of each partition. There are none if the topic was not archived.
+    pub ranges: Vec<Range<Offset>>,
+    pub offsets: OffsetsRestore,
+    /// Whether another topic had this name since, so that consumers may hold positions in that one.
+    pub name_reused: bool,
+    /// How the topic differs from the original.
+    pub notes: Vec<String>,
+    /// What could not be restored.
+    pub missing: Vec<String>,
+}
+
+/// The state of the groups' offsets on a restored topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OffsetsRestore {
+    /// `__consumer_offsets` was restored from the same point.
+    WithCluster,
+    Pending,
+    Done {
+        groups: usize,
+    },
+}
+
+impl TopicRestore {
+    pub fn awaits_offsets(&self) -> bool {
+        self.offsets == OffsetsRestore::Pending
+    }
+
+    /// Whether the partitions must stay closed, because running consumers could read them from
+    /// their positions in another topic.
+    pub fn delays_opening(&self) -> bool {
+        self.name_reused && self.awaits_offsets()
+    }
+
+    /// If the topic was restored without records, returns a time that separates the old commits on
+    /// it from new ones. The middle of the outage leaves most room for clocks that differ.
+    pub fn emptied_at(&self) -> Option<Timestamp> {
+        let middle = Timestamp(self.taken_at.0.midpoint(self.restored_at.0));
+        self.ranges.is_empty().then_some(middle)
+    }
+}
