@@ -85,6 +85,8 @@ pub enum TruncationAction {
 pub enum FetchFailure {
     /// OFFSET_OUT_OF_RANGE, with the leader's log start offset if the response included it.
     OutOfRange { leader_log_start: Option<Offset> },
+    /// OFFSET_MOVED_TO_TIERED_STORAGE: the leader has the records only in the archive.
+    MovedToArchive,
     /// FENCED_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER or `UNKNOWN_TOPIC_*`: wait for newer metadata.
     WaitForMetadata,
     /// Any other error: retry.
@@ -98,6 +100,7 @@ impl FetchFailure {
         match code {
             1 => Self::OutOfRange { leader_log_start },
             3 | 6 | 74 | 100 => Self::WaitForMetadata,
+            109 => Self::MovedToArchive,
             _ => Self::Retry,
         }
     }
@@ -365,6 +368,12 @@ impl Follower {
             FetchFailure::OutOfRange { .. } => {
                 self.generation += 1;
                 self.restart_truncation();
+                self.not_before = now + BACKOFF;
+                TruncationAction::None
+            }
+            // The load that follows replaces the log, so responses still on their way are stale.
+            FetchFailure::MovedToArchive => {
+                self.generation += 1;
                 self.not_before = now + BACKOFF;
                 TruncationAction::None
             }

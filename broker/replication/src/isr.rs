@@ -256,14 +256,10 @@ impl IsrState {
         !self.isr.is_pending() && now >= self.not_before
     }
 
-    /// Returns whether a proposal to shrink the ISR went unanswered. That suggests that the leader
-    /// is cut off both from the controller and from the followers that it wants to remove.
-    pub(crate) fn is_isolated(&self) -> bool {
-        let is_unanswered = self
-            .request
-            .as_ref()
-            .is_some_and(|one| one.has_unknown_outcome);
-        is_unanswered && matches!(self.isr, Isr::Shrinking { .. })
+    /// Returns whether the pending proposal went unanswered.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        let request = self.request.as_ref();
+        request.is_some_and(|one| one.has_unknown_outcome)
     }
 
     /// Starts the ISR change that `pending` describes, and returns the proposal to send to the

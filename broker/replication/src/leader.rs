@@ -85,6 +85,8 @@ pub struct Leader {
     ends: LogEnds,
     high_watermark: Offset,
     next_lag_check: Monotonic,
+    /// Whether, at the last tick, an unanswered proposal kept a lagging follower from being removed.
+    is_shrink_blocked: bool,
     /// Set when this broker needs the controller to confirm that it is still the leader. The
     /// confirmation is obtained when the controller accepts the ISR proposal with this sequence
     /// number, or a later one.
@@ -133,6 +135,7 @@ impl Leader {
             ends,
             high_watermark,
             next_lag_check: now + settings.replica_lag_time_max / 2,
+            is_shrink_blocked: false,
             to_confirm: None,
             next_confirm: now,
         };
@@ -176,7 +179,8 @@ impl Leader {
     /// stopped fetching and the controller does not respond.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        self.isr.is_isolated()
+        self.isr.is_unanswered()
+            && (self.is_shrink_blocked || matches!(self.isr(), Isr::Shrinking { .. }))
     }
 
     /// Returns the ISR and any pending change.
@@ -381,6 +385,13 @@ impl Leader {
         })
     }
 
+    /// Whether every follower, active or not, has reported a log that begins at or before `start`.
+    #[must_use]
+    pub fn all_hold(&self, start: Offset) -> bool {
+        let mut starts = self.followers.values().map(|it| it.log_start());
+        starts.all(|it| it.is_some_and(|it| it <= start))
+    }
+
     /// Returns whether every active follower has deleted its records before offset `start`.
     /// Followers that are fenced, shutting down or on an offline disk are not checked. They will
     /// delete those records when they resume fetching.
@@ -459,6 +470,8 @@ impl Leader {
     /// Twice per `replica.lag.time.max.ms`, it also proposes removing lagging followers from the
     /// ISR.
     pub fn tick(&mut self, now: Monotonic) -> Step {
+        self.is_shrink_blocked =
+            self.isr.is_unanswered() && !self.out_of_sync(&self.isr().maximal(), now).is_empty();
         let mut proposal = self
             .isr
             .due_retry(now)
@@ -488,11 +501,9 @@ impl Leader {
             && self.followers.iter().all(has_all)
     }
 
-    /// Returns the ISR members that have fallen out of sync.
-    fn out_of_sync(&self, now: Monotonic) -> Replicas {
-        self.isr
-            .isr
-            .committed()
+    /// Returns those of `members` that have fallen out of sync.
+    fn out_of_sync(&self, members: &Replicas, now: Monotonic) -> Replicas {
+        members
             .iter()
             .copied()
             .filter(|member| *member != self.me)
@@ -513,7 +524,7 @@ impl Leader {
         if !self.isr.may_propose(now) {
             return None;
         }
-        let leaving = self.out_of_sync(now);
+        let leaving = self.out_of_sync(self.isr().committed(), now);
         if leaving.is_empty() {
             return None;
         }

@@ -15,7 +15,9 @@ pub mod isr;
 pub mod follower_progress;
 
 pub mod acks;
+pub mod archive;
 pub mod follower;
+pub mod loading;
 pub mod mirror;
 
 pub mod waiters;

@@ -349,8 +349,8 @@ impl Mirror {
         }
     }
 
-    /// Stops because the source lacks our record at `from`. Without an election since,
-    /// and without an id to rule it out, the topic is taken to be a new one.
+    /// Stops because the source lacks our record at `from`. If the source has no topic ids and has
+    /// had no election that could explain the loss, its topic must have been recreated.
     fn stop_at_tail(&mut self, from: Offset, ticket: &MirrorTicket, log: &MirrorView) {
         let copied_in = self.covering.map(|it| it.source_epoch);
         let by_name = self.tail.as_ref().is_some_and(|it| !it.connection.by_id);
@@ -503,8 +503,8 @@ impl Mirror {
         Ok(CopyAction::Append(found.bytes))
     }
 
-    /// Whether what the source's compaction has removed may include a tombstone or a marker for
-    /// records that are already here. The source keeps those for `delete.retention.ms`.
+    /// Whether the source may have compacted away a tombstone or marker that applies to records
+    /// already copied. It keeps tombstones and markers for `delete.retention.ms`.
     #[cfg_attr(feature = "mutations", without(MirrorIgnoresCompactionLag => false))]
     fn may_miss_tombstones(
         &self,
@@ -613,7 +613,7 @@ impl Mirror {
         self.checked_in = Some(ticket.source_epoch);
         self.error = None;
         self.recheck
-            .take_if(|it| it.source_epoch != ticket.source_epoch || it.is_used_up(log_end));
+            .take_if(|it| it.source_epoch != ticket.source_epoch || it.is_exhausted(log_end));
         self.source_start = Some(source_start);
         // A new leader of the source may report a lower high watermark than its predecessor did.
         self.source_end = Some(source_end.max(log_end));
@@ -685,7 +685,7 @@ struct NewBatches<'a> {
     last_epoch: Option<LeaderEpoch>,
     /// The offset that was fetched, or the base of a batch with records that contains it.
     base: Offset,
-    /// If any of their offsets has no record, an offset above all those.
+    /// An offset above the last gap in these batches, or `None` if they have no gap.
     gaps_until: Option<Offset>,
 }
 

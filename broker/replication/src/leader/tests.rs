@@ -96,6 +96,24 @@ fn accepted(partition_epoch: i32, isr: &[i32]) -> IsrReply {
 }
 
 #[test]
+fn a_leader_that_is_cut_off_during_an_expansion_is_isolated() {
+    for (followers_fetch, is_isolated) in [(false, true), (true, false)] {
+        let mut leader = leader(&[1, 2], 2);
+        let proposal = fetch(&mut leader, F3, 10, 1).proposal.unwrap();
+        let _ = leader.isr_decided(proposal.number, IsrReply::Unanswered, at(2));
+        leader.ends = ends(20, 20);
+        let _ = leader.tick(at(3));
+        assert!(!leader.is_isolated());
+        if followers_fetch {
+            let _ = fetch(&mut leader, F2, 20, 59);
+            let _ = fetch(&mut leader, F3, 20, 59);
+        }
+        let _ = leader.tick(at(60));
+        assert_eq!(leader.is_isolated(), is_isolated);
+    }
+}
+
+#[test]
 fn high_watermark_rows() {
     struct Row {
         story: &'static str,

@@ -1,10 +1,10 @@
-//! Proves that the gaps ahead of a lagging copy hide no tombstone or marker that it needs.
+//! Checks that a lagging mirror has missed no tombstone or marker that the source compacted away.
 //!
-//! Compaction removes a tombstone or marker only after the records that it applies to. So the leader
-//! first lists those that the source still has, and then checks that the source still has every
-//! copied record. Any that had expired before the listing then applies to no record of the copy,
-//! now or later, and gaps are harmless for as long as all listed ones arrive. Without the list, every
-//! fetch would need a comparison of its own.
+//! Compaction removes a tombstone or marker only after the records that it applies to. The proof
+//! therefore has two steps. The leader lists the tombstones and markers that the source still has,
+//! and then checks that the source still has every copied record. If so, nothing that was removed
+//! before the listing applies to a copied record, and gaps are harmless as long as every listed
+//! offset arrives. Without the list, every fetch would need a comparison of its own.
 //!
 //! Invariant: a proof holds for one leader of the source, because each replica compacts by itself.
 
@@ -74,7 +74,7 @@ impl Recheck {
     }
 
     /// Whether the copy has passed all that the proof covers.
-    pub(super) fn is_used_up(&self, log_end: Offset) -> bool {
+    pub(super) fn is_exhausted(&self, log_end: Offset) -> bool {
         self.listed_until <= log_end
     }
 

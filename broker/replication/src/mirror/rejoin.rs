@@ -136,7 +136,8 @@ impl Rejoin {
                 return;
             }
         };
-        // What our compaction has removed stays superseded only if nothing is truncated.
+        // A record that we compacted away is needed again if the record that superseded it is
+        // truncated.
         let may_lack = log.delete_retention_ms.is_some() && self.kind == RejoinKind::Resume;
         let lacking = found.only_at_source.filter(|_| !may_lack);
         let differences = [scan.difference, found.different, found.only_here, lacking];

@@ -1,5 +1,5 @@
-//! Notices another history that leader epochs cannot show, because it reuses them: that of a source
-//! restored from older disks, or of a recreated topic where fetches carry no topic id.
+//! Detects that the source has different records under the same leader epochs. That happens if it
+//! was restored from older disks, or if a topic was recreated and fetches carry no topic id.
 //!
 //! Invariant: after an error, a new connection or, without ids, a silence, nothing is appended until
 //! the last records of the log have been compared with the source.
@@ -29,8 +29,9 @@ pub(super) struct TailCheck {
     pub(super) connection: SourceConnection,
     pub(super) phase: Phase,
     heard_at: Timestamp,
-    /// The first CRC in the answer that was dropped after a silence. The check that followed has
-    /// vouched for that answer, so even a source that is always slow makes progress.
+    /// The first CRC of the response that was dropped because it came late. The next check covers
+    /// that response, so it is accepted when it comes again. Otherwise a source that is always slow
+    /// could never be copied.
     dropped: Option<Option<u32>>,
 }
 
