@@ -9,6 +9,7 @@
 #[macro_use(without)]
 extern crate kuorum_mutations;
 
+pub mod archive_note;
 mod partition;
 pub mod replica_set;
 pub mod topic_settings;

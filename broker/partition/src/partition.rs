@@ -7,14 +7,18 @@
 //! is waiting for replication ("parked") fails when the leader epoch in which its batch was
 //! appended ends.
 
+mod archive;
+mod closing;
 mod effects;
 mod error;
 mod following;
+mod loading;
 mod maintenance;
 mod mirror;
 mod produce;
 mod read;
 mod rejoin;
+mod remote_read;
 mod repair;
 mod salvager;
 mod space;
@@ -26,23 +30,28 @@ mod verification;
 
 use std::sync::Arc;
 
+use kuorum_metadata::archive::{PendingRestore, RestoredLog};
 use kuorum_metadata::mirror::MirrorRejoin;
 use kuorum_protocol::{
     BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionEpoch, PartitionIndex, TopicId,
 };
-use kuorum_replication::follower::LogView;
+use kuorum_replication::follower::{LogView, TruncationAction};
 use kuorum_replication::mirror::{Mirror, MirrorMode, Rejoin};
 use kuorum_replication::{Assignment, Follower, IsrReply, Leader, ReplicationSettings, Waiters};
 use kuorum_storage::salvage::SalvageOutcome;
 use kuorum_storage::{Dir, EpochEntry, Log, LogConfig, StorageFailure};
 
+use archive::ArchiveState;
+pub use archive::{ArchiveHold, LocalDeletion, PlannedUpload};
 pub use effects::{Effects, ProduceToken, Truncation};
 pub use error::{LeaderHint, ProduceError, ReadError};
 pub use following::Fetched;
+pub use loading::{Load, LoadError};
 pub use maintenance::Checkpoint;
 pub use mirror::{Opened, SourceFetched};
 pub use produce::Appended;
 pub use read::{FoundOffset, Isolation, OffsetQuery, PlannedRead, ReadOutcome, ReadSpec, Reader};
+pub use remote_read::RemotePart;
 use salvager::SalvageReason;
 pub use salvager::{LACKS_COMMITTED, REPLACED_BY_MIRROR, SalvagePolicy, Salvager, Stopwatch};
 pub use status::{FollowerStatus, ReplicaStats, Status};
@@ -84,6 +93,7 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     held_errors: Waiters<u64, T>,
     /// Pending transaction verifications in the current leader epoch.
     verifications: Verifications,
+    closure: closing::Closure,
     /// The counter that tags a follower's requests, so that stale responses can be ignored. Like
     /// `next_proposal`, which numbers ISR proposals, it is kept across role changes so that no
     /// value repeats within this process.
@@ -94,6 +104,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     leaders_high_watermark: Option<Offset>,
     /// The time since which the log has had unflushed records, for `flush.ms`.
     dirty_since: Option<Monotonic>,
+    /// The last frame of the journal whose commit was requested.
+    requested_frame: Option<u64>,
     /// The recovery point that this process last wrote to the checkpoint file. `None` if it has not
     /// written one yet.
     checkpointed: Option<Offset>,
@@ -108,6 +120,13 @@ pub struct Partition<D: Dir, T = ProduceToken> {
     /// The log's offsets as they were just before a disk failure. They are saved here because a log
     /// that failed during a truncation can no longer report its offsets reliably.
     offsets_before_failure: Option<LogView>,
+    /// `None` in a cluster without an archive.
+    archive: Option<Box<ArchiveState>>,
+    /// Set while the replica neither leads nor fetches, because it loads from the archive.
+    loading: bool,
+    /// Set if the partition was created by a restore.
+    restored: Option<RestoredLog>,
+    pending_restore: Option<Arc<PendingRestore>>,
     mirror_mode: MirrorMode,
     /// The state of the copy in the latest leader epoch in which this replica led a mirror.
     mirror: Option<Box<Mirror>>,
@@ -121,7 +140,8 @@ pub struct Partition<D: Dir, T = ProduceToken> {
 enum Role {
     Leader(Box<Leader>),
     Follower(Follower),
-    /// The partition has no leader, or no assignment has been applied yet.
+    /// The partition has no leader, no assignment has been applied yet, or this replica must load
+    /// from the archive before it leads.
     Leaderless,
     /// The disk failed. This state is permanent.
     Failed(StorageFailure),
@@ -155,15 +175,21 @@ impl<D: Dir, T> Partition<D, T> {
             waiters: Waiters::default(),
             held_errors: Waiters::default(),
             verifications: Verifications::default(),
+            closure: closing::Closure::default(),
             generation: 0,
             next_proposal: 1,
             leaders_high_watermark: None,
             dirty_since: None,
+            requested_frame: None,
             checkpointed: None,
             salvager: None,
             salvage_policy: SalvagePolicy::default(),
             reconciled_epoch: None,
             offsets_before_failure: None,
+            archive: None,
+            loading: false,
+            restored: None,
+            pending_restore: None,
             mirror_mode: MirrorMode::Off,
             mirror: None,
             rejoin: None,
@@ -315,6 +341,10 @@ impl<D: Dir, T> Partition<D, T> {
             self.role = Role::Leaderless;
             return;
         }
+        if self.missing_from_archive().is_some() {
+            self.role = Role::Leaderless;
+            return self.begin_loading(fx);
+        }
         self.begin_rejoin(assignment.leader_epoch, now, fx);
         if !matches!(self.role, Role::Failed(_)) {
             self.begin_epoch(assignment, now, fx);
@@ -359,7 +389,12 @@ impl<D: Dir, T> Partition<D, T> {
             .after_unclean(assignment.last_unclean_epoch);
         let me = self.identity.me;
         let counted_on = assignment.isr.contains(&me) || assignment.elr.contains(&me);
-        let cut = follower.initial_truncation(&self.log_view(), counted_on);
+        let view = self.log_view();
+        let cut = match self.log.unknown_epochs().first() {
+            // No batch is valid, so the log cannot be compared with the leader's.
+            Some(range) if view.latest_epoch.is_none() => TruncationAction::To(range.start),
+            _ => follower.initial_truncation(&view, counted_on),
+        };
         self.role = Role::Follower(follower);
         self.cut(cut, now, fx);
         fx.log_dirty |= self.log.flushed_end() < self.log.end_offset();
@@ -460,8 +495,10 @@ impl<D: Dir, T> Partition<D, T> {
         }
         self.known = assignment.clone();
         self.assigned = true;
+        self.loading = false;
         self.leaders_high_watermark = None;
         self.verifications.forget_all();
+        self.end_archive_epoch();
         fx.role_changed = true;
         self.fail_waiters(fx);
         for token in self.held_errors.drain() {

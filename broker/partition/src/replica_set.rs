@@ -9,7 +9,6 @@ mod deletions;
 mod duplicates;
 mod inventory;
 mod opening;
-pub mod parallel;
 mod reconcile;
 mod topic_ids;
 mod unverified;

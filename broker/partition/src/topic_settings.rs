@@ -7,6 +7,7 @@ use std::time::Duration;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::config_def::{self, TopicConfig};
 use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
+use kuorum_replication::archive::ArchiveSettings;
 use kuorum_replication::{Durability, ReplicationSettings};
 use kuorum_storage::{LogConfig, TimestampType};
 
@@ -18,17 +19,21 @@ pub struct TopicSettings {
     pub log: LogConfig,
     pub terms: ReplicationSettings,
     pub salvage: SalvagePolicy,
+    pub archive: ArchiveSettings,
 }
 
 impl TopicSettings {
     /// The settings of `topic` as the image has them.
     pub fn of(image: &MetadataImage, topic: &str, replica_lag_time_max: Duration) -> Self {
         let config = image.effective_topic_config(topic);
+        let has_level = image.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL;
         Self {
             log: LogConfig {
-                index_checksums: image.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL,
+                index_checksums: has_level,
+                journal: has_level && durability(config.acks_durability) == Durability::Flushed,
                 ..log_config(&config)
             },
+            archive: ArchiveSettings::of(image, topic),
             salvage: SalvagePolicy {
                 enable: config.salvage_enable,
                 item_bytes: config.salvage_retention_bytes.map(i64::unsigned_abs),

@@ -27,6 +27,8 @@ pub struct Effects<T = ProduceToken> {
     pub high_watermark_advanced: bool,
     /// A flush is needed; call `begin_flush`.
     pub log_dirty: bool,
+    /// Commit the journal, and call `journal_committed` once this frame is durable.
+    pub journal_frame: Option<u64>,
     /// The log should be flushed in the background. No request is waiting for this flush.
     pub write_behind: bool,
     /// Records were appended, so followers can fetch them.
@@ -37,6 +39,8 @@ pub struct Effects<T = ProduceToken> {
     /// The follower may have a new request to send to the leader (see `next_step`), so the
     /// partition's fetcher should be woken.
     pub fetcher_ready: bool,
+    /// The replica must load from the archive; call `plan_load`.
+    pub needs_load: bool,
     /// The role, leader or leader epoch changed, so all waiting fetches must be rechecked.
     pub role_changed: bool,
     /// The ISR, a replica's status, the leader's isolation or the log start may have changed within
@@ -80,10 +84,12 @@ impl<T> Default for Effects<T> {
             propose_isr: None,
             high_watermark_advanced: false,
             log_dirty: false,
+            journal_frame: None,
             write_behind: false,
             appended: false,
             deletions_advanced: false,
             fetcher_ready: false,
+            needs_load: false,
             role_changed: false,
             replicas_changed: false,
             truncated: None,

@@ -39,12 +39,16 @@ pub enum ProduceError {
     /// The partition takes its records from a mirror's source.
     #[error("the topic is a mirror, and takes no writes until it is promoted or failed over")]
     Mirrored,
-    /// The mirror was promoted or failed over, and the partition will take writes in a moment.
-    #[error("the topic was a mirror, and is being opened for writes")]
+    /// The partition was restored, or its mirror was promoted or failed over. It will take writes in
+    /// a moment.
+    #[error("the topic was restored or was a mirror, and is being opened for writes")]
     Opening,
     /// The disk of the leader, or of a follower that it needs, is full. Nothing was appended.
     #[error("a replica's disk is full; writes resume when it has space")]
     DiskFull,
+    /// The last restore point before the topic's deletion is being taken.
+    #[error("the topic is being deleted")]
+    Closed,
     /// The log refused the batch.
     #[error(transparent)]
     Refused(AppendError),
@@ -70,7 +74,7 @@ impl From<&ProduceError> for ErrorCode {
             ProduceError::NotEnoughReplicasAfterAppend => Self::NotEnoughReplicasAfterAppend,
             ProduceError::TimedOut => Self::RequestTimedOut,
             ProduceError::Mirrored => Self::PolicyViolation,
-            ProduceError::Opening => Self::LeaderNotAvailable,
+            ProduceError::Opening | ProduceError::Closed => Self::LeaderNotAvailable,
             ProduceError::DiskFull
             | ProduceError::Storage(_)
             | ProduceError::Refused(AppendError::AwaitsRepair | AppendError::Storage(_)) => {
@@ -121,6 +125,14 @@ pub enum ReadError {
     /// that offset restarts its log there.
     #[error("outside of the log, which is [{log_start}, {log_end}]")]
     OffsetOutOfRange { log_start: Offset, log_end: Offset },
+    /// A follower asks for records that its leader has only in the archive.
+    #[error("the offset is below the leader's local log")]
+    MovedToArchive { log_start: Offset },
+    /// The records are in the archive, which cannot be read.
+    #[error("{0}")]
+    Archive(String),
+    #[error("the archive has not answered in time")]
+    ArchiveTimedOut,
     /// This replica has only just become leader, and its high watermark may still be below the one
     /// that the previous leader reported. ListOffsets up to v4 returns this as
     /// LEADER_NOT_AVAILABLE.
@@ -145,10 +157,14 @@ impl From<&ReadError> for ErrorCode {
             ReadError::UnknownLeaderEpoch => Self::UnknownLeaderEpoch,
             ReadError::StaleBrokerEpoch => Self::StaleBrokerEpoch,
             ReadError::OffsetOutOfRange { .. } => Self::OffsetOutOfRange,
+            ReadError::MovedToArchive { .. } => Self::OffsetMovedToTieredStorage,
+            ReadError::ArchiveTimedOut => Self::RequestTimedOut,
             ReadError::OffsetNotAvailable => Self::OffsetNotAvailable,
             ReadError::Mirrored => Self::PolicyViolation,
             // Consumers stop at CORRUPT_MESSAGE. This makes them retry, and find the new leader.
-            ReadError::Corrupt { .. } | ReadError::Storage(_) => Self::KafkaStorageError,
+            ReadError::Corrupt { .. } | ReadError::Archive(_) | ReadError::Storage(_) => {
+                Self::KafkaStorageError
+            }
         }
     }
 }

@@ -27,8 +27,14 @@ impl<D: Dir, T> Partition<D, T> {
     #[must_use]
     pub fn next_step(&self, now: Now) -> FollowerStep {
         match &self.role {
-            Role::Follower(follower) => {
-                follower.next_step(&self.log_view(), self.terms.durability, now.monotonic)
+            Role::Follower(follower) if !self.loading => {
+                match follower.next_step(&self.log_view(), self.terms.durability, now.monotonic) {
+                    // A fetch would let the replica join the ISR and be elected with wrong epochs.
+                    FollowerStep::Fetch { .. } if !self.log.unknown_epochs().is_empty() => {
+                        FollowerStep::Nothing
+                    }
+                    step => step,
+                }
             }
             _ => FollowerStep::Nothing,
         }
@@ -235,6 +241,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
         let cut = follower.on_failure(failure, &view, now.monotonic);
         self.cut(cut, now, fx);
+        if failure == FetchFailure::MovedToArchive {
+            self.begin_loading(fx);
+        }
     }
 
     pub(super) fn cut(&mut self, cut: TruncationAction, now: Now, fx: &mut Effects<T>) {
@@ -281,6 +290,7 @@ impl<D: Dir, T> Partition<D, T> {
         let set_aside = self.set_aside(first_cut, epoch, why, now, fx);
         let done = set_aside.and_then(|()| match cut {
             TruncationAction::Restart(start) => self.log.reset_to(start).map(|()| start),
+            _ if self.is_tiered() && first_cut == before.log_start => self.log.truncate_to_start(),
             _ => self.log.truncate_to(first_cut),
         });
         let to = match done {

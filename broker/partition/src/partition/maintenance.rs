@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kuorum_protocol::{Now, Offset, Timestamp};
 use kuorum_replication::Durability;
@@ -47,7 +48,20 @@ impl<D: Dir, T> Partition<D, T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
-        match self.log.finish_flush(job, result) {
+        let flushed = self.log.finish_flush(job, result);
+        self.on_flushed(flushed, now, fx);
+    }
+
+    /// Completes a flush through the journal, which [`Effects::journal_frame`] requested.
+    pub fn journal_committed(&mut self, now: Now, fx: &mut Effects<T>) {
+        if !matches!(self.role, Role::Failed(_)) {
+            let flushed = self.log.journal_committed();
+            self.on_flushed(flushed, now, fx);
+        }
+    }
+
+    fn on_flushed(&mut self, flushed: Result<Offset, LogError>, now: Now, fx: &mut Effects<T>) {
+        match flushed {
             Ok(_) if matches!(self.role, Role::Failed(_)) => {}
             Ok(_) => {
                 self.dirty_since = None;
@@ -97,8 +111,8 @@ impl<D: Dir, T> Partition<D, T> {
 
     /// Returns this replica's offsets for the checkpoint files. If the log's flushed end has moved
     /// since the last checkpoint, also prepares a new recovery point, the offset from which the log
-    /// is checked after a crash. The caller must run the log's jobs and write the files, then pass
-    /// that point to [`Self::finish_checkpoint`].
+    /// is checked after a crash. The caller must write the files, then pass that point to
+    /// [`Self::finish_checkpoint`].
     pub fn begin_checkpoint(&mut self, fx: &mut Effects<T>) -> Checkpoint {
         self.log.release_recent();
         let has_moved = self.checkpointed != Some(self.log_view().flushed_end);
@@ -147,6 +161,20 @@ impl<D: Dir, T> Partition<D, T> {
         }
     }
 
+    /// If a producer snapshot is due, returns the bytes of replay that it would save.
+    pub fn snapshot_due(&mut self, now: Now, interval: Duration) -> Option<u64> {
+        self.log.snapshot_due(now.monotonic, interval)
+    }
+
+    /// Plans a job that writes a producer snapshot.
+    pub fn begin_snapshot(&mut self, fx: &mut Effects<T>) {
+        if !matches!(self.role, Role::Failed(_))
+            && let Err(error) = self.log.begin_snapshot()
+        {
+            self.log_failed(error, fx);
+        }
+    }
+
     /// Like [`Self::begin_delete_expired`], but also runs the jobs.
     pub fn delete_expired(&mut self, now: Now, fx: &mut Effects<T>) -> Option<Deletion> {
         self.log.check_times(now.wall);
@@ -163,8 +191,9 @@ impl<D: Dir, T> Partition<D, T> {
         }
         let expiration = self.log.config().producer_id_expiration_ms;
         self.verifications.expire(now, expiration);
-        // A mirror that follows its source's log start deletes only the segments below that start.
-        let until = match self.has_own_retention() {
+        self.follow_committed_start();
+        // Where a mirror's source or a commit moves the log start, only segments below it are deleted.
+        let until = match self.has_own_retention() && !self.commits_start() {
             true => self.high_watermark,
             false => self.log.start_offset(),
         };
@@ -235,13 +264,13 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.finish_horizon_scan(scan, horizon)
     }
 
-    /// Plans a compaction below the last stable offset, if the log has new records or expired
-    /// tombstones.
+    /// Plans a compaction below the last stable offset and the archived end, if the log has new
+    /// records or expired tombstones.
     pub fn plan_compaction(&self, now: Now) -> Option<Compaction<D>> {
         match self.role {
             Role::Failed(_) => None,
             _ => {
-                let until = self.last_stable_offset();
+                let until = self.compaction_limit();
                 self.log.plan_compaction(until, now.wall)
             }
         }
@@ -252,7 +281,7 @@ impl<D: Dir, T> Partition<D, T> {
     pub fn dirt(&self, now: Now) -> Option<DirtyBytes> {
         match self.role {
             Role::Failed(_) => None,
-            _ => self.log.dirty_bytes(self.last_stable_offset(), now.wall),
+            _ => self.log.dirty_bytes(self.compaction_limit(), now.wall),
         }
     }
 
@@ -358,7 +387,11 @@ impl<D: Dir, T> Partition<D, T> {
             log_end,
             flushed_end,
         } = self.ends();
-        if flushed_end >= log_end {
+        if self.log.awaited_frame() > self.requested_frame {
+            self.requested_frame = self.log.awaited_frame();
+            fx.journal_frame = self.requested_frame;
+        }
+        if !self.log.needs_direct_flush() {
             return;
         }
         let by_count = log_end.0 - flushed_end.0 >= self.log.config().flush_messages;

@@ -63,7 +63,7 @@ impl<D: Dir, T> Partition<D, T> {
         self.mirror_mode = mode;
     }
 
-    /// Whether the partition refuses producers because of a mirror.
+    /// Whether the partition refuses producers because of a mirror or a restore.
     #[must_use]
     pub fn is_mirrored(&self) -> bool {
         self.check_not_mirrored().is_err()
@@ -71,9 +71,9 @@ impl<D: Dir, T> Partition<D, T> {
 
     pub(super) fn check_not_mirrored(&self) -> Result<(), ProduceError> {
         match self.mirror_mode {
-            MirrorMode::Off | MirrorMode::Open { .. } => Ok(()),
+            MirrorMode::Off | MirrorMode::Open { .. } if !self.is_restoring() => Ok(()),
             MirrorMode::Following { .. } => Err(ProduceError::Mirrored),
-            MirrorMode::Opening { .. } => Err(ProduceError::Opening),
+            _ => Err(ProduceError::Opening),
         }
     }
 
@@ -99,13 +99,35 @@ impl<D: Dir, T> Partition<D, T> {
             }
             // An unclean election may have chosen a replica that lacks the batches that opened the
             // partition. If appending fails, the replica goes offline.
-            MirrorMode::Open { since, .. } => {
-                if self.missed_opening(*since) {
-                    drop(self.end_copy(now, fx));
-                }
+            MirrorMode::Off | MirrorMode::Open { .. } => {
+                self.complete_opening(now, fx);
             }
-            MirrorMode::Off | MirrorMode::Opening { .. } => {}
+            MirrorMode::Opening { .. } => {}
         }
+    }
+
+    /// If the partition was opened after a mirror or a restore had filled it, returns the first
+    /// leader epoch and the first offset that are not copies.
+    #[cfg_attr(feature = "mutations", without(
+        RestoreKeepsProducers if self.restored.is_some() => None
+    ))]
+    fn opened_at(&self) -> Option<(LeaderEpoch, Offset)> {
+        let restored = self.restored.filter(|it| it.end > Offset::ZERO);
+        let restored = restored.map(|it| (it.since, it.end));
+        match self.mirror_mode {
+            MirrorMode::Off => restored,
+            MirrorMode::Open { since, end } => restored.max(Some((since, end))),
+            MirrorMode::Following { .. } | MirrorMode::Opening { .. } => None,
+        }
+    }
+
+    /// Aborts the copied transactions of an opened partition, unless the log already has those
+    /// batches. Returns whether it has them now.
+    pub(super) fn complete_opening(&mut self, now: Now, fx: &mut Effects<T>) -> bool {
+        let is_missed = self
+            .opened_at()
+            .is_some_and(|(since, _)| self.missed_opening(since));
+        !is_missed || self.end_copy(now, fx).is_ok()
     }
 
     /// Whether the log lacks all or some of the batches that aborted the source's transactions.
@@ -117,13 +139,14 @@ impl<D: Dir, T> Partition<D, T> {
         let batches = producers.filter_map(|(_, it)| it.batches.back());
         let last = batches.map(|it| it.last_offset).max();
         let epoch = last.and_then(|it| self.log.leader_epochs().epoch_at(it));
-        epoch.is_some_and(|it| it < since)
+        // A restored producer's last batch may be only in the archive.
+        epoch.map_or(last.is_some() && self.is_restoring(), |it| it < since)
     }
 
     /// Whether the partition is open, and nothing has been appended after its copies.
     #[cfg_attr(feature = "mutations", without(MirrorKeepsProducers => false))]
     pub(super) fn has_only_copies(&self) -> bool {
-        let MirrorMode::Open { since, end } = self.mirror_mode else {
+        let Some((since, end)) = self.opened_at() else {
             return false;
         };
         let log_end = self.log.end_offset();
@@ -149,15 +172,19 @@ impl<D: Dir, T> Partition<D, T> {
 
     pub(super) fn mirror_view(&self) -> MirrorView {
         let (log_end, config) = (self.log.end_offset(), self.log.config());
-        let log_start = self.log.start_offset();
+        let log_start = self.comparable_start();
         MirrorView {
             log_start,
-            durable_start: self.log.durable_start(),
+            durable_start: self.log.durable_start().min(self.durable_log_start()),
             is_start_replicated: self.leader().is_some_and(|it| it.isr_begins_at(log_start)),
             own_retention: self.has_own_retention(),
             open_transactions: self.log.producers().open_transactions().count(),
             log_end,
-            last_epoch: self.log.leader_epochs().epoch_at(log_end.plus(-1)),
+            last_epoch: self
+                .log
+                .leader_epochs()
+                .epoch_at(log_end.plus(-1))
+                .or_else(|| self.remote_log().filter(|it| it.end == log_end)?.last_epoch),
             latest_timestamp: self.log.latest_timestamp(),
             unreplicated_bytes: self.log.bytes_after(self.high_watermark),
             delete_retention_ms: config.compact.then_some(config.delete_retention_ms),
@@ -180,7 +207,9 @@ impl<D: Dir, T> Partition<D, T> {
             let view = self.mirror_view();
             match (mirror.next_step(source_epoch, &view), &self.comparison) {
                 (step @ MirrorStep::Stopped(_), _) | (step, None) => step,
-                (_, Some(comparison)) => comparison.next_step(source_epoch, &view),
+                (_, Some(comparison)) => {
+                    self.rejoin_step(comparison.next_step(source_epoch, &view))
+                }
             }
         })
     }
@@ -193,7 +222,7 @@ impl<D: Dir, T> Partition<D, T> {
             topic_id: self.identity.topic_id,
             partition: self.identity.index,
             leader_epoch: self.known.leader_epoch,
-            log_start_offset: self.log.start_offset(),
+            log_start_offset: self.log_start(),
             last_stable_offset: self.last_stable_offset(),
             high_watermark: self.high_watermark,
             log_end_offset: self.log.end_offset(),
@@ -311,8 +340,8 @@ impl<D: Dir, T> Partition<D, T> {
         });
         // As on a follower, the log start rises in memory only. Every answer repeats the source's,
         // and retention persists it before it deletes a segment.
-        if let Some(start) = start.filter(|start| *start > self.log.start_offset()) {
-            let raised = self.log.raise_start(start);
+        if let Some(start) = start.filter(|start| *start > self.log_start()) {
+            let raised = self.raise_log_start(start);
             raised.map_err(|error| ProduceError::Storage(self.log_failed(error, fx)))?;
             // This wakes the followers' fetches, which carry the new start to them.
             fx.replicas_changed = true;
@@ -370,9 +399,9 @@ impl<D: Dir, T> Partition<D, T> {
             .leading_mirror()
             .and_then(|it| it.min_start(self.known.leader_epoch));
         let start = start.map(|it| it.min(self.high_watermark));
-        if let Some(start) = start.filter(|it| *it > self.log.start_offset()) {
+        if let Some(start) = start.filter(|it| *it > self.log_start()) {
             // This fails only in a log that has failed, and so serves no reader.
-            fx.replicas_changed |= self.log.raise_start(start).is_ok();
+            fx.replicas_changed |= self.raise_log_start(start).is_ok();
         }
     }
 

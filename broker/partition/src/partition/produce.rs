@@ -97,7 +97,7 @@ impl<D: Dir, T> Partition<D, T> {
             base_offset: info.first_offset,
             until: info.last_offset.plus(1),
             log_append_time: info.log_append_time,
-            log_start: self.log.start_offset(),
+            log_start: self.log_start(),
             leader_epoch,
             duplicate: info.duplicate,
         })

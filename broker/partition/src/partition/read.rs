@@ -11,7 +11,7 @@ use kuorum_replication::Leader;
 use kuorum_replication::leader::{FetchRefused, FollowerFetch};
 use kuorum_storage::{Dir, EndedTransaction, FileRange, ReadPlan, UnvalidatedRead};
 
-use super::{Effects, LeaderHint, Partition, ReadError, Role};
+use super::{Effects, LeaderHint, Partition, ReadError, RemotePart, Role};
 
 /// Which records a consumer may see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -129,6 +129,8 @@ pub struct PlannedRead<D: Dir> {
     pub outcome: ReadOutcome,
     /// The location of the records, if there are any.
     pub plan: Option<ReadPlan<D>>,
+    /// Set in place of `plan` if the caller must read the records from the archive.
+    pub remote: Option<RemotePart>,
     leader_epoch: LeaderEpoch,
 }
 
@@ -139,13 +141,19 @@ pub enum OffsetQuery {
     Latest,
     /// The log start offset.
     Earliest,
+    /// The first offset on the leader's disk.
+    EarliestLocal,
+    /// The last offset in tiered storage.
+    LatestTiered,
+    /// The first offset that is not in tiered storage yet.
+    EarliestPendingUpload,
     /// The record with the highest timestamp.
     MaxTimestamp,
     /// The first record at or after this time.
     At(Timestamp),
 }
 
-/// The result of a ListOffsets lookup. It has no timestamp for `Latest` and `Earliest`.
+/// The result of a ListOffsets lookup. Only a search by time gives a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundOffset {
     pub timestamp: Timestamp,
@@ -203,10 +211,12 @@ impl<D: Dir, T> Partition<D, T> {
             Err(ReadError::NotLeader(_)) if self.serves_as_follower(&spec) => false,
             Err(error) => return Err(error),
         };
+        self.check_not_restoring(spec.reader)?;
         let leader_epoch = self.known.leader_epoch;
         let planned = |outcome, plan| PlannedRead {
             outcome,
             plan,
+            remote: None,
             leader_epoch,
         };
         let log_end = self.log.end_offset();
@@ -219,11 +229,21 @@ impl<D: Dir, T> Partition<D, T> {
                 None,
             ));
         }
-        let log_start = self.log.start_offset();
+        let log_start = self.log_start();
         if spec.from < log_start || spec.from > log_end {
             return Err(ReadError::OffsetOutOfRange { log_start, log_end });
         }
+        if self.must_follower_load(&spec) {
+            return Err(match self.awaits_archive_rewind() {
+                // The archived end is beyond this log's, so the follower must wait.
+                true => ReadError::UnknownLeaderEpoch,
+                false => ReadError::MovedToArchive { log_start },
+            });
+        }
         let until = match spec.reader {
+            Reader::Consumer { isolation } if spec.from < self.log.start_offset() => {
+                return Ok(self.plan_remote_read(isolation));
+            }
             Reader::Consumer { isolation } => self.readable_until(isolation),
             Reader::Replica {
                 broker,
@@ -260,6 +280,16 @@ impl<D: Dir, T> Partition<D, T> {
         Ok(planned(self.read_outcome(spec.reader, until, None), plan))
     }
 
+    fn plan_remote_read(&self, isolation: Isolation) -> PlannedRead<D> {
+        let until = self.readable_until(isolation);
+        PlannedRead {
+            outcome: self.read_outcome(Reader::Consumer { isolation }, until, None),
+            plan: None,
+            remote: self.remote_part(),
+            leader_epoch: self.known.leader_epoch,
+        }
+    }
+
     /// Plans a read for the admin API. It goes up to the high watermark, and its result lists the
     /// aborted transactions.
     ///
@@ -273,8 +303,12 @@ impl<D: Dir, T> Partition<D, T> {
     ) -> Result<PlannedRead<D>, ReadError> {
         self.check_leader(None)?;
         let (until, isolation) = (self.high_watermark, Isolation::ReadUncommitted);
+        if (self.log_start()..self.log.start_offset()).contains(&from) {
+            return Ok(self.plan_remote_read(isolation));
+        }
         let plan = self.log.plan_committed_read(from, until, max_bytes, true);
         Ok(PlannedRead {
+            remote: None,
             plan: plan.map_err(|error| self.read_failed(error.into(), fx))?,
             outcome: self.read_outcome(Reader::Consumer { isolation }, until, None),
             leader_epoch: self.known.leader_epoch,
@@ -316,11 +350,12 @@ impl<D: Dir, T> Partition<D, T> {
         }))
     }
 
-    /// Handles ListOffsets. A replica sees offsets up to the log end.
+    /// Handles ListOffsets. A replica sees offsets up to the log end. Searches by time cover only
+    /// the local log: the caller must also search the [remote part](Self::remote_part).
     ///
     /// # Errors
     /// As [`Self::read`]. In addition, while a new leader does not yet know the true high
-    /// watermark, a consumer gets `OffsetNotAvailable` for every query except `Earliest`.
+    /// watermark, a consumer gets `OffsetNotAvailable` for the end and for searches by time.
     pub fn list_offset(
         &mut self,
         query: OffsetQuery,
@@ -329,15 +364,25 @@ impl<D: Dir, T> Partition<D, T> {
         fx: &mut Effects<T>,
     ) -> Result<Option<FoundOffset>, ReadError> {
         let leader = self.check_leader(current_leader_epoch)?;
+        self.check_not_restoring(reader)?;
         let leader_epoch = leader.leader_epoch();
         let until = match reader {
             Reader::Replica { .. } => self.log.end_offset(),
             Reader::Consumer { isolation } => {
-                if query != OffsetQuery::Earliest && !leader.knows_high_watermark() {
+                let needs_end = matches!(
+                    query,
+                    OffsetQuery::Latest | OffsetQuery::MaxTimestamp | OffsetQuery::At(_)
+                );
+                if needs_end && !leader.knows_high_watermark() {
                     return Err(ReadError::OffsetNotAvailable);
                 }
                 self.readable_until(isolation)
             }
+        };
+        let at = |offset| FoundOffset {
+            timestamp: Timestamp::NONE,
+            offset,
+            leader_epoch: self.epoch_of_offset(offset),
         };
         let found = match query {
             OffsetQuery::Latest => {
@@ -347,14 +392,16 @@ impl<D: Dir, T> Partition<D, T> {
                     leader_epoch,
                 }));
             }
-            OffsetQuery::Earliest => {
-                let offset = self.log.start_offset();
-                let epochs = self.log.leader_epochs();
-                return Ok(Some(FoundOffset {
-                    timestamp: Timestamp::NONE,
-                    offset,
-                    leader_epoch: epochs.epoch_at(offset).unwrap_or(leader_epoch),
-                }));
+            OffsetQuery::Earliest => return Ok(Some(at(self.log_start()))),
+            OffsetQuery::EarliestLocal => {
+                return Ok(Some(at(self.log_start().max(self.log.start_offset()))));
+            }
+            OffsetQuery::LatestTiered => {
+                let remote = self.remote_log().filter(|it| it.has_remote_records());
+                return Ok(remote.map(|it| at(it.end.plus(-1))));
+            }
+            OffsetQuery::EarliestPendingUpload => {
+                return Ok(self.commits_start().then(|| at(self.archived_end())));
             }
             OffsetQuery::MaxTimestamp => self.log.max_timestamp(until),
             OffsetQuery::At(timestamp) => self.log.offset_for_timestamp(timestamp, until),
@@ -373,7 +420,8 @@ impl<D: Dir, T> Partition<D, T> {
     /// or `None` if it is unknown.
     ///
     /// # Errors
-    /// `NotLeader`, `FencedLeaderEpoch`, `UnknownLeaderEpoch`, `Storage`.
+    /// `NotLeader`, `FencedLeaderEpoch`, `UnknownLeaderEpoch`, `Storage`; `Corrupt` while damage
+    /// hides where the epoch ends.
     #[cfg_attr(feature = "mutations", without(
         EpochsEndAtLogEnd
             => self.check_leader(current_leader_epoch).map(|_| Some((epoch, self.log.end_offset())))
@@ -384,7 +432,14 @@ impl<D: Dir, T> Partition<D, T> {
         epoch: LeaderEpoch,
     ) -> Result<Option<(LeaderEpoch, Offset)>, ReadError> {
         self.check_leader(current_leader_epoch)?;
-        Ok(self.local_epoch_end(epoch))
+        let found = self.local_epoch_end(epoch);
+        let mut unknown = self.log.unknown_epochs().iter();
+        match unknown.find(|it| found.is_some_and(|(_, end)| end == it.end)) {
+            Some(range) => Err(ReadError::Corrupt {
+                offset: range.start,
+            }),
+            None => Ok(found),
+        }
     }
 
     /// Like [`Self::begin_delete_records`], but also runs the jobs.
@@ -404,7 +459,7 @@ impl<D: Dir, T> Partition<D, T> {
     /// Plans the [jobs](Self::next_job) that durably advance the log start to `before`, or to the
     /// high watermark if `None`, and returns the new start. After the jobs,
     /// [`Self::is_deleted_everywhere`] tells whether they failed, and whether the followers have
-    /// learned of the start.
+    /// learned of the start. A tiered partition waits for [`Self::archive_change`] instead.
     ///
     /// # Errors
     /// `OffsetOutOfRange` beyond the high watermark; `Mirrored`; `NotLeader`; `Storage`.
@@ -420,9 +475,13 @@ impl<D: Dir, T> Partition<D, T> {
         let start = before.unwrap_or(self.high_watermark);
         if start > self.high_watermark || start.0 < 0 {
             return Err(ReadError::OffsetOutOfRange {
-                log_start: self.log.start_offset(),
+                log_start: self.log_start(),
                 log_end: self.high_watermark,
             });
+        }
+        self.request_start(start);
+        if self.commits_start() {
+            return Ok(start.max(self.log_start()));
         }
         // Advance the start even if it does not move. While this replica was a follower, it may
         // have raised the offset in memory only, and this call writes it to disk.
@@ -436,7 +495,9 @@ impl<D: Dir, T> Partition<D, T> {
     /// # Errors
     /// `NotLeader`, `Storage`.
     pub fn is_deleted_everywhere(&self, start: Offset) -> Result<bool, ReadError> {
-        Ok(self.check_leader(None)?.all_begin_at(start))
+        let leader = self.check_leader(None)?;
+        let is_durable = self.archive.is_none() || self.durable_log_start() >= start;
+        Ok(is_durable && leader.all_begin_at(start))
     }
 
     /// Checks that this replica is the leader and, if the caller sent a leader epoch, that it is
@@ -470,7 +531,7 @@ impl<D: Dir, T> Partition<D, T> {
             && self.known.isr.contains(&self.identity.me)
             && self.reconciled_epoch == Some(follower.leader_epoch())
             && !follower.is_truncating()
-            && (self.log.start_offset()..=log_end).contains(&spec.from)
+            && (self.log_start()..=log_end).contains(&spec.from)
             && matches!(self.diverging(spec, log_end), Ok(None))
     }
 
@@ -486,7 +547,7 @@ impl<D: Dir, T> Partition<D, T> {
         };
         let Some((epoch, end)) = self.local_epoch_end(last) else {
             return Err(ReadError::OffsetOutOfRange {
-                log_start: self.log.start_offset(),
+                log_start: self.log_start(),
                 log_end,
             });
         };
@@ -544,7 +605,7 @@ impl<D: Dir, T> Partition<D, T> {
             readable_until,
             high_watermark: self.high_watermark,
             last_stable_offset: self.last_stable_offset(),
-            log_start: self.log.start_offset(),
+            log_start: self.log_start(),
             diverging,
             aborted: Vec::new(),
             read_replica: None,

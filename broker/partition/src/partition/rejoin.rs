@@ -4,14 +4,16 @@
 //! for this, and only once every record that it removes is salvaged.
 
 use kuorum_metadata::mirror::{CommonPrefix, MirrorRejoin, RejoinStep};
+use kuorum_metadata::rpc::mirror::MirrorChange;
+use kuorum_protocol::record::batches;
 use kuorum_protocol::{LeaderEpoch, Now, Offset};
 use kuorum_replication::follower::TruncationAction;
-use kuorum_replication::mirror::{MirrorMode, MirrorTicket, Rejoin};
-use kuorum_storage::Dir;
+use kuorum_replication::mirror::{MirrorMode, MirrorStep, MirrorTicket, Rejoin};
 use kuorum_storage::salvage::SalvageOutcome;
+use kuorum_storage::{Dir, ProducerStates};
 
 use super::salvager::{Loss, SalvageReason};
-use super::{Effects, Partition, ProduceError, Truncation};
+use super::{Effects, Partition, ProduceError, Role, Truncation};
 
 /// How much of the log is read at once for a comparison.
 const READ_BYTES: usize = 4 << 20;
@@ -42,9 +44,14 @@ impl<D: Dir, T> Partition<D, T> {
             RejoinStep::Compare | RejoinStep::Truncate(_) => {}
         }
         self.comparison = Some(Box::new(comparison));
+        // Also before a comparison, as the last leader may have stopped right after truncating.
+        if !matches!(self.role, Role::Failed(_)) {
+            self.rewind_archive();
+        }
     }
 
-    /// Whether the log may end in records from before the last rejoin that were not compared in it.
+    /// Whether this replica may still have records that the last rejoin did not compare with the
+    /// source.
     pub(super) fn has_missed_rejoin(&self) -> bool {
         let Some(rejoin) = &self.rejoin else {
             return false;
@@ -83,6 +90,30 @@ impl<D: Dir, T> Partition<D, T> {
         self.log.cleaned() > end || (self.log.config().compact && closed_until > Some(end))
     }
 
+    /// Returns the offset from which records can be compared with the source's.
+    pub(super) fn comparable_start(&self) -> Offset {
+        let archived = self.archived_batches();
+        let first = batches(&archived).next().and_then(Result::ok);
+        first.map_or(self.log.start_offset(), |it| {
+            it.base_offset().max(self.log_start())
+        })
+    }
+
+    /// Adapts a comparison's step to the archive.
+    pub(super) fn rejoin_step(&self, mut step: MirrorStep) -> MirrorStep {
+        if self.awaits_archive_rewind() || self.needs_archived_batches().is_some() {
+            return MirrorStep::Wait;
+        }
+        // The mirror deletes what is below the prefix, so that must include the archived records.
+        if let MirrorStep::Report(MirrorChange::Rejoin(
+            RejoinStep::Joined(prefix) | RejoinStep::Truncate(prefix),
+        )) = &mut step
+        {
+            prefix.start = prefix.start.min(self.log_start());
+        }
+        step
+    }
+
     /// Compares the source's `records` with the log.
     pub(super) fn compare_fetched(
         &mut self,
@@ -91,13 +122,18 @@ impl<D: Dir, T> Partition<D, T> {
         fx: &mut Effects<T>,
     ) -> Result<(), ProduceError> {
         let (view, mut before) = (self.mirror_view(), None);
+        let archived = self.archived_batches();
         // A read ends with its segment, so one answer may need several.
         while let Some(comparison) = &mut self.comparison
             && let Some(from) = comparison.position(ticket)
             && before.replace(from) != Some(from)
             && from >= view.log_start
         {
-            match self.log.read(from, view.log_end, READ_BYTES, true) {
+            let ours = match from < self.log.start_offset() {
+                true => Ok(archived.clone()),
+                false => self.log.read(from, view.log_end, READ_BYTES, true),
+            };
+            match ours {
                 Ok(ours) => comparison.on_records(&ours, records, &view),
                 Err(error) => {
                     return Err(self.unreadable(error, from, "the log cannot be read", fx));
@@ -116,16 +152,29 @@ impl<D: Dir, T> Partition<D, T> {
     ) -> Result<CommonPrefix, String> {
         let before = self.log_view();
         let end = match self.widen_for_compaction(TruncationAction::To(prefix.end)) {
-            TruncationAction::To(end) if end > before.log_start => end,
+            TruncationAction::To(end) if end > self.log_start() => end,
             _ => Offset::ZERO,
         };
+        let is_partly_remote = self.log_start() < before.log_start;
+        if is_partly_remote && self.first_affected(end, now)? < before.log_start {
+            return Err(format!(
+                "the records below offset {} are only in the archive, and truncating would remove \
+                 some or reopen their transaction; to give them up, set \
+                 remote.storage.enable=false and remote.log.delete.on.disable=true",
+                before.log_start
+            ));
+        }
         let first = end.max(before.log_start);
         if first < before.log_end {
             self.salvage_all(first, now, fx).map_err(|cause| {
                 format!("the records from offset {first} on cannot be salvaged, and stay: {cause}")
             })?;
         }
-        let end = self.log.truncate_to(end).map_err(|error| {
+        let truncated = match is_partly_remote && end == before.log_start {
+            true => self.log.truncate_to_start(),
+            false => self.log.truncate_to(end),
+        };
+        let end = truncated.map_err(|error| {
             self.offsets_before_failure = Some(before);
             self.log_failed(error, fx).to_string()
         })?;
@@ -143,6 +192,22 @@ impl<D: Dir, T> Partition<D, T> {
             end,
             ..prefix
         })
+    }
+
+    /// Returns the first offset that a truncation to `end` removes or leaves in an open transaction.
+    /// The source may end that transaction differently than the archive's chunks say.
+    fn first_affected(&self, end: Offset, now: Now) -> Result<Offset, String> {
+        if !(self.log.start_offset()..self.log.end_offset()).contains(&end) {
+            return Ok(end);
+        }
+        let unknown = || format!("the transactions at offset {end} cannot be read");
+        let snapshot = (self.log.plan_producer_scan(end))
+            .and_then(|scan| self.log.finish_producer_scan(&scan, scan.run()))
+            .map_err(|error| format!("{}: {error}", unknown()))?;
+        let (states, _) = snapshot
+            .and_then(|it| ProducerStates::from_snapshot(&it, now.wall).ok())
+            .ok_or_else(unknown)?;
+        Ok(states.first_unstable(end).unwrap_or(end))
     }
 
     /// Salvages all records from `first` on, or none.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: only the leader gives a range up. The followers copy its empty batches.
 
+use kuorum_metadata::archive::RemoteLog;
 use kuorum_protocol::{BrokerId, Now, Offset};
 use kuorum_storage::repair::Progress;
 use kuorum_storage::{Dir, Log};
@@ -30,6 +31,18 @@ impl<D: Dir, T> Partition<D, T> {
         (self.assigned && known.replicas.contains(&me)).then_some(others)
     }
 
+    /// Returns the archived part of the log, if a repair can use it. A compacted log's cannot be
+    /// used, because it may bring back keys whose tombstones this log has already removed.
+    #[must_use]
+    #[cfg_attr(feature = "mutations", without(RepairIgnoresArchive => None))]
+    pub fn archive_for_repair(&self) -> Option<RemoteLog> {
+        let (log, damaged_at) = (&self.log, self.log.damaged_at()?);
+        let is_compacted = log.config().compact || log.cleaned() > log.start_offset();
+        let is_source = !is_compacted && (self.is_tiered() || self.is_archived());
+        let remote = self.remote_log().filter(|_| is_source)?;
+        (remote.start.max(damaged_at) < remote.end).then(|| remote.clone())
+    }
+
     /// Runs `act` on the log for a [repair](kuorum_storage::repair). Returns `None` if the replica has
     /// failed.
     pub fn repair<R>(
@@ -53,7 +66,9 @@ impl<D: Dir, T> Partition<D, T> {
             may_give_up_to,
         };
         let (start, was_damaged) = (self.log.start_offset(), self.is_damaged());
+        let lacked_epochs = !self.log.unknown_epochs().is_empty();
         let result = act(&mut self.log, progress);
+        fx.fetcher_ready |= lacked_epochs && self.log.unknown_epochs().is_empty();
         // The repair may have completed a job that retention had planned.
         fx.role_changed |= self.log.start_offset() > start;
         if let Some(failure) = self.log.failure() {

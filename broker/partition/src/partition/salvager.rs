@@ -16,8 +16,8 @@ use super::Identity;
 
 /// The words in a salvaged item's cause which say that no unclean election explains it.
 pub const LACKS_COMMITTED: &str = "lacks committed records";
-/// The words in the cause of an item from a mirror's rejoin. It has no size limit and never expires,
-/// because an ordinary operation has produced what may be the only copy of acknowledged records.
+/// Marks, in its cause, an item that a mirror's rejoin salvaged. Such an item has no size limit and
+/// never expires, because it may be the only copy of acknowledged records.
 pub const REPLACED_BY_MIRROR: &str = "a mirror's recopy or fail-back";
 
 /// A monotonic clock that can be read during a long operation.

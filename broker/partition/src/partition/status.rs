@@ -55,6 +55,14 @@ pub struct FollowerStatus {
 }
 
 impl<D: Dir, T> Partition<D, T> {
+    fn reported_start(&self) -> Offset {
+        match self.is_tiered() {
+            true => self.log_start(),
+            // A failed log's start is unreliable, and the view has the one from before.
+            false => self.log_view().log_start,
+        }
+    }
+
     /// Returns the replica's metrics.
     #[must_use]
     pub fn stats(&self) -> ReplicaStats {
@@ -84,7 +92,7 @@ impl<D: Dir, T> Partition<D, T> {
         ReplicaStats {
             silent_since: open.map(|(_, _, producer)| producer.last_append),
             size_bytes,
-            log_start: view.log_start,
+            log_start: self.reported_start(),
             high_watermark: self.high_watermark,
             parked: self.waiters.len() + self.held_errors.len(),
             producers,
@@ -100,6 +108,7 @@ impl<D: Dir, T> Partition<D, T> {
         let view = self.log_view();
         Status {
             role: match &self.role {
+                _ if self.is_loading() => "loading",
                 Role::Leader(_) => "leader",
                 Role::Follower(follower) if follower.is_truncating() => "truncating",
                 Role::Follower(_) => "follower",
@@ -109,7 +118,7 @@ impl<D: Dir, T> Partition<D, T> {
             leader: self.known.leader,
             leader_epoch: self.known.leader_epoch,
             partition_epoch: self.known.partition_epoch,
-            log_start: view.log_start,
+            log_start: self.reported_start(),
             high_watermark: self.high_watermark,
             log_end: view.log_end,
             flushed_end: view.flushed_end,

@@ -109,7 +109,7 @@ impl Replica {
         })
     }
 
-    fn append_as(
+    pub(super) fn append_as(
         &mut self,
         values: usize,
         sequence: Option<i32>,

@@ -138,6 +138,12 @@ impl<D: Dir, T> Partition<D, T> {
             .then_some(VerificationGuard(0))
     }
 
+    /// Whether the log knows the last sequence of a producer. Otherwise it accepts any.
+    pub fn knows_sequence_of(&self, id: ProducerId) -> bool {
+        let producer = self.local_producers().get(id);
+        producer.is_some_and(|it| it.last_sequence().is_some())
+    }
+
     /// As [`Self::append`], for a batch whose transaction is known to its coordinator.
     ///
     /// # Errors
@@ -150,6 +156,7 @@ impl<D: Dir, T> Partition<D, T> {
         fx: &mut Effects<T>,
     ) -> Result<Appended, ProduceError> {
         self.check_not_mirrored()?;
+        self.check_not_closed()?;
         let mut begins = None;
         if let Ok(patched) = BatchMut::parse(batch)
             && self.begins_transaction(&patched.view())

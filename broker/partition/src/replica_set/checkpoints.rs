@@ -3,6 +3,7 @@
 //! Invariant: only one checkpoint is in progress at a time. Recovery points and log start offsets
 //! are written together with the high watermarks, so that all three stay consistent.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,10 @@ use crate::LOGGER;
 /// How long a checkpoint waits for the previous checkpoint to finish. If the wait times out, for
 /// example because a disk is hung, the new checkpoint is skipped.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long one round may write producer snapshots. The rest stay due, so that a slow disk does not
+/// delay the next checkpoint.
+const SNAPSHOT_BUDGET: Duration = Duration::from_secs(2);
 
 /// One line of a checkpoint file: the topic name, the partition and the offset.
 type Line = (String, PartitionIndex, Offset);
@@ -54,10 +59,37 @@ impl<S: Shell> ReplicaSet<S> {
     /// Like [`Self::checkpoint`], for a checkpoint that can be left out. It skips the disks that
     /// have no space, where a waiting write would stop reads too.
     pub fn checkpoint_if_room(&self, shell: &S) {
+        self.checkpoint_except(shell, &self.exhausted_directories());
+    }
+
+    /// Writes the producer snapshots that are due, starting with those that shorten recovery most.
+    /// A log that has grown is due at least once per `interval`.
+    pub fn snapshot_producers(&self, shell: &S, interval: Duration) {
+        if !self.log_dirs.is_settled() {
+            return;
+        }
+        let (now, exhausted) = (shell.now(), self.exhausted_directories());
+        let mut due = Vec::new();
+        for (_, (location, hosted)) in self.select(|_, _| true) {
+            if !exhausted.contains(&location.directory) && !self.hangs(location.directory) {
+                let bytes = shell.with(&hosted, |replica, _| replica.snapshot_due(now, interval));
+                due.extend(bytes.map(|bytes| (bytes, hosted)));
+            }
+        }
+        due.sort_by_key(|(bytes, _)| Reverse(*bytes));
+        let started = shell.now().monotonic;
+        for (_, hosted) in due {
+            shell.maintain(&hosted, |replica, fx| replica.begin_snapshot(fx));
+            if shell.now().monotonic.since(started) >= SNAPSHOT_BUDGET {
+                break;
+            }
+        }
+    }
+
+    fn exhausted_directories(&self) -> Vec<DirectoryId> {
         let roots = self.log_dirs.roots();
         let exhausted = roots.filter(|(_, dir)| dir.space_level() == SpaceLevel::Exhausted);
-        let skipped: Vec<_> = exhausted.map(|(directory, _)| directory).collect();
-        self.checkpoint_except(shell, &skipped);
+        exhausted.map(|(directory, _)| directory).collect()
     }
 
     fn checkpoint_except(&self, shell: &S, skipped: &[DirectoryId]) {

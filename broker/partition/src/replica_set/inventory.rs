@@ -10,7 +10,7 @@ use kuorum_storage::{Dir, FoundLog};
 use tracing::info;
 
 use super::{ReplicaSet, Shell};
-use crate::LOGGER;
+use crate::{LOGGER, archive_note};
 
 impl<S: Shell> ReplicaSet<S> {
     /// Lists the open logs and the stray logs (kept on disk, but no longer in use), without
@@ -36,6 +36,7 @@ impl<S: Shell> ReplicaSet<S> {
                     partition: key.1,
                     directory: location.directory,
                     last_epoch: log.leader_epochs().latest(),
+                    start_offset: log.start_offset(),
                     end_offset: log.end_offset(),
                     bytes: log.size_bytes(),
                     first_segment_bytes: first.map_or(0, |segment| segment.size_bytes),
@@ -44,6 +45,7 @@ impl<S: Shell> ReplicaSet<S> {
                     highest_producer_id: log.producers().iter().map(|(id, _)| id).max(),
                     damaged: damaged.contains(&key),
                     restored: restored.contains(&key),
+                    remote: archive_note::read(log.dir()),
                 }
             }));
         }

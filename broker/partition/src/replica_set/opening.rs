@@ -9,12 +9,12 @@ use std::sync::Arc;
 use kuorum_metadata::{LogState, LogStates, MetadataImage};
 use kuorum_protocol::{DirectoryId, TopicId};
 use kuorum_replication::{Durability, ReplicationSettings};
+use kuorum_storage::parallel::in_parallel;
 use kuorum_storage::salvage::SALVAGE;
 use kuorum_storage::{CheckpointedState, Dir, FoundLog, Log, LogConfig, LogError, Recovery};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
-use super::parallel::in_parallel;
 use super::{Held, Key, ReplicaSet, Shell};
 use crate::LOGGER;
 use crate::partition::Partition;

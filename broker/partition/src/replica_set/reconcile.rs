@@ -14,14 +14,14 @@ use kuorum_metadata::{MetadataDelta, MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId, Offset, Timestamp};
 use kuorum_replication::Assignment;
 use kuorum_replication::mirror::MirrorMode;
+use kuorum_storage::parallel::in_parallel;
 use kuorum_storage::{Log, LogError, PendingDeletion};
 use tracing::{error, info, warn};
 
-use super::parallel::in_parallel;
 use super::unverified::end_of;
 use super::{Key, Location, ReplicaSet, Shell};
 use crate::LOGGER;
-use crate::partition::Partition;
+use crate::partition::{Effects, Partition};
 use crate::topic_settings::TopicSettings;
 
 /// A partition that has a replica here, and its topic's name.
@@ -267,6 +267,9 @@ impl<S: Shell> ReplicaSet<S> {
                     let identity = self.identity(topic, *key);
                     let mut replica = Partition::new(identity, log, settings.terms, Offset::ZERO);
                     replica.set_salvage_policy(settings.salvage);
+                    let remote = image.remote_log(key.0, key.1);
+                    // No request waits for a new replica, so the effects can be dropped.
+                    replica.set_archive(settings.archive, remote, &mut Effects::default());
                     Some(self.hold(shell, replica, directory, Some(partition)))
                 }
                 Err(error) => {
@@ -324,8 +327,13 @@ impl<S: Shell> ReplicaSet<S> {
         }
         let mut settings: BTreeMap<Arc<str>, TopicSettings> = BTreeMap::new();
         let mut skipped = Vec::new();
+        let is_archive_changed =
+            |key: &Key| delta.is_none_or(|delta| delta.archives_changed.contains(key));
         let concerned = self.select(|key, location| {
-            is_changed(key) || brokers_changed || configured.contains(&location.topic)
+            is_changed(key)
+                || is_archive_changed(key)
+                || brokers_changed
+                || configured.contains(&location.topic)
         });
         for (key, (location, hosted)) in concerned {
             let partition = image.partition(key.0, key.1);
@@ -338,7 +346,7 @@ impl<S: Shell> ReplicaSet<S> {
                 skipped.extend(is_changed(&key).then_some(key));
                 continue;
             }
-            if configured.contains(&location.topic) {
+            if configured.contains(&location.topic) || is_archive_changed(&key) {
                 let wanted = settings
                     .entry(Arc::clone(&location.topic))
                     .or_insert_with(|| self.settings(image, &location.topic))
@@ -348,6 +356,7 @@ impl<S: Shell> ReplicaSet<S> {
                     replica.set_settings(wanted.terms, now, fx);
                     replica.set_log_config(wanted.log);
                     replica.set_salvage_policy(wanted.salvage);
+                    replica.set_archive(wanted.archive, image.remote_log(key.0, key.1), fx);
                 });
             }
             let cause = match delta {
@@ -386,6 +395,9 @@ impl<S: Shell> ReplicaSet<S> {
                 replica.set_rejoin(*rejoin);
             }
             replica.set_mirror_mode(MirrorMode::of(image, key.0, key.1));
+            let pending = image.pending_restore(key.0, key.1);
+            replica.set_restore(image.restored_log(key.0, key.1), pending);
+            replica.set_closed(image.is_closed(key.0), image.offset());
             replica.apply(&assignment, now, fx);
             let end = end_of(replica.log());
             self.unverified
@@ -416,7 +428,9 @@ enum Configured<'a> {
 
 impl<'a> Configured<'a> {
     fn of(delta: Option<&'a MetadataDelta>, me: BrokerId) -> Self {
-        let Some(delta) = delta.filter(|delta| !delta.features_changed) else {
+        let Some(delta) =
+            delta.filter(|delta| !delta.features_changed && !delta.archive_locations_changed)
+        else {
             return Self::All;
         };
         let mut topics = HashSet::new();

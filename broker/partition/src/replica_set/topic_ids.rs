@@ -25,6 +25,10 @@ impl<S: Shell> ReplicaSet<S> {
                     shell.with(&hosted, |replica, fx| replica.retire(fx));
                 }
             }
+            let found = &FoundLog {
+                topic_id: Some(id),
+                ..found.clone()
+            };
             // An error takes the log directory offline, which the registration reports.
             if self.log_dirs.restore_topic_id(found, id).is_ok()
                 && let Some(evidence) = self.open_one(shell, found, id)

@@ -1,4 +1,4 @@
-//! A follower's disk writes when its leader's log start offset rises.
+//! A follower whose leader's log start offset rises, or whose own log is damaged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use kuorum_protocol::record::{BatchBuilder, BatchMut, Codec};
 use kuorum_protocol::{BrokerEpoch, BrokerId, PartitionEpoch, Timestamp, TopicId};
 use kuorum_replication::{Assignment, Registration};
-use kuorum_storage::{CheckpointedState, DeletionReason, Log, LogConfig, SimDir};
+use kuorum_storage::{CheckpointedState, DeletionReason, DirFile, Log, LogConfig, SimDir};
 
 use super::*;
-use crate::partition::{Identity, ReplicationSettings};
+use crate::partition::{Identity, ReadError, ReplicationSettings};
 
 const LEADER_EPOCH: LeaderEpoch = LeaderEpoch(1);
 
@@ -95,6 +95,40 @@ fn hears_of_start(follower: &mut Partition<SimDir, ()>, start: i64) {
     };
     follower.on_fetched(&ticket, &nothing, now(3), &mut Effects::default());
     assert_eq!(follower.log().start_offset(), Offset(start));
+}
+
+/// Such a replica rejoined the ISR, and as leader would have misled its followers' truncation.
+#[test]
+fn a_replica_neither_fetches_nor_answers_with_epochs_that_damage_hides() {
+    let disk = SimDir::new(7);
+    let sound = follower(&disk, 5);
+    let (identity, mut assignment) = (sound.identity.clone(), sound.known.clone());
+    let file = sound.log().dir().open("00000000000000000000.log").unwrap();
+    file.write_at(&[0; 100], 0).unwrap();
+    drop(sound);
+    let known = CheckpointedState {
+        same_boot: true,
+        ..CheckpointedState::default()
+    };
+    let settings = ReplicationSettings::default();
+    let mut replica = Partition::new(identity, open(&disk, known), settings, Offset::ZERO);
+    let fx = &mut Effects::<()>::default();
+    replica.apply(&assignment, now(1), fx);
+    let FollowerStep::EpochEnd { ticket, epoch, .. } = replica.next_step(now(2)) else {
+        panic!("a follower first compares its log");
+    };
+    replica.on_epoch_end(&ticket, Some((epoch, Offset(5))), now(2), fx);
+    assert_eq!(replica.next_step(now(3)), FollowerStep::Nothing);
+
+    (assignment.leader, assignment.leader_epoch) = (Some(BrokerId(2)), LeaderEpoch(2));
+    replica.apply(&assignment, now(3), fx);
+    let hidden = replica.end_offset_for_epoch(None, LeaderEpoch(0));
+    assert!(
+        matches!(hidden, Err(ReadError::Corrupt { .. })),
+        "{hidden:?}"
+    );
+    let last = replica.end_offset_for_epoch(None, epoch).unwrap();
+    assert_eq!(last, Some((epoch, Offset(5))));
 }
 
 /// A follower must not fsync when it adopts its leader's new log start offset. One task fetches all

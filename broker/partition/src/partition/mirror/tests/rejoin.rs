@@ -2,13 +2,15 @@
 //! with one letter for each record, and `-` for each one that is deleted.
 
 use kuorum_metadata::mirror::RejoinKind::{FailBack, FromStart, Recopy, Resume};
-use kuorum_metadata::mirror::{MirrorRejoin, RejoinKind, RejoinStep};
+use kuorum_metadata::mirror::{CommonPrefix, MirrorRejoin, RejoinKind, RejoinStep};
+use kuorum_metadata::rpc::archive::ArchiveChange;
 use kuorum_protocol::Monotonic;
 use kuorum_protocol::record::{BatchBuilder, Codec};
 use kuorum_replication::Assignment;
 use kuorum_storage::{LogConfig, SimDir, salvage};
 
 use super::*;
+use crate::partition::archive::tests::{SETTINGS, tiered};
 use crate::partition::{Salvager, Stopwatch};
 
 fn replace_source(sites: &mut Sites, epoch: i32, log: &str) {
@@ -216,4 +218,115 @@ fn a_recreated_topic_is_noticed_without_its_id() {
             assert_eq!(sites.range().1, if expected.is_some() { 3 } else { 5 });
         }
     }
+}
+
+#[test]
+fn a_tiered_log_keeps_its_history_and_loses_only_local_records() {
+    // The local start, the source's log, and the offset from which the partition follows again.
+    for (local_start, theirs, expected) in [
+        (4, "abcdef", Some(4)),
+        (2, "abcx", Some(3)),
+        (2, "abx", Some(2)),
+        (2, "ax", None),
+    ] {
+        let (mut sites, local_start) = (copy_of("abcd"), Offset(local_start));
+        let set_archived = |sites: &mut Sites, end| {
+            let remote = tiered(0, end);
+            (sites.leader).step(|it, _, fx| it.set_archive(SETTINGS, Some(&remote), fx));
+        };
+        set_archived(&mut sites, 4);
+        let log = &mut sites.leader.it.log;
+        let archived = log.read(Offset(1), local_start, 1 << 20, true).unwrap();
+        log.advance_start(local_start).unwrap();
+        replace_source(&mut sites, 50, theirs);
+        let mut step = RejoinStep::Compare;
+        let joined = loop {
+            begin(&mut sites, Recopy, step);
+            let needed = sites.leader.it.needs_archived_batches().unwrap();
+            (sites.leader.it).set_archived_batches(&needed, archived.clone());
+            if let Some(plan) = sites.leader.step(|it, now, _| it.plan_upload(now)) {
+                assert_eq!((sites.copy(), &sites.reported), (None, &None));
+                set_archived(&mut sites, plan.upload.max_end.0);
+            }
+            assert_eq!(sites.copy(), None);
+            match sites.reported.take().unwrap() {
+                MirrorChange::Rejoin(RejoinStep::Joined(it)) => break Some((it.start.0, it.end.0)),
+                MirrorChange::Rejoin(next) => step = next,
+                _ => break None,
+            }
+        };
+        assert_eq!(joined, expected.map(|end| (0, end)), "{theirs}");
+        let (leader, end) = (&sites.leader.it, Offset(expected.unwrap_or(4)));
+        assert_eq!((leader.log.end_offset(), leader.archived_end()), (end, end));
+    }
+}
+
+#[test]
+fn a_tiered_mirror_skips_a_gap_only_once_its_log_start_is_committed() {
+    let mut sites = Sites::new(false);
+    sites.write(3);
+    assert_eq!(sites.copy(), None);
+    sites.write(5);
+    sites.write(1);
+    sites.delete_at_source(8);
+    for (committed, range, wanted) in [(0, (0, 3), 3), (3, (8, 9), 8)] {
+        let remote = tiered(committed, 3);
+        (sites.leader).step(|it, _, fx| it.set_archive(SETTINGS, Some(&remote), fx));
+        assert_eq!((sites.copy(), sites.range()), (None, range));
+        let due = sites
+            .leader
+            .step(|it, now, _| it.archive_change(now))
+            .unwrap();
+        assert_eq!(due.change, ArchiveChange::AdvanceStart(Offset(wanted)));
+    }
+}
+
+#[test]
+fn a_transaction_is_reopened_only_if_all_its_chunks_can_be_written_again() {
+    // A transaction has the records 1 and 2, and its marker is truncated.
+    for (local_start, log_end, rewound_to) in [(1, 3, Some(Offset(1))), (2, 4, None)] {
+        let mut sites = copy_of("a");
+        for sequence in 0..2 {
+            sites.source.append_in_transaction(1, sequence).unwrap();
+        }
+        commit(&mut sites.source, 7);
+        sites.source.flush();
+        assert_eq!((sites.copy(), sites.range()), (None, (0, 4)));
+        (sites.leader).step(|it, _, fx| it.set_archive(SETTINGS, Some(&tiered(0, 3)), fx));
+        sites
+            .leader
+            .it
+            .log
+            .advance_start(Offset(local_start))
+            .unwrap();
+        let prefix = CommonPrefix {
+            start: Offset(0),
+            end: Offset(3),
+            source_epoch: LeaderEpoch(50),
+            compared_at: Now::default().wall,
+        };
+        // The second step follows if the leader stops before it has shortened the archive.
+        for step in [RejoinStep::Truncate(prefix), RejoinStep::Compare] {
+            begin(&mut sites, FailBack, step);
+            let plan = sites.leader.step(|it, now, _| it.plan_upload(now));
+            assert_eq!(plan.map(|it| it.upload.max_end), rewound_to);
+            assert_eq!(sites.leader.it.log.end_offset(), Offset(log_end));
+        }
+    }
+}
+
+#[test]
+fn a_follower_that_loaded_the_archive_before_its_rewind_starts_again() {
+    let mut sites = copy_of("abcd");
+    replace_source(&mut sites, 50, "abx");
+    assert_eq!(rejoin(&mut sites, FailBack), Some(2));
+    // Its stale metadata had the old archived end. The rejoin ends with a new leader epoch.
+    sites.follower.it.log.reset_to(Offset(4)).unwrap();
+    let assignment = Assignment {
+        leader_epoch: LeaderEpoch(sites.epoch + 1),
+        isr: [sites.leader.it.identity.me].into(),
+        ..sites.leader.it.known.clone()
+    };
+    (sites.follower).step(|it, now, fx| it.apply(&assignment, now, fx));
+    assert_eq!(sites.follower.it.log.end_offset(), Offset(0));
 }
