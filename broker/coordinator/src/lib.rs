@@ -23,6 +23,7 @@ pub mod step;
 pub mod subscription;
 #[cfg(test)]
 mod tests;
+pub mod topic_offsets;
 pub mod transaction;
 
 pub use event_limiter::EventDecision;

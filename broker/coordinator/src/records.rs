@@ -23,7 +23,7 @@ const GROUP_VALUE: i16 = 3;
 const FLEXIBLE_VALUE: i16 = 4;
 /// The number of the tagged field that holds the topic id in an offset commit record.
 const TOPIC_ID: u32 = 0;
-/// The tagged field of an [`Origin`], far from Kafka's numbers. Kafka's tools skip it.
+/// The tag of the [`Origin`] field, high enough not to collide with Kafka's. Its tools skip it.
 const ORIGIN: u32 = 10_000;
 
 /// A group's committed offset for one partition.
@@ -50,7 +50,8 @@ pub enum Origin {
     Source,
     /// A client of this cluster.
     Local {
-        /// The group's term in the mirror at the time. The commit is void in any later term.
+        /// When the group had last begun to follow the source. If it begins to follow again, the
+        /// source's offset replaces this commit.
         term: Timestamp,
         /// Unlike `committed_at`, this stays the same when the offset is renewed.
         at: Timestamp,

@@ -7,6 +7,7 @@ pub mod consumer;
 mod machine;
 pub mod mirror;
 pub mod offsets;
+mod restore;
 pub mod transactions;
 
 use std::cmp::Reverse;

@@ -10,5 +10,6 @@ mod migration;
 mod mirror;
 mod offsets;
 mod records;
+mod restore;
 mod transactions;
 mod world;

@@ -213,6 +213,10 @@ impl<T> Group<T> {
             .partitions()
             .filter(|(topic, _, entry)| {
                 let is_over = entry.all().all(|offset| {
+                    let restored_at = topics.restored_at(topic);
+                    if restored_at.is_some_and(|at| offset.committed_at < at && !is_over(at)) {
+                        return false;
+                    }
                     if let Some(expires_at) = offset.expires_at {
                         return now >= expires_at;
                     }

@@ -28,12 +28,13 @@ pub struct SourceOffset {
     pub changed_at: Option<Timestamp>,
 }
 
-/// How a group's offsets relate to the source's after a copy. Its highest partition counts.
+/// How a group's offsets relate to the source's after a copy. If its partitions differ in this, the
+/// variant that is listed last applies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Relation {
     #[default]
     Same,
-    /// The group has continued here, and stands still at the source.
+    /// The group has committed here, and its offsets at the source have not changed since.
     Moved,
     /// It has committed here, but the source is ahead or has changed since.
     Diverged,
@@ -52,7 +53,7 @@ impl<T> Shard<T> {
         self.stores_origins = is_allowed;
     }
 
-    /// Returns a record without what the feature level does not allow.
+    /// Removes the offset's origin from a record if the feature level does not allow storing it.
     pub(super) fn storable<'a>(&self, entry: &'a Entry) -> Cow<'a, Entry> {
         let has_origin =
             matches!(entry, Entry::Offset { value: Some(it), .. } if it.origin.is_some());
@@ -216,8 +217,9 @@ impl<T> Shard<T> {
     }
 }
 
-/// Returns who committed our offset. If that was not stored, it counts as a client's if it has a
-/// leader epoch, which no copy has, or is above the source's: no offset is lowered on a guess.
+/// Returns who committed our offset. If that was not stored, a client is assumed in two cases: the
+/// offset has a leader epoch, which copies never have, or it is above the source's, so that
+/// replacing it would rewind the group.
 #[cfg_attr(feature = "mutations", without(MirrorRewindsGroups => Origin::Source))]
 fn origin(ours: &CommittedOffset, theirs: &SourceOffset) -> Origin {
     let at = ours.committed_at;

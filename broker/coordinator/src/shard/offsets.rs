@@ -38,6 +38,8 @@ impl<T> Shard<T> {
                 true => ErrorCode::IllegalGeneration,
                 false => ErrorCode::GroupIdNotFound,
             })
+        } else if self.commits_stale_positions(&commits) {
+            Some(ErrorCode::UnknownMemberId)
         } else if self.is_superseded(group, who)
             && commits.iter().any(|commit| self.rewinds(group, commit))
         {
@@ -128,6 +130,9 @@ impl<T> Shard<T> {
         wanted: &OffsetsQuery,
     ) -> Result<FoundOffsets, ErrorCode> {
         self.may_fetch_offsets(group, wanted.member_id.as_deref(), wanted.member_epoch)?;
+        if self.awaits_offsets(wanted) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         let mut found = FoundOffsets::default();
         match &wanted.topics {
             Some(topics) => {

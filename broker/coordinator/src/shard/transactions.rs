@@ -36,6 +36,11 @@ impl<T> Shard<T> {
             Some(ErrorCode::InvalidGroupId)
         } else if !self.groups.contains_key(group) && who.generation >= 0 {
             Some(ErrorCode::IllegalGeneration)
+        } else if self.commits_stale_positions(&commits) {
+            Some(ErrorCode::UnknownMemberId)
+        } else if commits.iter().any(|it| self.topics.is_closed(&it.topic)) {
+            // The topic's last point would lack this offset, so a restore would repeat the input.
+            Some(ErrorCode::CoordinatorLoadInProgress)
         } else {
             None
         };

@@ -34,6 +34,8 @@ pub enum FenceReason {
     TakenOver,
     /// An operator aborted the transaction.
     Aborted,
+    /// The transaction did not end before the deletion of one of its archived topics.
+    TopicDeleted,
     /// A request arrived from a producer that had already been fenced and no longer owns its
     /// transactional id.
     StaleRequest,
@@ -49,6 +51,9 @@ impl FenceReason {
                 "another producer started with the same transactional.id, and the open transaction was aborted"
             }
             Self::Aborted => "an operator aborted its transaction",
+            Self::TopicDeleted => {
+                "its transaction was aborted, because one of its topics is being deleted"
+            }
             Self::StaleRequest => "it sent a request after it had lost its transactional.id",
         }
     }

@@ -9,6 +9,8 @@
 //! Invariant: a transaction's completion is in the log before the id's next state, so markers are
 //! never resent once the next transaction is open (docs/adr/0031-completion-is-recorded-later.md).
 
+mod points;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ use super::{
 };
 use crate::event_limiter::EventLimiter;
 use crate::machine::{self, Machine, Write};
+pub use points::UnfinishedCommit;
 
 /// How long a request waits for the previous operation on its transactional id before it fails with
 /// CONCURRENT_TRANSACTIONS. A short wait here is faster than the client's backoff and retry.
@@ -113,6 +116,10 @@ pub struct Shard<T> {
     unrecorded: BTreeMap<String, Monotonic>,
     next_abort: Monotonic,
     next_expiry: Monotonic,
+    /// Set while commits wait for a restore point.
+    paused_until: Option<Monotonic>,
+    /// The topics that no further transaction may include, and until when.
+    closed_topics: BTreeMap<String, Monotonic>,
 }
 
 impl<T> Shard<T> {
@@ -127,6 +134,8 @@ impl<T> Shard<T> {
             next_write: 0,
             with_waiters: BTreeSet::new(),
             unrecorded: BTreeMap::new(),
+            paused_until: None,
+            closed_topics: BTreeMap::new(),
         }
     }
 
@@ -164,6 +173,13 @@ impl<T> Shard<T> {
                 }
                 let tokens = waiting.tokens.into_iter();
                 fx.responses.extend(tokens.map(|token| (token, outcome)));
+            }
+            Decision::Record(next, _) if self.is_delayed(&next) => {
+                let until = self.paused_until.unwrap_or(now.monotonic) + MAX_WAIT;
+                self.enqueue(id, Waiting { until, ..waiting });
+            }
+            Decision::Record(next, _) if self.enters_closed_topic(id, &next) => {
+                self.enqueue(id, waiting);
             }
             Decision::Record(next, response) => {
                 let then = match waiting.request {
@@ -550,8 +566,10 @@ impl<T> Machine for Shard<T> {
     }
 
     fn tick(&mut self, now: Now, fx: &mut Effects<T>) {
+        self.expire_restrictions(now, fx);
         self.expire_waiters(now.monotonic, fx);
-        if self.next_abort <= now.monotonic {
+        // A transaction must not time out because its commit is being delayed.
+        if self.next_abort <= now.monotonic && self.paused_until.is_none() {
             self.next_abort = now.monotonic + self.settings.abort_interval;
             self.abort_timed_out(now.wall, fx);
         }

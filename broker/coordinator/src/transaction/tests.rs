@@ -2,6 +2,7 @@
 //! fail.
 
 mod completion;
+mod points;
 mod records;
 mod rules;
 mod stories;

@@ -20,17 +20,39 @@ pub trait Topics: Debug + Send + Sync {
     /// Calls `visit` with each topic name.
     fn each(&self, visit: &mut dyn FnMut(&str));
 
-    /// The term with which a group's commits are marked, if the topic belongs to a mirror.
+    /// If the topic belongs to a mirror, returns the term to store with the group's commits: the
+    /// time at which the group last began to follow the source.
     fn mirror_term(&self, _group: &str, _topic: &str) -> Option<Timestamp> {
         None
     }
 
-    /// If a mirror has replaced a partition's records by others: from which offset on, and when.
+    /// Returns the first offset at which a mirror or a restore has replaced the partition's
+    /// records, and when.
     fn replaced_from(
         &self,
         _topic: &str,
         _partition: PartitionIndex,
     ) -> Option<(Offset, Timestamp)> {
+        None
+    }
+
+    /// Whether the topic's last restore point is being taken, before its deletion.
+    fn is_closed(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// Whether the topic was restored from the archive, and its groups' offsets are not back yet.
+    fn awaits_offsets(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// Whether another topic had this restored topic's name after the original.
+    fn was_name_reused(&self, _topic: &str) -> bool {
+        false
+    }
+
+    /// When the topic was restored from the archive. The retention of older offsets restarts then.
+    fn restored_at(&self, _topic: &str) -> Option<Timestamp> {
         None
     }
 

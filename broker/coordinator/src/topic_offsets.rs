@@ -1,0 +1,101 @@
+//! Extracts the groups' offsets on one topic from a copy of a partition of `__consumer_offsets`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+
+use bytes::Bytes;
+use kuorum_protocol::record::{BatchView, DecompressLimit, EndMarker, RecordsReader};
+use kuorum_protocol::{Offset, ProducerId, TopicId};
+
+use crate::group::offsets::Offsets;
+use crate::records::{CommittedOffset, Entry};
+
+/// The offsets found so far. Unlike a coordinator, it holds nothing about other topics.
+#[derive(Debug)]
+pub struct TopicOffsets {
+    topic: String,
+    topic_id: TopicId,
+    next: Offset,
+    groups: BTreeMap<String, Offsets>,
+    /// For each producer, the groups in which its open transaction has offsets.
+    staging: BTreeMap<ProducerId, BTreeSet<String>>,
+}
+
+impl TopicOffsets {
+    pub fn new(topic: &str, topic_id: TopicId, start: Offset) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            topic_id,
+            next: start,
+            groups: BTreeMap::new(),
+            staging: BTreeMap::new(),
+        }
+    }
+
+    /// Removes the first batch from `records` and applies it, unless it was applied before.
+    ///
+    /// # Errors
+    /// If the batch or a record cannot be decoded.
+    pub fn replay_next(&mut self, records: &mut Bytes) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let size = BatchView::parse(records)?.size();
+        let bytes = records.split_to(size);
+        let batch = BatchView::parse(&bytes)?;
+        if batch.next_offset() <= self.next {
+            return Ok(());
+        }
+        self.next = batch.next_offset();
+        let producer = batch.producer_id();
+        if let Some(marker) = EndMarker::of(&batch) {
+            for group in self.staging.remove(&producer).unwrap_or_default() {
+                let offsets = self.groups.entry(group).or_default();
+                offsets.end(producer, marker.committed);
+            }
+        }
+        if batch.is_control() {
+            return Ok(());
+        }
+        for record in RecordsReader::new(&bytes, DecompressLimit::CONSUMED)? {
+            let record = record?;
+            if let Some(key) = &record.key
+                && let Some(entry) = Entry::decode(key, record.value.as_ref())?
+            {
+                self.apply(entry, batch.is_transactional().then_some(producer));
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, entry: Entry, producer: Option<ProducerId>) {
+        if let Entry::Offset {
+            group,
+            topic,
+            partition,
+            value,
+        } = entry
+            && topic == self.topic
+        {
+            let offsets = self.groups.entry(group.clone()).or_default();
+            match (value, producer) {
+                (Some(value), Some(producer)) => {
+                    offsets.stage(producer, topic, partition, value);
+                    self.staging.entry(producer).or_default().insert(group);
+                }
+                (value, _) => offsets.replay(topic, partition, value),
+            }
+        }
+    }
+
+    /// Returns the groups that have offsets in an open transaction.
+    pub fn undecided(&self) -> impl Iterator<Item = &String> {
+        self.staging.values().flatten()
+    }
+
+    /// Returns each group's committed offsets by partition. Open transactions count as aborted.
+    pub fn committed(&self) -> impl Iterator<Item = (&str, Vec<(i32, &CommittedOffset)>)> {
+        self.groups.iter().filter_map(|(group, offsets)| {
+            let offsets = offsets.iter().filter(|(.., it)| it.is_of(self.topic_id));
+            let offsets = Vec::from_iter(offsets.map(|(_, partition, it)| (partition, it)));
+            (!offsets.is_empty()).then_some((group.as_str(), offsets))
+        })
+    }
+}
