@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
+use kuorum_archive::Memory;
 use kuorum_metadata::config_def::{self, ListenAddress};
 use kuorum_metadata::rpc::is_cluster_id;
 use kuorum_metadata::rpc::security::accepts_http_tls;
@@ -89,6 +90,8 @@ pub struct Environment<N> {
     pub clock: Clock,
     /// The log directories.
     pub disks: Vec<AnyDir>,
+    /// Takes the place of the archive's store in simulations.
+    pub archive: Option<Memory>,
     /// Flushes logs to disk.
     pub flusher: Flusher,
     /// Used for listening and for connecting to other brokers without TLS.
@@ -132,6 +135,7 @@ impl Environment<SystemNetwork> {
         Ok(Self {
             clock,
             disks: real_dirs(values).map(AnyDir::new).collect(),
+            archive: None,
             flusher,
             network: Arc::new(SystemNetwork),
             http: controller_client(),
@@ -168,6 +172,7 @@ impl Broker {
         let Environment {
             clock,
             disks,
+            archive,
             flusher,
             network,
             certificates,
@@ -211,7 +216,7 @@ impl Broker {
             &clock,
             &metrics,
             &cluster,
-            (log_dirs, flusher),
+            (log_dirs, flusher, archive),
             network,
             (&supervisor, &stop),
         );
@@ -250,6 +255,7 @@ impl Broker {
             cluster_id: config.cluster_id.clone(),
             metadata: Arc::clone(&services.metadata),
             replicas: Arc::clone(&services.replicas),
+            archive: Arc::clone(&services.archive),
             http: broker_http,
         };
         repairer.start(&supervisor, &stop);

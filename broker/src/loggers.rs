@@ -29,6 +29,7 @@ const LISTED: &[&str] = &[
     "kuorum_storage",
     "kuorum_storage::disk",
     "kuorum_storage::flush",
+    "kuorum_storage::journal",
     "kuorum_storage::log",
     "kuorum_storage::log_dirs",
     "kuorum_storage::recovery",

@@ -15,10 +15,10 @@ use kuorum_broker::loggers::Loggers;
 use kuorum_broker::replicas::disk_threads;
 use kuorum_metadata::config_def::LogFormat;
 use kuorum_transport::program::{self, StopSignals};
-use kuorum_transport::{Clock, descriptors, logging};
+use kuorum_transport::{Clock, allocator, descriptors, logging};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::MiMalloc = allocator::MiMalloc;
 
 /// A Kuorum broker.
 #[derive(Debug, Parser)]
@@ -48,6 +48,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    allocator::start();
     #[cfg(feature = "mutations")]
     if let Ok(rule) = std::env::var("KUORUM_WITHOUT")
         && let Err(error) = kuorum_metadata::mutation::switch_off_everywhere(&rule)
@@ -78,7 +79,9 @@ fn format(path: &Path, cluster_id: &str) -> Result<()> {
 fn run(path: &Path) -> Result<()> {
     let values = config::load(path)?;
     let is_json = values.log_format == LogFormat::Json;
-    let (levels, set_filter) = logging::start("info", is_json).context("cannot start logging")?;
+    // `object_store` logs every retry. The broker reports the archive's failures itself.
+    let started = logging::start("info,object_store=off", is_json);
+    let (levels, set_filter) = started.context("cannot start logging")?;
     let loggers = Loggers::new(&levels, set_filter);
     descriptors::raise();
     let runtime = broker::build_runtime().context("cannot start the runtime")?;

@@ -174,7 +174,7 @@ impl TestBroker {
             &clock,
             &metrics,
             &cluster,
-            (log_dirs, Flusher::new(1, 1, || ()).expect("a thread")),
+            (log_dirs, Flusher::new(1, 1, || ()).expect("a thread"), None),
             Arc::new(SystemNetwork),
             (&Supervisor::new(), &stop),
         );

@@ -18,6 +18,7 @@ use kuorum_transport::Instant;
 
 use crate::api::pending_writes::PendingWrites;
 use crate::api::quotas::{Meter, Pause};
+use crate::api::refused_batches::RefusedBatches;
 use crate::api::services::{BrokerServices, SharedServices};
 use crate::config::INTERNAL;
 
@@ -47,6 +48,8 @@ pub struct Context {
     /// Tracks the records that were produced on this connection but that the partition leader has
     /// not flushed yet. Until they are flushed, a read on the same connection may not see them.
     pub pending_writes: Arc<PendingWrites>,
+    /// The batches that were refused on this connection and that their producers will retry.
+    pub refused_batches: Arc<RefusedBatches>,
     /// Counts this request against the caller's quotas, if any is set.
     pub meter: Option<Arc<Meter>>,
 }
@@ -72,6 +75,7 @@ impl Context {
             client_host,
             connection: 0,
             pending_writes: Arc::default(),
+            refused_batches: Arc::default(),
             meter: None,
         }
     }

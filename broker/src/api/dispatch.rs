@@ -25,6 +25,7 @@ use crate::api::handlers::{self, Row};
 use crate::api::identity::is_node_client_id;
 use crate::api::pending_writes::PendingWrites;
 use crate::api::quotas::{Pause, timed};
+use crate::api::refused_batches::RefusedBatches;
 use crate::api::services::BrokerServices;
 use crate::metrics::clients::Counted;
 use crate::metrics::connections::{Connection, Listed};
@@ -57,6 +58,7 @@ pub struct Session {
     host: Arc<str>,
     connection: u64,
     pending_writes: Arc<PendingWrites>,
+    refused_batches: Arc<RefusedBatches>,
     pause: Pause,
     client_id: Option<Arc<str>>,
     /// Whether AddOffsetsToTxn was received with no EndTxn since.
@@ -96,6 +98,7 @@ impl Dispatch {
         cx.is_node = session.is_node;
         cx.connection = session.connection;
         cx.pending_writes = Arc::clone(&session.pending_writes);
+        cx.refused_batches = Arc::clone(&session.refused_batches);
         cx
     }
 
@@ -230,6 +233,7 @@ impl Service for Dispatch {
             host: format!("/{}", peer.address.ip()).into(),
             connection: peer.number,
             pending_writes: Arc::default(),
+            refused_batches: Arc::default(),
             pause: Pause::default(),
             client_id: None,
             has_offsets: false,

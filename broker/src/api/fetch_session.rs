@@ -17,7 +17,7 @@ use std::time::Duration;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::fetch::NO_SESSION;
 use kuorum_protocol::{Monotonic, PartitionIndex, TopicId};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 pub use partitions::{FetchPartitions, PendingFetch};
 
@@ -25,7 +25,7 @@ pub use partitions::{FetchPartitions, PendingFetch};
 pub(crate) const FINAL_EPOCH: i32 = -1;
 
 /// The epoch of a request that wants a new session.
-const INITIAL_EPOCH: i32 = 0;
+pub(crate) const INITIAL_EPOCH: i32 = 0;
 
 /// A fetch session that has been unused for this long may be evicted by any new session
 /// (`min.incremental.fetch.session.eviction.ms`).
@@ -169,12 +169,13 @@ impl FetchPlan {
 #[derive(Debug)]
 pub struct FetchSessions {
     slots: usize,
-    state: Mutex<State>,
+    /// Locked for writing only to open or close a session.
+    state: RwLock<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    sessions: HashMap<i32, Session>,
+    sessions: HashMap<i32, Mutex<Session>>,
     evictions: u64,
 }
 
@@ -203,13 +204,13 @@ impl FetchSessions {
     pub fn new(slots: usize) -> Self {
         Self {
             slots,
-            state: Mutex::default(),
+            state: RwLock::default(),
         }
     }
 
     /// Returns the number of sessions and the total number of evictions.
     pub fn counts(&self) -> (usize, u64) {
-        let state = self.state.lock();
+        let state = self.state.read();
         (state.sessions.len(), state.evictions)
     }
 
@@ -223,10 +224,11 @@ impl FetchSessions {
         now: Monotonic,
         random: u64,
     ) -> Result<FetchPlan, ErrorCode> {
-        let (mut state, kind) = {
-            let mut cache = self.state.lock();
-            if let FINAL_EPOCH | INITIAL_EPOCH = ask.epoch {
-                // Both epochs close the session that the request names, and get a full response.
+        let (mut state, kind) = match ask.epoch {
+            FINAL_EPOCH if ask.id == NO_SESSION => return Ok(FetchPlan::sessionless(named)),
+            // Both epochs close the session that the request names, and get a full response.
+            FINAL_EPOCH | INITIAL_EPOCH => {
+                let mut cache = self.state.write();
                 cache.sessions.remove(&ask.id);
                 let may_open = ask.epoch == INITIAL_EPOCH && named.len() <= MAX_PARTITIONS;
                 if !(may_open && cache.make_room(self.slots, ask.privileged, now)) {
@@ -235,9 +237,11 @@ impl FetchSessions {
                 }
                 let id = cache.open(ask, now, random);
                 (SessionState::default(), Kind::First(id))
-            } else {
-                (cache.resume(ask, now)?, Kind::Incremental(ask.id))
             }
+            _ => (
+                self.state.read().resume(ask, now)?,
+                Kind::Incremental(ask.id),
+            ),
         };
         state.sweep_if_due(ask, now);
         for wanted in named {
@@ -246,7 +250,7 @@ impl FetchSessions {
         if let Kind::Incremental(id) = kind {
             forgotten.iter().for_each(|key| state.forget(key));
             if state.partitions.is_empty() || state.partitions.is_too_large() {
-                self.state.lock().sessions.remove(&id);
+                self.state.write().sessions.remove(&id);
                 return match state.partitions.is_empty() {
                     true => Ok(FetchPlan::sessionless(Vec::new())),
                     false => Err(ErrorCode::FetchSessionIdNotFound),
@@ -262,7 +266,7 @@ impl FetchSessions {
     /// starts with.
     pub fn discard(&self, plan: FetchPlan, read: impl IntoIterator<Item = usize>) -> i32 {
         if let Kind::First(id) = plan.kind {
-            self.state.lock().sessions.remove(&id);
+            self.state.write().sessions.remove(&id);
             return NO_SESSION;
         }
         for position in read {
@@ -276,9 +280,9 @@ impl FetchSessions {
     pub fn finish(&self, plan: FetchPlan) -> i32 {
         let id = plan.session_id();
         if id != NO_SESSION
-            && let Some(session) = self.state.lock().sessions.get_mut(&id)
+            && let Some(session) = self.state.read().sessions.get(&id)
         {
-            session.state = Some(plan.state);
+            session.lock().state = Some(plan.state);
         }
         id
     }
@@ -290,9 +294,10 @@ impl State {
         if self.sessions.len() < slots {
             return true;
         }
-        let oldest = |of: &dyn Fn(&Session) -> bool| {
+        let mut oldest = |of: &dyn Fn(&Session) -> bool| {
             self.sessions
-                .iter()
+                .iter_mut()
+                .map(|(id, session)| (id, &*session.get_mut()))
                 .filter(|(_, session)| of(session))
                 .min_by_key(|(_, session)| session.last_used)
                 .map(|(id, _)| *id)
@@ -324,15 +329,13 @@ impl State {
             last_used: now,
             state: None,
         };
-        self.sessions.insert(id, session);
+        self.sessions.insert(id, Mutex::new(session));
         id
     }
 
-    fn resume(&mut self, ask: SessionRequest, now: Monotonic) -> Result<SessionState, ErrorCode> {
-        let session = self
-            .sessions
-            .get_mut(&ask.id)
-            .ok_or(ErrorCode::FetchSessionIdNotFound)?;
+    fn resume(&self, ask: SessionRequest, now: Monotonic) -> Result<SessionState, ErrorCode> {
+        let session = self.sessions.get(&ask.id);
+        let mut session = session.ok_or(ErrorCode::FetchSessionIdNotFound)?.lock();
         if session.next_epoch != ask.epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }

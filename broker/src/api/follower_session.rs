@@ -8,51 +8,78 @@
 //! Unlike a client's fetch session (KIP-227), a follower's session accepts requests in any order,
 //! because the follower uses two connections. The follower chooses the `session_id` itself and
 //! sends a `session_epoch` of −1. It starts a new session whenever it is unsure of the current
-//! one's state.
+//! one's state. Each of a follower's fetchers has its own sessions, and is known by its client id.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use kuorum_protocol::{BrokerEpoch, BrokerId};
-use parking_lot::Mutex;
+use kuorum_protocol::BrokerEpoch;
+use parking_lot::{Mutex, RwLock};
+use tokio_util::sync::CancellationToken;
 
 use crate::api::fetch_session::{FetchPartitions, PendingFetch, Wanted};
 use crate::replicas::parked_fetch::ParkedFetch;
+use crate::replicas::replica_fetcher::FetcherId;
 use kuorum_partition::ReadOutcome;
 
-/// The newest session of each follower.
+/// The state of each fetcher of each follower. Only a fetcher's first request locks out the others.
 #[derive(Debug, Default)]
-pub struct FollowerSessions(Mutex<HashMap<BrokerId, Arc<FollowerSession>>>);
+pub struct FollowerSessions(RwLock<HashMap<FetcherId, Mutex<Newest>>>);
+
+/// A fetcher's newest session and request.
+#[derive(Debug, Default)]
+struct Newest {
+    session: Option<Arc<FollowerSession>>,
+    request: Option<CancellationToken>,
+}
 
 impl FollowerSessions {
-    /// Returns the fetch session `id` of the follower `broker`, creating it if it is new. Returns
-    /// `None` if the follower has already replaced that session with a newer one.
-    pub fn find(
+    /// Returns the fetch session `id` of `fetcher`, creating it if it is new. Returns `None` if the
+    /// fetcher has already replaced that session with a newer one.
+    pub(crate) fn find(
         &self,
-        broker: BrokerId,
+        fetcher: FetcherId,
         broker_epoch: BrokerEpoch,
         id: i32,
     ) -> Option<Arc<FollowerSession>> {
-        let mut sessions = self.0.lock();
-        if let Some(known) = sessions.get(&broker)
-            && known.broker_epoch == broker_epoch
-            && id.wrapping_sub(known.id) <= 0
-        {
-            return (id == known.id).then(|| Arc::clone(known));
+        self.with(fetcher, |newest| {
+            if let Some(known) = &newest.session
+                && known.broker_epoch == broker_epoch
+                && id.wrapping_sub(known.id) <= 0
+            {
+                return (id == known.id).then(|| Arc::clone(known));
+            }
+            let state = State::default();
+            newest.session = Some(Arc::new(FollowerSession {
+                broker_epoch,
+                id,
+                parked: Arc::clone(&state.open.parked),
+                state: Mutex::new(state),
+            }));
+            newest.session.clone()
+        })
+    }
+
+    /// Registers a Fetch request. If the fetcher's previous request is still waiting for data, it is
+    /// answered at once, because the new request covers its partitions too. The returned token is
+    /// cancelled when a later request supersedes this one.
+    pub(crate) fn fetch_begins(&self, fetcher: FetcherId) -> CancellationToken {
+        let request = CancellationToken::new();
+        if let Some(older) = self.with(fetcher, |it| it.request.replace(request.clone())) {
+            older.cancel();
         }
-        let state = State::default();
-        let session = Arc::new(FollowerSession {
-            broker_epoch,
-            id,
-            parked: Arc::clone(&state.open.parked),
-            state: Mutex::new(state),
-        });
-        sessions.insert(broker, Arc::clone(&session));
-        Some(session)
+        request
+    }
+
+    fn with<R>(&self, fetcher: FetcherId, act: impl FnOnce(&mut Newest) -> R) -> R {
+        if let Some(newest) = self.0.read().get(&fetcher) {
+            return act(&mut newest.lock());
+        }
+        act(self.0.write().entry(fetcher).or_default().get_mut())
     }
 }
 
-/// One follower's pending fetches. Two of its requests may process them concurrently.
+/// One fetcher's pending fetches. Two of its requests may process them concurrently.
 #[derive(Debug)]
 pub struct FollowerSession {
     broker_epoch: BrokerEpoch,

@@ -9,6 +9,7 @@ use kuorum_security::Principal;
 use kuorum_transport::Peer;
 
 use crate::config::INTERNAL;
+use crate::replicas::replica_fetcher::FetcherId;
 
 /// A peer's identity, as determined from its listener and its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,8 +60,9 @@ impl Identity {
 /// an unauthenticated listener that brokers also use.
 pub(crate) fn is_node_client_id(client_id: &str) -> bool {
     let broker = client_id.strip_prefix("broker-");
-    let broker = broker.map(|rest| rest.strip_suffix("-fetcher").unwrap_or(rest));
-    broker.is_some_and(|id| id.parse::<i32>().is_ok()) || client_id == "kuorum-salvage-replay"
+    broker.is_some_and(|id| id.parse::<i32>().is_ok())
+        || FetcherId::parse(client_id).is_some()
+        || client_id == "kuorum-salvage-replay"
 }
 
 #[cfg(test)]
@@ -150,7 +152,12 @@ mod tests {
 
     #[test]
     fn only_the_exact_client_ids_of_nodes_count() {
-        for id in ["broker-1", "broker-12-fetcher", "kuorum-salvage-replay"] {
+        for id in [
+            "broker-1",
+            "broker-12-fetcher",
+            "broker-12-fetcher-3",
+            "kuorum-salvage-replay",
+        ] {
             assert!(is_node_client_id(id), "{id}");
         }
         for id in ["", "broker-", "broker-monitor", "broker-1-x", "kuorum"] {

@@ -1,6 +1,7 @@
 //! Decides whether a topic may be created automatically although a mirror selects its name.
 //!
-//! Invariant: it may only if the mirror's source has just answered that it has no such topic.
+//! Invariant: such a topic is created only if the source has just answered that it does not have
+//! it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use tokio::sync::Mutex;
 use tracing::warn;
 
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// For how long no source is asked after a refusal, since clients repeat their requests quickly.
+/// How long to wait after a refusal before asking a source again, since clients retry quickly.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Besides a denial, this is the only error in metadata that producers report at once.

@@ -13,6 +13,7 @@ pub(crate) mod listeners;
 pub mod mirrored_names;
 pub mod pending_writes;
 pub mod quotas;
+pub mod refused_batches;
 pub mod reply;
 pub mod services;
 pub mod topic_limits;

@@ -26,6 +26,8 @@ use crate::coordinators::transactions::verifier::Verifier;
 use crate::loggers::Loggers;
 use crate::metrics::Metrics;
 use crate::replicas::ReplicaServices;
+use crate::replicas::archive::Archive;
+use crate::replicas::archive::reader::RemoteReader;
 use crate::replicas::replica_manager::ReplicaManager;
 use crate::replicas::salvage::Salvage;
 
@@ -40,6 +42,7 @@ pub struct BrokerServices {
     pub verifier: Arc<Verifier>,
     pub producer_ids: Arc<ProducerIds>,
     pub salvage: Arc<Salvage>,
+    pub archive: Arc<Archive>,
 }
 
 impl Deref for BrokerServices {
@@ -61,6 +64,8 @@ pub struct SharedServices {
     pub sessions: FetchSessions,
     pub follower_sessions: FollowerSessions,
     pub fetch_memory: Arc<FetchMemory>,
+    /// Reads tiered records of the replicas that the caller has obtained.
+    pub remote: Arc<RemoteReader>,
     pub topic_limits: TopicLimits,
     pub mirrored_names: MirroredNames,
     pub quotas: Arc<Quotas>,
@@ -93,6 +98,10 @@ impl BrokerServices {
             sessions: FetchSessions::new(config.fetch_session_slots),
             follower_sessions: FollowerSessions::default(),
             fetch_memory: FetchMemory::new(config.fetch_memory_max_bytes),
+            remote: Arc::new(RemoteReader::new(
+                Arc::clone(&replicas.archive),
+                config.archive_cache_bytes,
+            )),
             topic_limits: TopicLimits::default(),
             mirrored_names: MirroredNames::default(),
             quotas: Arc::new(Quotas::new(
@@ -114,6 +123,7 @@ impl BrokerServices {
             verifier: Arc::clone(&coordinators.verifier),
             producer_ids: Arc::clone(&cluster.producer_ids),
             salvage: Arc::clone(&replicas.salvage),
+            archive: Arc::clone(&replicas.archive),
         }
     }
 }

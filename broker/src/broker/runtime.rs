@@ -21,8 +21,9 @@ pub fn build_runtime() -> io::Result<Runtime> {
         .worker_threads(processors + SPARE_WORKERS)
         .max_blocking_threads(BLOCKING_THREADS)
         // End idle blocking threads soon, because each keeps megabytes of freed memory until it
-        // ends.
-        .thread_keep_alive(Duration::from_secs(10))
+        // ends. Tokio wakes them in turn, so every job within this time keeps another one alive.
+        .thread_keep_alive(Duration::from_secs(1))
+        .on_thread_park(kuorum_transport::allocator::on_park)
         .enable_all()
         .build()
 }

@@ -35,7 +35,9 @@ impl RuntimeThread {
         // Build the runtime on the new thread, so that it is dropped there too. Tokio panics if a
         // runtime is dropped from async code.
         let (started, start) = std::sync::mpsc::sync_channel(1);
-        let run = move || match Builder::new_current_thread().enable_all().build() {
+        let mut builder = Builder::new_current_thread();
+        builder.on_thread_park(kuorum_transport::allocator::on_park);
+        let run = move || match builder.enable_all().build() {
             Ok(runtime) => {
                 drop(started.send(Ok(runtime.handle().clone())));
                 runtime.block_on(dropped.cancelled());

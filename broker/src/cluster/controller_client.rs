@@ -11,6 +11,9 @@ use std::time::Duration;
 use axum::http::{Method, Response, StatusCode, header};
 use kuorum_metadata::command::{Command, CommandReply, MeteredCommand, MeteredReply};
 use kuorum_metadata::record::Actor;
+use kuorum_metadata::rpc::archive::{
+    AlterArchivesReply, AlterArchivesRequest, PATH_ALTER_ARCHIVES,
+};
 use kuorum_metadata::rpc::mirror::{AlterMirrorsReply, AlterMirrorsRequest, PATH_ALTER_MIRRORS};
 use kuorum_metadata::rpc::presence::{ControllerRole, PATH_PRESENCE, PATH_TIME, PresenceRequest};
 use kuorum_metadata::rpc::security::SecurityReport;
@@ -386,6 +389,15 @@ impl ControllerClient {
         patience: Duration,
     ) -> Result<AlterMirrorsReply, ControllerError> {
         self.call(PATH_ALTER_MIRRORS, request, patience).await
+    }
+
+    /// Commits changes to the archived part of partitions.
+    pub async fn alter_archives(
+        &self,
+        request: &AlterArchivesRequest,
+        patience: Duration,
+    ) -> Result<AlterArchivesReply, ControllerError> {
+        self.call(PATH_ALTER_ARCHIVES, request, patience).await
     }
 
     /// Reports the log directories of replicas.

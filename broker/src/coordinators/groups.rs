@@ -60,10 +60,16 @@ impl Coordinated for Groups {
         &self,
         shard: &mut Shard<Token>,
         deleted: &BTreeSet<String>,
+        now: Now,
         fx: &mut Effects<Token>,
     ) {
         shard.forget_deleted(deleted, fx);
         shard.lower_replaced(fx);
+        shard.remove_stale_members(now, fx);
+    }
+
+    fn restored(&self, shard: &mut Shard<Token>, now: Now, fx: &mut Effects<Token>) {
+        shard.remove_all_members(now, fx);
     }
 
     fn on_event(

@@ -15,7 +15,7 @@ use kuorum_coordinator::{EffectsOf, Machine, Write};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::writer::BatchBuilder;
 use kuorum_protocol::record::{Codec, TransactionEnd};
-use kuorum_protocol::{LeaderEpoch, Now, ProducerId, Sequence, TopicId};
+use kuorum_protocol::{LeaderEpoch, Now, PartitionIndex, ProducerId, Sequence, TopicId};
 use kuorum_replication::acks::Acks;
 use kuorum_storage::AnyDir;
 use kuorum_transport::Clock;
@@ -138,6 +138,10 @@ impl<C: Coordinated> LedShard<C> {
         self.epoch
     }
 
+    pub fn index(&self) -> PartitionIndex {
+        self.hosted.index
+    }
+
     pub fn topic_id(&self) -> TopicId {
         self.hosted.topic_id
     }
@@ -152,9 +156,14 @@ impl<C: Coordinated> LedShard<C> {
             () = self.ended.cancelled() => return,
             loaded = loader::load(&*self.what, &self.hosted, self.epoch, &self.clock) => loaded,
         };
-        let Some(mut shard) = loaded else {
+        let Some((mut shard, written_end)) = loaded else {
             return self.end();
         };
+        let image = self.metadata.image();
+        let is_restored = (image.topic_restore(self.topic_id()))
+            .and_then(|it| it.ranges.get(partition as usize))
+            .is_some_and(|restored| written_end <= restored.end);
+        drop(image);
         let took = self.clock.now().monotonic.since(began);
         let (epoch, count) = (self.epoch.0, shard.len());
         info!(partition, epoch, count, ?took, "coordinates {}", C::NAME);
@@ -163,9 +172,12 @@ impl<C: Coordinated> LedShard<C> {
             if matches!(*state, State::Loading) {
                 self.prepare(&mut shard, |shard, now, fx| {
                     shard.loaded(now, fx);
+                    if is_restored {
+                        self.what.restored(shard, now, fx);
+                    }
                     // Drop any offsets of topics that no longer exist. They may have been deleted
                     // while this partition had no coordinator to notice.
-                    self.what.forget(shard, &BTreeSet::new(), fx);
+                    self.what.forget(shard, &BTreeSet::new(), now, fx);
                 });
                 *state = State::Serving(Box::new(shard));
             }

@@ -25,31 +25,31 @@ const READ_BYTES: usize = 1024 * 1024;
 /// How often to check whether the high watermark has reached the log end.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Rebuilds the shard from the log. Returns `None` if this broker no longer leads in `epoch` or the
-/// read fails.
+/// Rebuilds the shard from the log, and returns it with the offset after the last record that is
+/// not a marker. Returns `None` if this broker no longer leads in `epoch` or the read fails.
 pub(super) async fn load<C: Coordinated>(
     what: &C,
     hosted: &Arc<Hosted>,
     epoch: LeaderEpoch,
     clock: &Clock,
-) -> Option<C::Shard> {
+) -> Option<(C::Shard, Offset)> {
+    while hosted.with(|partition, _| partition.is_preparing_to_lead(epoch)) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
     let mut now = clock.now();
     let mut shard = what.shard(now);
     let mut next = hosted.with(|partition, _| partition.log().start_offset());
+    let mut written_end = Offset::ZERO;
     loop {
         let read = run_blocking(|| read(hosted, epoch, next, now, &mut shard));
         match read {
-            Ok(Read::Records(after)) => {
+            Ok(Read::Records(after, written)) => {
+                written_end = written.unwrap_or(written_end);
                 next = after;
                 tokio::task::yield_now().await;
             }
-            Ok(Read::End) => return Some(shard),
-            // Wait and try again if the remaining records are not committed yet, or if the leader
-            // epoch is unknown. The local replica may learn of its new leader epoch slightly later
-            // than the coordinator does.
-            Ok(Read::NotCommitted) | Err(ReadError::UnknownLeaderEpoch) => {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+            Ok(Read::End) => return Some((shard, written_end)),
+            Ok(Read::NotCommitted) => tokio::time::sleep(POLL_INTERVAL).await,
             // Either another replica takes over, or this one is repaired. A repair may also remove
             // records that were already replayed, so start again.
             Err(ReadError::Corrupt { .. }) => {
@@ -71,8 +71,8 @@ pub(super) async fn load<C: Coordinated>(
 }
 
 enum Read {
-    /// Records were replayed up to this offset.
-    Records(Offset),
+    /// Records were replayed up to the first offset. Those that are not markers end at the second.
+    Records(Offset, Option<Offset>),
     End,
     /// More records exist, but they are not committed yet.
     NotCommitted,
@@ -108,7 +108,10 @@ fn read(
             false => Read::NotCommitted,
         });
     }
-    Ok(Read::Records(replay(&records, hosted, now, shard)))
+    let written = batches(&records).map_while(Result::ok);
+    let written = written.filter(|batch| !batch.is_control()).last();
+    let written = written.map(|batch| batch.next_offset());
+    Ok(Read::Records(replay(&records, hosted, now, shard), written))
 }
 
 /// Replays records into the shard and returns the next offset. Unreadable records are skipped, so

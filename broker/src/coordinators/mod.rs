@@ -75,8 +75,13 @@ pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
         &self,
         shard: &mut Self::Shard,
         deleted: &BTreeSet<String>,
+        now: Now,
         fx: &mut EffectsOf<Self::Shard>,
     );
+
+    /// Called after loading, if the shard has written nothing since the cluster was restored from
+    /// the archive.
+    fn restored(&self, _shard: &mut Self::Shard, _now: Now, _fx: &mut EffectsOf<Self::Shard>) {}
 
     /// Handles an event from the shard of this partition and epoch. Called under the shard's lock.
     fn on_event(&self, event: Self::Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now);
@@ -213,9 +218,11 @@ impl<C: Coordinated> Coordinators<C> {
     fn forget_deleted(&self, known: &mut Arc<MetadataImage>) -> bool {
         let image = self.metadata.image();
         let gone = image.topics_gone_since(known);
-        if !gone.is_empty() || image.has_replaced_records_since(known) {
+        let reuses_name = (image.topic_restores())
+            .any(|it| it.delays_opening() && known.topic_by_id(it.topic_id).is_none());
+        if !gone.is_empty() || reuses_name || image.has_replaced_records_since(known) {
             for shard in self.all() {
-                let forgot = shard.act(|shard, _, fx| self.what.forget(shard, &gone, fx));
+                let forgot = shard.act(|shard, now, fx| self.what.forget(shard, &gone, now, fx));
                 if forgot == Err(ErrorCode::CoordinatorLoadInProgress) {
                     return false;
                 }

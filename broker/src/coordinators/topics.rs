@@ -5,11 +5,18 @@ use std::sync::Arc;
 
 use kuorum_coordinator::group::consumer::topics::Topics;
 use kuorum_metadata::image::MetadataImage;
+use kuorum_metadata::restore::TopicRestore;
 use kuorum_protocol::{Offset, PartitionIndex, Timestamp, TopicId};
 
 /// The topics of one image.
 #[derive(Debug)]
 pub(super) struct KnownTopics(pub Arc<MetadataImage>);
+
+impl KnownTopics {
+    fn restore(&self, topic: &str) -> Option<&TopicRestore> {
+        self.0.topic_restore(self.0.topic(topic)?.id)
+    }
+}
 
 impl Topics for KnownTopics {
     fn find(&self, name: &str) -> Option<(TopicId, PartitionIndex)> {
@@ -31,7 +38,31 @@ impl Topics for KnownTopics {
     }
 
     fn replaced_from(&self, topic: &str, partition: PartitionIndex) -> Option<(Offset, Timestamp)> {
-        self.0.replaced_from(self.0.topic(topic)?.id, partition)
+        let by_mirror = self.0.replaced_from(self.0.topic(topic)?.id, partition);
+        let emptied = self.restore(topic).and_then(TopicRestore::emptied_at);
+        let replaced = by_mirror
+            .into_iter()
+            .chain(emptied.map(|at| (Offset::ZERO, at)));
+        replaced.max_by_key(|(_, at)| *at)
+    }
+
+    fn is_closed(&self, topic: &str) -> bool {
+        self.0
+            .topic(topic)
+            .is_some_and(|it| self.0.is_closed(it.id))
+    }
+
+    fn awaits_offsets(&self, topic: &str) -> bool {
+        self.restore(topic)
+            .is_some_and(TopicRestore::awaits_offsets)
+    }
+
+    fn was_name_reused(&self, topic: &str) -> bool {
+        self.restore(topic).is_some_and(|it| it.name_reused)
+    }
+
+    fn restored_at(&self, topic: &str) -> Option<Timestamp> {
+        self.restore(topic).map(|it| it.restored_at)
     }
 
     fn is_copied(&self, group: &str, topic: &str) -> bool {

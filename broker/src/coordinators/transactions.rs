@@ -6,6 +6,7 @@
 
 pub mod marker_writer;
 pub mod markers;
+mod points;
 pub mod verifier;
 
 use std::collections::BTreeSet;
@@ -69,9 +70,17 @@ impl Coordinated for Transactions {
         shard.set_expiration(image.longest_retention("transactional.id.expiration.ms", own));
     }
 
-    /// Does nothing, because transactions need no cleanup when a topic is deleted. Its partitions
-    /// are simply skipped when their transaction markers are due to be sent.
-    fn forget(&self, _: &mut Self::Shard, _: &BTreeSet<String>, _: &mut Effects<Token<Response>>) {}
+    /// Frees the names for new topics. Transactions need no cleanup, because a deleted partition is
+    /// skipped when its marker is due.
+    fn forget(
+        &self,
+        shard: &mut Self::Shard,
+        deleted: &BTreeSet<String>,
+        _: Now,
+        _: &mut Effects<Token<Response>>,
+    ) {
+        shard.reopen_topics(deleted);
+    }
 
     fn on_event(&self, event: Event, hosted: &Hosted, epoch: LeaderEpoch, now: Now) {
         match event {
@@ -94,7 +103,10 @@ impl Coordinated for Transactions {
 fn report_fenced_producer(fenced: Fenced, hosted: &Hosted, now: Now) {
     let timeout_ms = match fenced.reason {
         FenceReason::TimedOut(timeout_ms) => Some(timeout_ms),
-        FenceReason::TakenOver | FenceReason::Aborted | FenceReason::StaleRequest => None,
+        FenceReason::TakenOver
+        | FenceReason::Aborted
+        | FenceReason::TopicDeleted
+        | FenceReason::StaleRequest => None,
     };
     if timeout_ms.is_some() {
         hosted.count_transaction_timeout();

@@ -33,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::MetadataCache;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
+use crate::replicas::archive::reader::RemoteReader;
 use crate::replicas::replica_manager::ReplicaManager;
 use leaders::{Leaders, OffsetsQuery};
 use report::Report;
@@ -77,6 +78,7 @@ impl GroupWatch {
         clock: Clock,
         metadata: Arc<MetadataCache>,
         replicas: Arc<ReplicaManager>,
+        remote: Arc<RemoteReader>,
         coordinators: Arc<Coordinators<Groups>>,
         http: Client,
     ) -> Self {
@@ -86,6 +88,7 @@ impl GroupWatch {
                 clock: clock.clone(),
                 metadata,
                 replicas,
+                remote,
                 http,
                 backlogs: Arc::default(),
             },

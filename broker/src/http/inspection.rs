@@ -101,7 +101,7 @@ async fn scan_records(
     if !has_cluster_id(&services, &headers) {
         return wrong_cluster();
     }
-    Json(scan::partitions(&services.replicas, request).await).into_response()
+    Json(scan::partitions(&services, &request).await).into_response()
 }
 
 async fn read_batches(
@@ -116,7 +116,7 @@ async fn read_batches(
     if !has_cluster_id(&services, &headers) {
         return wrong_cluster();
     }
-    match batches::read(&services.replicas, request).await {
+    match batches::read(&services, request).await {
         Some(batches) => batches.into_response(),
         None => (StatusCode::CONFLICT, "the offset cannot be read here\n").into_response(),
     }
@@ -143,10 +143,7 @@ async fn preview_retention(
     let Some(services) = services.upgrade() else {
         return shutting_down();
     };
-    match tokio::task::spawn_blocking(move || retention::count(&services, &topics)).await {
-        Ok(count) => Json(count).into_response(),
-        Err(_) => shutting_down(),
-    }
+    Json(retention::count(&services, &topics).await).into_response()
 }
 
 async fn settings(State(services): WeakServices) -> Response {

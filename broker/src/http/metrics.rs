@@ -14,6 +14,7 @@ use kuorum_metadata::PartitionImage;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::rpc::condition::Condition;
 use kuorum_protocol::BrokerId;
+use kuorum_storage::Dir;
 use kuorum_transport::metrics::MetricsFormat;
 use kuorum_transport::process::Process;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -81,6 +82,10 @@ metric_table! {
         disk_available: Family<PathLabel, Gauge> = "kuorum_disk_available_bytes", "Free space on a directory's disk";
         disk_full: Family<PathLabel, Gauge> = "kuorum_disk_full",
             "1 while no more than the reserve is free on a directory's disk";
+        journal_bytes: Family<PathLabel, Gauge> = "kuorum_broker_journal_size_bytes",
+            "Capacity of a log directory's journal; 0 while it has none";
+        journal_used: Family<PathLabel, Gauge> = "kuorum_broker_journal_used_bytes",
+            "Bytes of a journal that wait for their segments to be synced";
         unreachable_peers: Gauge = "kuorum_broker_unreachable_peers",
             "Active brokers whose internal listener does not answer this broker";
         log_bytes: Gauge = "kuorum_broker_log_size_bytes", "Total size of this broker's logs";
@@ -97,10 +102,16 @@ metric_table! {
     }
 }
 
+fn path_label(path: &str) -> PathLabel {
+    // The encoder does not escape label values.
+    [("path", path.replace(['"', '\\', '\n'], "_"))]
+}
+
 /// Encodes all metrics except the per-partition ones for Prometheus.
 pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
     let mut registry = Registry::default();
     services.metrics.register(&mut registry);
+    services.archive.store().register_metrics(&mut registry);
     let image = services.metadata.image();
     let gauges = Gauges::default();
     gauges.collect(services, &image);
@@ -164,15 +175,25 @@ impl Gauges {
         self.offline_directories
             .set(services.membership.offline_directories().len() as i64);
         self.collect_condition(&services.membership.condition());
+        self.collect_journals(services);
         self.collect_process();
+    }
+
+    fn collect_journals(&self, services: &BrokerServices) {
+        let log_dirs = services.replicas.log_dirs();
+        for (id, dir) in log_dirs.roots() {
+            let usage = log_dirs.journal(id).and_then(|journal| journal.usage());
+            let ((used, size), label) = (usage.unwrap_or_default(), path_label(&dir.path()));
+            self.journal_used.get_or_create(&label).set(used as i64);
+            self.journal_bytes.get_or_create(&label).set(size as i64);
+        }
     }
 
     fn collect_condition(&self, condition: &Condition) {
         self.unreachable_peers
             .set(condition.unreachable.len() as i64);
         for disk in condition.disks.values().filter(|it| it.total_bytes > 0) {
-            // The encoder does not escape label values.
-            let label = [("path", disk.path.replace(['"', '\\', '\n'], "_"))];
+            let label = path_label(&disk.path);
             for (family, value) in [
                 (&self.disk_bytes, disk.total_bytes),
                 (&self.disk_available, disk.available_bytes),

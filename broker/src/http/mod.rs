@@ -1,9 +1,12 @@
 //! The broker's HTTP listener: liveness, readiness, metrics and partition state for the
 //! controllers.
 //!
-//! Invariant: routes are read-only, except for some in `salvage`, `inspection`, `inventory`, `group_watch` and
-//! `transaction_watch`. Scrapes are cheap, and no route exposes secrets.
+//! Invariant: routes are read-only, except for some in `salvage`, `inspection`, `inventory`,
+//! `archive_points`, `group_watch` and `transaction_watch`. Scrapes are cheap, and no route exposes
+//! secrets.
 
+mod archive_check;
+mod archive_points;
 mod common;
 mod group_watch;
 mod guard;
@@ -42,6 +45,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::api::services::BrokerServices;
+use archive_points::Attempts;
 use common::{HttpServices, WeakServices, shutting_down};
 use group_watch::GroupWatch;
 use in_sync::{InSync, Reachable};
@@ -68,6 +72,7 @@ pub(crate) fn start<L: Accepting>(
         services.clock.clone(),
         Arc::clone(&services.metadata),
         Arc::clone(&services.replicas),
+        Arc::clone(&services.remote),
         Arc::clone(&services.coordinators),
         http,
     ));
@@ -93,13 +98,21 @@ pub(crate) fn start<L: Accepting>(
     };
     let shutdown = shutdown.clone();
     supervisor.spawn("HTTP listener", async move {
-        let router = router(&services, shutdown.clone());
-        http::serve_with(socket, options, router, services.clock.clone(), shutdown).await;
+        let attempts = Arc::new(Attempts::default());
+        let router = router(&services, Arc::clone(&attempts), shutdown.clone());
+        tokio::join!(
+            attempts.expire(shutdown.clone()),
+            http::serve_with(socket, options, router, services.clock.clone(), shutdown),
+        );
     })
 }
 
 /// Builds the router with all routes.
-fn router(services: &Arc<HttpServices>, shutdown: CancellationToken) -> Router {
+fn router(
+    services: &Arc<HttpServices>,
+    attempts: Arc<Attempts>,
+    shutdown: CancellationToken,
+) -> Router {
     let state = (
         Arc::clone(&services.config),
         services.plaintext_nodes.clone(),
@@ -114,11 +127,13 @@ fn router(services: &Arc<HttpServices>, shutdown: CancellationToken) -> Router {
         .route(PATH_AUDIT, get(audit))
         .route(PATH_SECURITY, get(security))
         .merge(inventory::routes())
+        .merge(archive_check::routes())
         .merge(mirrors::routes())
         .merge(repair::routes())
         .merge(salvage::routes())
         .merge(scrub::routes())
         .merge(usage::routes())
+        .merge(archive_points::routes(attempts, shutdown.clone()))
         .merge(inspection::routes(shutdown))
         .merge(group_watch::http::routes())
         .merge(transaction_watch::routes())

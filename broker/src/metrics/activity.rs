@@ -2,12 +2,14 @@
 //! partition's leader. The controllers collect it for the admin API's `/rates` and `/failovers`.
 //!
 //! Traffic is summed over fixed time intervals. No timer is used: an interval's total is added to
-//! the history by the first call that counts or reads traffic after the interval has ended.
+//! the history by the first call that counts or reads traffic after the interval has ended. Threads
+//! count in separate shards, and lock the history only once per interval.
 //!
 //! Invariant: memory is bounded. The oldest history entries are dropped, and each report states the
 //! time from which it is complete.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kuorum_metadata::rpc::activity::{
     ActivityCursor, ActivityEntry, ActivityReport, BROKER_INTERVAL_MS, TOPIC_INTERVAL_MS, Takeover,
@@ -15,7 +17,7 @@ use kuorum_metadata::rpc::activity::{
 };
 use kuorum_protocol::{Timestamp, TopicId};
 use kuorum_transport::Clock;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// The maximum number of entries in the history of traffic and leader changes. It is enough for an
@@ -23,11 +25,33 @@ use tokio::sync::Notify;
 const MAX_ENTRIES: usize = 40_000;
 /// How many entries one report holds.
 const MAX_REPORTED: usize = 10_000;
+const SHARDS: usize = 32;
+
+static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// The index of the shard in which this thread counts.
+    static SHARD: usize = NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % SHARDS;
+}
+
+/// Aligned so that no two shards share a cache line.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Shard(Mutex<Option<Pending>>);
+
+/// Traffic of the history's current interval that has not been added to it yet.
+#[derive(Debug, Default)]
+struct Pending {
+    interval: i64,
+    topics: BTreeMap<TopicId, TrafficCounts>,
+}
 
 /// The recent activity of this broker.
 #[derive(Debug, Default)]
 pub struct Activity {
+    /// Locked before any shard.
     feed: Mutex<Feed>,
+    shards: Box<[Shard; SHARDS]>,
     /// Notified when this broker becomes a partition's leader, and when the first client traffic of
     /// a new time interval is counted.
     pub changed: Notify,
@@ -36,11 +60,19 @@ pub struct Activity {
 impl Activity {
     /// Counts a client's traffic on a topic.
     pub fn count(&self, clock: &Clock, topic_id: TopicId, counts: TrafficCounts) {
+        let shard = &self.shards[SHARD.with(|index| *index)].0;
+        let current = start_of(clock.wall().0, BROKER_INTERVAL_MS);
+        if let Some(pending) = &mut *shard.lock()
+            && pending.interval == current
+        {
+            *pending.topics.entry(topic_id).or_default() += counts;
+            return;
+        }
         let is_first = {
-            let mut feed = self.feed.lock();
-            // Read the clock while holding the lock. A time read before taking the lock could fall
-            // in an interval whose total another thread has already finalized.
-            feed.count(clock.wall(), topic_id, counts)
+            let (mut feed, now) = self.lock_feed(clock);
+            let is_first = feed.count(now, topic_id, counts);
+            shard.lock().get_or_insert_default().interval = feed.interval;
+            is_first
         };
         if is_first {
             self.changed.notify_waiters();
@@ -51,8 +83,8 @@ impl Activity {
     /// or has made its first write as the new leader.
     pub fn took_over(&self, clock: &Clock, takeover: Takeover) {
         {
-            let mut feed = self.feed.lock();
-            feed.advance(clock.wall());
+            let (mut feed, now) = self.lock_feed(clock);
+            feed.advance(now);
             feed.push(ActivityEntry::Takeover(takeover));
         }
         self.changed.notify_waiters();
@@ -62,8 +94,25 @@ impl Activity {
     /// returns whether there has been traffic in the current time interval, whose total is not in
     /// the history yet.
     pub fn read(&self, clock: &Clock, cursor: ActivityCursor) -> (ActivityReport, bool) {
+        let (mut feed, now) = self.lock_feed(clock);
+        (feed.read(now, cursor), feed.total.is_some())
+    }
+
+    /// Locks the history and returns it with the time. If its interval has ended, the shards'
+    /// traffic is added to that interval first.
+    fn lock_feed(&self, clock: &Clock) -> (MutexGuard<'_, Feed>, Timestamp) {
         let mut feed = self.feed.lock();
-        (feed.read(clock.wall(), cursor), feed.total.is_some())
+        // Read the clock while holding the lock. A time read before taking the lock could fall in
+        // an interval whose total another thread has already finalized.
+        let now = clock.wall();
+        if start_of(now.0, BROKER_INTERVAL_MS) != feed.interval {
+            for pending in self.shards.iter().filter_map(|it| it.0.lock().take()) {
+                for (topic_id, counts) in pending.topics {
+                    feed.count(Timestamp(pending.interval), topic_id, counts);
+                }
+            }
+        }
+        (feed, now)
     }
 }
 
@@ -79,11 +128,55 @@ struct Feed {
     topics: BTreeMap<TopicId, TrafficCounts>,
     /// The history of traffic and leader changes. Each entry is stored with the start of the time
     /// interval in which it was added.
-    entries: VecDeque<(i64, ActivityEntry)>,
+    entries: VecDeque<(i64, Stored)>,
     dropped: u64,
     /// The time from which the history is complete. Older entries were dropped to limit memory, and
     /// this is the end of the last time interval that lost an entry.
     dropped_until: i64,
+}
+
+/// A history entry. Most are an interval's total, which fits in a third of an entry's size.
+#[derive(Debug)]
+enum Stored {
+    Total([u32; 4]),
+    Other(Box<ActivityEntry>),
+}
+
+impl Stored {
+    fn new(interval: i64, entry: ActivityEntry) -> Self {
+        let ActivityEntry::Traffic { counts, .. } = entry else {
+            return Self::Other(Box::new(entry));
+        };
+        let counts = [
+            counts.records_in,
+            counts.bytes_in,
+            counts.bytes_out,
+            counts.failed_writes,
+        ];
+        let total = Self::Total(counts.map(|count| count as u32));
+        match total.entry(interval) == entry {
+            true => total,
+            false => Self::Other(Box::new(entry)),
+        }
+    }
+
+    fn entry(&self, interval: i64) -> ActivityEntry {
+        let [records_in, bytes_in, bytes_out, failed_writes] = match self {
+            Self::Total(counts) => counts.map(u64::from),
+            Self::Other(entry) => return **entry,
+        };
+        let counts = TrafficCounts {
+            records_in,
+            bytes_in,
+            bytes_out,
+            failed_writes,
+        };
+        ActivityEntry::Traffic {
+            at: Timestamp(interval),
+            topic_id: None,
+            counts,
+        }
+    }
 }
 
 impl Feed {
@@ -134,7 +227,8 @@ impl Feed {
             self.dropped += 1;
             self.dropped_until = added + BROKER_INTERVAL_MS;
         }
-        self.entries.push_back((self.interval, entry));
+        self.entries
+            .push_back((self.interval, Stored::new(self.interval, entry)));
     }
 
     fn read(&mut self, now: Timestamp, cursor: ActivityCursor) -> ActivityReport {
@@ -149,7 +243,7 @@ impl Feed {
             entries: self
                 .entries
                 .range(first..end)
-                .map(|(_, entry)| *entry)
+                .map(|(added, stored)| stored.entry(*added))
                 .collect(),
             cursor: ActivityCursor {
                 process,
@@ -217,6 +311,52 @@ mod tests {
             3,
             "the broker has restarted"
         );
+    }
+
+    #[test]
+    fn traffic_from_many_threads_is_reported_exactly_once() {
+        let (activity, clock) = (Activity::default(), Clock::seeded(1));
+        let counts = TrafficCounts {
+            records_in: 1,
+            ..TrafficCounts::default()
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..40 {
+                scope.spawn(|| {
+                    for _ in 0..500 {
+                        activity.count(&clock, TopicId::ZERO, counts);
+                        clock.move_wall(1);
+                    }
+                });
+            }
+        });
+        clock.move_wall(TOPIC_INTERVAL_MS);
+        let (report, has_traffic) = activity.read(&clock, ActivityCursor::default());
+        assert!(!has_traffic);
+        for of_topic in [false, true] {
+            let mut entries = traffic(&report);
+            entries.retain(|entry| entry.1 == of_topic);
+            assert!(entries.is_sorted_by(|a, b| a.0 < b.0), "{entries:?}");
+            assert_eq!(entries.iter().map(|entry| entry.2).sum::<u64>(), 20_000);
+        }
+    }
+
+    #[test]
+    fn totals_are_stored_compactly_unless_they_are_too_large() {
+        for (bytes_in, is_compact) in [(7, true), (1 << 32, false)] {
+            let counts = TrafficCounts {
+                bytes_in,
+                ..TrafficCounts::default()
+            };
+            let entry = ActivityEntry::Traffic {
+                at: Timestamp(100),
+                topic_id: None,
+                counts,
+            };
+            let stored = Stored::new(100, entry);
+            assert_eq!(matches!(stored, Stored::Total(_)), is_compact);
+            assert_eq!(stored.entry(100), entry);
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@
 pub mod activity;
 pub mod clients;
 pub mod connections;
+pub mod histogram;
 pub mod listeners;
 pub mod logins;
 pub mod mirrors;
@@ -26,12 +27,12 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use activity::Activity;
 use clients::Clients;
 use connections::Connections;
+use histogram::Histogram;
 use listeners::Listeners;
 use logins::Logins;
 use mirrors::MirrorFamilies;
@@ -100,7 +101,7 @@ metric_table! {
         pub failed_isr_updates: Counter = "kafka_server_replicamanager_failedisrupdates",
             "Proposed ISR changes that the controller did not accept";
         pub flush_seconds: Histogram = "kafka_log_logflushstats_logflushtime_seconds",
-            "Duration of log flushes" => latency_histogram();
+            "Duration of log flushes";
         pub cleaner_yield_seconds: Counter<f64> = "kuorum_broker_log_cleaner_yield_seconds",
             "Time for which compaction paused to keep writes fast";
         pub cleaner_behind: Gauge = "kuorum_broker_log_cleaner_behind",
@@ -129,8 +130,7 @@ metric_table! {
         errors: Family<ErrorLabel, Counter> = "kafka_network_requestmetrics_errors",
             "Error codes in responses, counted per partition, and connections closed without a response";
         seconds: Family<RequestLabel, Histogram> = "kafka_network_requestmetrics_totaltime_seconds",
-            "Time from the last byte of a request until its response is ready"
-            => Family::new_with_constructor(latency_histogram);
+            "Time from the last byte of a request until its response is ready";
     }
 }
 
@@ -291,11 +291,6 @@ impl Deref for Metrics {
     fn deref(&self) -> &Counters {
         &self.counters
     }
-}
-
-/// Returns a histogram of seconds, with buckets from 100 µs to 53 s.
-fn latency_histogram() -> Histogram {
-    Histogram::new(exponential_buckets(0.0001, 3.0, 13))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use kuorum_transport::Instant;
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -51,7 +51,7 @@ pub struct WriteTimes {
 #[derive(Debug)]
 pub struct SlowWrites {
     families: Families,
-    flushes: Mutex<VecDeque<Range<Instant>>>,
+    flushes: RwLock<VecDeque<Range<Instant>>>,
 }
 
 impl Default for SlowWrites {
@@ -62,7 +62,7 @@ impl Default for SlowWrites {
             drop(families.requests.get_or_create(&PhaseLabel { phase }));
             drop(families.seconds.get_or_create(&PhaseLabel { phase }));
         }
-        let flushes = Mutex::default();
+        let flushes = RwLock::default();
         Self { families, flushes }
     }
 }
@@ -71,7 +71,7 @@ impl SlowWrites {
     /// Notes that a log was being flushed `during` this time.
     pub fn flushed(&self, during: Range<Instant>) {
         if during.end - during.start >= SLOW_FLUSH {
-            let mut flushes = self.flushes.lock();
+            let mut flushes = self.flushes.write();
             flushes.truncate(MAX_FLUSHES - 1);
             flushes.push_front(during);
         }
@@ -82,7 +82,7 @@ impl SlowWrites {
         if ended - times.began < SLOW_REQUEST {
             return;
         }
-        let phases = phases(times, ended, &self.flushes.lock());
+        let phases = phases(times, ended, &self.flushes.read());
         for (phase, time) in PHASES.into_iter().zip(phases) {
             let seconds = self.families.seconds.get_or_create(&PhaseLabel { phase });
             seconds.inc_by(time.as_secs_f64());

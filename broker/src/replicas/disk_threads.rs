@@ -7,7 +7,7 @@
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -17,37 +17,21 @@ use tokio::task::{block_in_place, spawn_blocking};
 /// Maximum concurrent blocking operations per directory. A disk gains little from more.
 const MAX_OPERATIONS: usize = 8;
 
-/// A flush that takes less than this may run on a replica fetcher's thread.
-const QUICK_FLUSH: Duration = Duration::from_millis(4);
-
 /// The blocking threads of one log directory.
 #[derive(Debug)]
 pub struct DiskThreads {
     permits: Arc<Semaphore>,
-    flushes_quickly: AtomicBool,
 }
 
 impl Default for DiskThreads {
     fn default() -> Self {
         Self {
             permits: Arc::new(Semaphore::new(MAX_OPERATIONS)),
-            flushes_quickly: AtomicBool::new(false),
         }
     }
 }
 
 impl DiskThreads {
-    /// Notes how long the directory's latest flush took.
-    pub(super) fn flushed(&self, took: Duration) {
-        self.flushes_quickly
-            .store(took < QUICK_FLUSH, Ordering::Relaxed);
-    }
-
-    /// Whether the directory's latest flush took less than [`QUICK_FLUSH`].
-    pub(super) fn flushes_quickly(&self) -> bool {
-        self.flushes_quickly.load(Ordering::Relaxed)
-    }
-
     /// Runs `work` on a blocking thread. Once started, it completes even if the future is dropped.
     pub async fn run<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         let place = Arc::clone(&self.permits).acquire_owned().await;

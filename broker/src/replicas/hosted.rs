@@ -5,7 +5,7 @@
 //! such as flushing, sending ISR proposals, completing produce requests and waking fetches, happen
 //! after the lock is released.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -33,6 +33,7 @@ use crate::metrics::traffic::Traffic;
 use crate::replicas::alter_partition::IsrProposals;
 use crate::replicas::damage::Damage;
 use crate::replicas::disk_threads::{DiskThreads, run_briefly_blocking};
+use crate::replicas::journal::{Committer, Waiter, record_flush};
 use crate::replicas::parked_fetch::{Interest, ParkedFetch, Registration};
 use crate::replicas::salvage::Salvage;
 use crate::replicas::takeover::TakeoverTimer;
@@ -60,6 +61,7 @@ pub struct Hosted {
     pub(super) deletions: Notify,
     /// Wakes the fetcher when this follower has a new request to send.
     pub(super) fetcher: Mutex<Option<Arc<Notify>>>,
+    pub(super) committer: Arc<Committer>,
     pub(super) flush: OnceLock<FlushHandle>,
     pub(super) background_flush: OnceLock<FlushHandle>,
     /// Held while the log is being flushed. A flush accesses files by path, so the code that
@@ -107,6 +109,9 @@ pub(super) struct EffectSinks {
     pub(super) salvage: Arc<Salvage>,
     /// Notified when a replica is found damaged, or is repaired.
     pub(super) damage_changed: Notify,
+    /// The replicas that have asked to load from the archive.
+    pub(super) loads: Mutex<BTreeSet<Key>>,
+    pub(super) load_requested: Notify,
     pub(super) failures: mpsc::UnboundedSender<(DirectoryId, StorageFailure)>,
 }
 
@@ -395,12 +400,9 @@ impl Hosted {
         *self.fetcher.lock() = fetcher;
     }
 
-    /// Carries out the effect `log_dirty` on this thread, unless a flush is already under way.
-    /// Blocks.
-    pub(super) fn flush_here(&self) {
-        if let Some(flush) = self.flush.get() {
-            flush.run_here();
-        }
+    /// Carries out the effect `journal_frame`, except that the caller must request the commit.
+    pub(super) fn await_frame(self: &Arc<Self>, frame: u64) {
+        self.committer.wait(frame, Arc::<Self>::downgrade(self));
     }
 
     /// Flushes the log if it is dirty. Blocks.
@@ -415,12 +417,8 @@ impl Hosted {
         };
         let began = Instant::now();
         let result = job.run();
-        let (ended, now) = (Instant::now(), self.sinks.clock.now());
-        let (took, metrics) = (ended - began, &self.sinks.metrics);
-        metrics.flush_seconds.observe(took.as_secs_f64());
-        metrics.slow_writes.flushed(began..ended);
-        self.disk_threads.flushed(took);
-        self.pulse.flushed(took);
+        record_flush(&self.sinks.metrics, &self.pulse, began, began.elapsed());
+        let now = self.sinks.clock.now();
         self.with(|partition, effects| partition.finish_flush(job, result, now, effects));
     }
 
@@ -452,10 +450,12 @@ impl Hosted {
             propose_isr,
             high_watermark_advanced: _,
             log_dirty,
+            journal_frame,
             write_behind,
             appended: _,
             deletions_advanced,
             fetcher_ready,
+            needs_load,
             role_changed,
             replicas_changed: _,
             truncated,
@@ -470,6 +470,10 @@ impl Hosted {
         if deletions_advanced || role_changed {
             self.deletions.notify_waiters();
         }
+        if let Some(frame) = journal_frame {
+            self.await_frame(frame);
+            self.committer.request(false);
+        }
         if log_dirty && let Some(flush) = self.flush.get() {
             flush.submit();
         }
@@ -478,6 +482,10 @@ impl Hosted {
         }
         if fetcher_ready && let Some(fetcher) = &*self.fetcher.lock() {
             fetcher.notify_one();
+        }
+        if needs_load {
+            self.sinks.loads.lock().insert(self.key());
+            self.sinks.load_requested.notify_one();
         }
         if let Some(proposal) = propose_isr {
             self.sinks.proposals.push(self, proposal);
@@ -573,6 +581,17 @@ pub(super) fn event_of(cut: &Truncation) -> BrokerEventKind {
             leader_epoch,
             unclean: cut.unclean,
         },
+    }
+}
+
+impl Waiter for Hosted {
+    fn journal_committed(self: Arc<Self>) {
+        let now = self.sinks.clock.now();
+        let told = self.try_with(|partition, effects| partition.journal_committed(now, effects));
+        // A partition that stays locked must not delay the others in its frame.
+        if let (None, Some(flush)) = (told, self.flush.get()) {
+            flush.submit();
+        }
     }
 }
 

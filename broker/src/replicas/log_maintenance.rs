@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kuorum_metadata::record::{self, DeletedRecords};
 use kuorum_protocol::{DirectoryId, Timestamp};
+use kuorum_storage::journal::{Journal, JournalOptions};
 use kuorum_storage::{AnyDir, DeletionReason, Dir, OpenFiles, SpaceLevel};
 use kuorum_transport::Clock;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -19,6 +20,8 @@ use crate::replicas::replica_manager::ReplicaManager;
 
 /// The partition tick interval, which sets the precision of produce timeouts and ISR checks.
 const TICK: Duration = Duration::from_millis(100);
+/// How often a journal is asked whether it has background work.
+const JOURNAL_CHECK: Duration = Duration::from_millis(200);
 /// How often deleted files are removed from a disk that is short of space.
 const SPACE_CHECK: Duration = Duration::from_secs(1);
 /// How often they are removed otherwise. Each round visits every partition.
@@ -26,6 +29,10 @@ const DELETIONS: Duration = Duration::from_secs(4);
 
 /// How often retention runs while a disk is full, because producers wait for the space.
 const RETENTION_WHEN_FULL: Duration = Duration::from_secs(5);
+
+/// How often a log that grows slowly gets a producer snapshot. A restart after a crash reads the
+/// batches written since.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The intervals of the periodic tasks.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +71,7 @@ pub async fn run(
             let replicas = Arc::clone(&replicas);
             blocking(move || {
                 replicas.checkpoint();
+                replicas.snapshot_producers(SNAPSHOT_INTERVAL);
                 OpenFiles::of_process().close_unused();
             })
             .await;
@@ -73,6 +81,7 @@ pub async fn run(
         let mut retention = every(intervals.retention);
         let mut budget = EventBudget(EventBudget::BURST);
         while next_retention(&mut retention, &replicas, &stop).await {
+            let _permit = replicas.deletion_lock.permit(Duration::MAX).await;
             let (replicas, clock, stop) = (Arc::clone(&replicas), clock.clone(), stop.clone());
             let deletions = blocking(move || delete_expired(&replicas, &clock, &stop)).await;
             let deletions = budget.choose(deletions);
@@ -86,6 +95,23 @@ pub async fn run(
         .map(|(id, dir)| complete_deletions(&replicas, id, dir, &stop))
         .collect();
     tokio::join!(ticks, checkpoints, retention, join_all(deletions));
+}
+
+/// Starts and reclaims one log directory's journal, until `stop` is cancelled.
+pub(super) async fn maintain_journal(
+    journal: Arc<Journal<AnyDir>>,
+    options: JournalOptions,
+    clock: Clock,
+    stop: CancellationToken,
+) {
+    let mut checks = every(JOURNAL_CHECK);
+    while next(&mut checks, &stop).await {
+        let (journal, now) = (Arc::clone(&journal), clock.now());
+        if journal.is_due(now) {
+            // A failure is logged, and takes the directory offline.
+            blocking(move || drop(journal.maintain(now, &options))).await;
+        }
+    }
 }
 
 /// Like [`next`], but returns early while a disk is full.

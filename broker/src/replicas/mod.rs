@@ -2,12 +2,15 @@
 //! compaction, salvage and mirrors. The decisions are made in `kuorum_partition`.
 
 pub mod alter_partition;
+pub mod archive;
 pub mod assign_directories;
 mod damage;
+mod deletion_lock;
 pub(crate) mod disk_condition;
 pub mod disk_threads;
 pub mod disk_watch;
 pub mod hosted;
+mod journal;
 mod link_watch;
 pub mod log_cleaner;
 pub mod log_maintenance;
@@ -25,8 +28,10 @@ pub mod throttle;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use kuorum_archive::Memory;
 use kuorum_partition::replica_set::Defaults;
-use kuorum_storage::{AnyDir, Flusher, LogDirs};
+use kuorum_storage::journal::JournalOptions;
+use kuorum_storage::{AnyDir, Flusher, LogDirs, OpenFiles};
 use kuorum_transport::{Clock, Dialing, Supervisor};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -37,6 +42,7 @@ use crate::cluster::peers::Peers;
 use crate::config::BrokerConfig;
 use crate::metrics::Metrics;
 use alter_partition::IsrProposals;
+use archive::Archive;
 use assign_directories::Placements;
 use link_watch::LinkWatch;
 use log_cleaner::LogCleaner;
@@ -50,6 +56,7 @@ use salvage::{Salvage, SalvageLimits};
 #[derive(Debug)]
 pub(crate) struct ReplicaServices {
     pub manager: Arc<ReplicaManager>,
+    pub archive: Arc<Archive>,
     pub salvage: Arc<Salvage>,
     #[cfg(test)]
     pub fetchers: Arc<Fetchers>,
@@ -58,22 +65,24 @@ pub(crate) struct ReplicaServices {
     network: Arc<dyn Dialing>,
     clock: Clock,
     metrics: Arc<Metrics>,
+    reclaim_threads: usize,
 }
 
 impl ReplicaServices {
     /// Creates the components, with no log opened yet. Fetchers are spawned under `supervisor` as
     /// they are needed, and run until `stop` is cancelled.
     pub fn new(
-        config: &BrokerConfig,
+        config: &Arc<BrokerConfig>,
         clock: &Clock,
         metrics: &Arc<Metrics>,
         cluster: &ClusterServices,
-        (log_dirs, flusher): (LogDirs<AnyDir>, Flusher),
+        (log_dirs, flusher, memory): (LogDirs<AnyDir>, Flusher, Option<Memory>),
         network: Arc<dyn Dialing>,
         (supervisor, stop): (&Supervisor, &CancellationToken),
     ) -> Self {
         let several_disks = log_dirs.directories().len() > 1;
         let limits = FetchLimits {
+            fetchers: config.num_replica_fetchers,
             wait_max: config.replica_fetch_wait_max,
             min_bytes: config.replica_fetch_min_bytes,
             backoff: config.replica_fetch_backoff,
@@ -108,6 +117,7 @@ impl ReplicaServices {
             replica_lag_time_max: config.replica_lag_time_max,
             producer_id_expiration: config.producer_id_expiration,
         };
+        let reclaim_threads = if flusher.has_threads() { 16 } else { 1 };
         let dependencies = Dependencies {
             clock: clock.clone(),
             metrics: Arc::clone(metrics),
@@ -119,13 +129,16 @@ impl ReplicaServices {
             fetchers: Arc::clone(&fetchers),
             salvage: Arc::clone(&salvage),
         };
+        let manager = ReplicaManager::new(log_dirs, defaults, dependencies);
         Self {
-            manager: ReplicaManager::new(log_dirs, defaults, dependencies),
+            archive: Arc::new(Archive::new(config, memory, clock, cluster, &manager)),
+            manager,
             salvage,
             #[cfg(test)]
             fetchers,
             proposals,
             placements,
+            reclaim_threads,
             network,
             clock: clock.clone(),
             metrics: Arc::clone(metrics),
@@ -177,6 +190,20 @@ impl ReplicaServices {
         let task = log_maintenance::run(manager(), events, clock, intervals, stop.clone());
         supervisor.spawn("log maintenance", task);
 
+        let log_dirs = self.manager.log_dirs();
+        let journals = log_dirs.roots().filter_map(|(id, _)| log_dirs.journal(id));
+        for journal in journals.filter(|_| config.log_journal_bytes > 0) {
+            let options = JournalOptions {
+                bytes: config.log_journal_bytes,
+                salt: u64::from_be_bytes(kuorum_security::random()),
+                max_files: OpenFiles::of_process().limit() / 2 / log_dirs.roots().count(),
+                threads: self.reclaim_threads,
+            };
+            let (journal, clock) = (Arc::clone(journal), self.clock.clone());
+            let task = log_maintenance::maintain_journal(journal, options, clock, stop.clone());
+            supervisor.spawn("journal maintenance", task);
+        }
+
         let cleaner = LogCleaner {
             me: config.node_id,
             clock: self.clock.clone(),
@@ -208,6 +235,7 @@ impl ReplicaServices {
             supervisor: supervisor.clone(),
         };
         mirrors.start(stop);
+        self.archive.start(supervisor, stop);
 
         let links = LinkWatch {
             peers: Peers::new(config.node_id, Arc::clone(&self.network), metadata()),

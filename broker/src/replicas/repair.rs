@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::panic::resume_unwind;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use kuorum_metadata::archive::RemoteLog;
 use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_metadata::rpc::HEADER_CLUSTER_ID;
 use kuorum_metadata::rpc::damage::{DamageReport, PATH_REPAIR, SetAsideFile};
@@ -28,10 +29,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::cluster::MetadataCache;
+use crate::replicas::archive::{self, Archive};
 use crate::replicas::disk_threads::run_blocking;
 use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
 
+/// Stands for the archive among the sources of a repair.
+const ARCHIVE: BrokerId = BrokerId(-1);
 /// The most replicas that are repaired at once.
 const MAX_REPAIRS: usize = 4;
 const STEP_PAUSE: Duration = Duration::from_millis(10);
@@ -61,6 +65,7 @@ pub(crate) struct Repairer {
     pub cluster_id: String,
     pub metadata: Arc<MetadataCache>,
     pub replicas: Arc<ReplicaManager>,
+    pub archive: Arc<Archive>,
     pub http: Client,
 }
 
@@ -120,6 +125,8 @@ impl Repairer {
             repairer: self,
             key: hosted.key(),
             ids,
+            remote: hosted.with(|partition, _| partition.archive_for_repair()),
+            archive_error: OnceLock::new(),
         };
         let mut step = pin!(repair::step(&replica, &sources));
         // Between its requests, a step blocks on the disk.
@@ -131,7 +138,7 @@ impl Repairer {
                 let _ = repair::remember(&replica);
             }
         });
-        record(&hosted, &result);
+        record(&hosted, &result, sources.archive_error.get());
         // However a step ends, a replica must not keep the task spinning.
         sleep(STEP_PAUSE).await;
         let wait = result.map_or(RETRY.max(began.elapsed()), |_| Duration::ZERO);
@@ -140,9 +147,15 @@ impl Repairer {
 }
 
 /// Logs and counts the result of a step.
-fn record(hosted: &Hosted, result: &Result<Repaired, RepairError>) {
+fn record(hosted: &Hosted, result: &Result<Repaired, RepairError>, archive_error: Option<&String>) {
     let (topic, partition, metrics) = (&*hosted.topic, hosted.index, &hosted.sinks.metrics);
-    let obstacle = result.as_ref().err().map(ToString::to_string);
+    let obstacle = result.as_ref().err().map(|error| match error {
+        RepairError::NoResponse(ARCHIVE) => {
+            let cause = archive_error.map_or("it does not answer in time", String::as_str);
+            format!("the archive cannot supply the records: {cause}")
+        }
+        error => error.to_string(),
+    });
     let is_new =
         std::mem::replace(&mut hosted.damage.lock().obstacle, obstacle.clone()) != obstacle;
     match result {
@@ -157,8 +170,15 @@ fn record(hosted: &Hosted, result: &Result<Repaired, RepairError>) {
         }) => {
             metrics.log_repairs.inc();
             metrics.log_repair_bytes.inc_by(*bytes);
-            info!(topic, partition, first = offsets.start.0, end = offsets.end.0, bytes, %from,
-                  "repaired a log from another replica");
+            let (first, end) = (offsets.start.0, offsets.end.0);
+            if *from == ARCHIVE {
+                info!(
+                    topic,
+                    partition, first, end, bytes, "repaired a log from the archive"
+                );
+            } else {
+                info!(topic, partition, first, end, bytes, %from, "repaired a log from another replica");
+            }
         }
         Ok(Repaired::GaveUp(offsets)) => {
             error!(
@@ -169,7 +189,8 @@ fn record(hosted: &Hosted, result: &Result<Repaired, RepairError>) {
                 "records are lost: every replica lacks them, and consumers now skip them"
             );
         }
-        Err(cause) if is_new => {
+        Err(_) if is_new => {
+            let cause = obstacle.unwrap_or_default();
             warn!(topic, partition, %cause, "a log cannot be repaired yet; retrying");
         }
         Ok(Repaired::Nothing | Repaired::Surveyed) | Err(_) => {}
@@ -246,11 +267,14 @@ struct Sources {
     repairer: Arc<Repairer>,
     key: Key,
     ids: Vec<BrokerId>,
+    remote: Option<RemoteLog>,
+    archive_error: OnceLock<String>,
 }
 
 impl Peers for Sources {
     fn ids(&self) -> Vec<BrokerId> {
-        self.ids.clone()
+        let archive = self.remote.is_some().then_some(ARCHIVE);
+        self.ids.iter().copied().chain(archive).collect()
     }
 
     async fn ask(&self, id: BrokerId, request: &Request) -> Option<Response> {
@@ -258,6 +282,14 @@ impl Peers for Sources {
             Request::Holdings => QUICK_TIMEOUT,
             Request::Batches(_) | Request::Outline(_) => READ_TIMEOUT,
         };
+        if id == ARCHIVE {
+            let answer =
+                archive::repair::answer(&self.repairer.archive, self.remote.as_ref()?, request);
+            return timeout(limit, answer).await.ok()?.unwrap_or_else(|error| {
+                self.archive_error.get_or_init(|| error.to_string());
+                None
+            });
+        }
         let body = RepairRequest {
             topic_id: self.key.0,
             partition: self.key.1,

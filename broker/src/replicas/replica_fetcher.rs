@@ -1,13 +1,13 @@
-//! Replica fetchers. There is one task for each leader broker, and it fetches all of the local
-//! replicas that follow that broker.
+//! A replica fetcher: a task that fetches some of the local replicas that follow one leader. `pool`
+//! starts the fetchers and divides the replicas among them.
 //!
 //! Each partition decides what to request (`Partition::next_step`) and how to handle the response.
 //! This module builds and sends the requests. A partition that the flusher is still syncing delays
 //! the others by `FLUSH_LINGER` at most.
 //!
-//! A broker with one disk gives each fetcher its own thread. While the disk's flushes are quick, the
-//! fetcher flushes a small append itself, so that one wake-up carries it from the socket to the disk
-//! and on to the next fetch. If that flush turns out slow, it delays the other partitions too.
+//! A broker with one disk gives each fetcher its own thread. While the disk is fast, the fetcher
+//! commits the journal itself, so that one wake-up carries a response from the socket to the disk
+//! and on to the next fetch.
 //!
 //! ```text
 //!            ┌── Fetch, held by the leader until any pending partition has a result
@@ -15,6 +15,7 @@
 //!            └── OffsetForLeaderEpoch, never held
 //! ```
 
+mod pool;
 mod session;
 
 use std::collections::{HashMap, HashSet};
@@ -39,18 +40,18 @@ use kuorum_replication::{FollowerStep, Ticket};
 use kuorum_storage::SpaceLevel;
 use kuorum_transport::{Backoff, CallError, Clock, Connection, Dialing, Supervisor, Watch};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use crate::cluster::Membership;
-use crate::cluster::control_runtime::RuntimeThread;
 use crate::replicas::disk_threads::run_blocking;
 use crate::replicas::hosted::Hosted;
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{Fetched, Partition};
+pub(crate) use pool::FetcherId;
+pub use pool::Fetchers;
 use session::FetcherSession;
 
 /// The task name reported if a fetcher ends.
@@ -61,8 +62,6 @@ const EPOCHS_VERSION: i16 = 4;
 /// While some partitions are still flushing to disk, the next Fetch request is delayed by up to
 /// this long, so that it can include them along with the partitions that are already ready.
 const FLUSH_LINGER: Duration = Duration::from_millis(4);
-/// The largest append that a fetcher flushes on its own thread.
-const MAX_INLINE_FLUSH_BYTES: usize = 64 * 1024;
 /// How often to recheck partitions that are backing off, throttled or busy.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The initial and minimum backoff after a failed request.
@@ -90,6 +89,8 @@ pub(crate) const FULL_DIRECTORY: DirectoryId = DirectoryId(uuid::Uuid::from_u128
 /// The bounds of a follower's fetches.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
+    /// `num.replica.fetchers` in the broker's file.
+    pub fetchers: usize,
     /// `replica.fetch.wait.max.ms`: how long a leader may park a fetch that finds nothing.
     pub wait_max: Duration,
     /// `replica.fetch.min.bytes`: how much data completes a waiting fetch.
@@ -116,32 +117,11 @@ pub struct FetchLimits {
 /// should then soon be advertised again.
 const UNREACHABLE_WINDOW: Duration = Duration::from_secs(1);
 
-/// All fetchers of this broker, one per leader that it follows.
-#[derive(Debug)]
-pub struct Fetchers {
-    clock: Clock,
-    membership: Arc<Membership>,
-    limits: FetchLimits,
-    network: Arc<dyn Dialing>,
-    supervisor: Supervisor,
-    runtime: Handle,
-    stop: CancellationToken,
-    state: Mutex<State>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    addresses: HashMap<BrokerId, Arc<Mutex<String>>>,
-    leaders: HashMap<BrokerId, Arc<Shared>>,
-    /// The leader that each partition follows.
-    following: HashMap<Key, BrokerId>,
-    threads: Vec<RuntimeThread>,
-}
-
 /// State shared between a fetcher task and the code that assigns partitions to it.
 #[derive(Debug)]
 struct Shared {
     leader: BrokerId,
+    client_id: String,
     wake: Arc<Notify>,
     fetches: Mutex<FetcherSession<Arc<Hosted>>>,
     address: Arc<Mutex<String>>,
@@ -180,138 +160,6 @@ impl Reachability {
         }
         self.lost
             .filter(|since| since.elapsed() < UNREACHABLE_WINDOW)
-    }
-}
-
-impl Fetchers {
-    /// Starts with no fetchers. They connect over `network` and run under the supervisor on the
-    /// given runtime, until `stop` is cancelled.
-    pub fn new(
-        clock: Clock,
-        membership: Arc<Membership>,
-        limits: FetchLimits,
-        network: Arc<dyn Dialing>,
-        (supervisor, runtime): (Supervisor, Handle),
-        stop: CancellationToken,
-    ) -> Self {
-        Self {
-            clock,
-            membership,
-            limits,
-            network,
-            supervisor,
-            runtime,
-            stop,
-            state: Mutex::new(State::default()),
-        }
-    }
-
-    /// Updates the brokers' inter-broker addresses.
-    pub fn set_addresses(&self, addresses: impl Iterator<Item = (BrokerId, String)>) {
-        let mut state = self.state.lock();
-        for (broker, address) in addresses {
-            let known = state.addresses.entry(broker).or_default();
-            let mut known = known.lock();
-            if *known != address {
-                *known = address;
-            }
-        }
-    }
-
-    /// Starts fetching the replica `hosted` from `leader` in leader epoch `epoch`. If the epoch is
-    /// new, the replica is fetched at once, even if a request from the previous epoch is still in
-    /// flight.
-    pub fn follow(&self, hosted: &Arc<Hosted>, leader: BrokerId, epoch: LeaderEpoch) {
-        let mut state = self.state.lock();
-        let before = state.following.insert(hosted.key(), leader);
-        if let Some(before) = before
-            && before != leader
-            && let Some(shared) = state.leaders.get(&before)
-        {
-            shared.fetches.lock().leave(hosted.key());
-            shared.wake.notify_one();
-        }
-        let shared = self.fetcher_of(&mut state, leader);
-        let mut fetches = shared.fetches.lock();
-        fetches.follow(hosted.key(), Arc::clone(hosted), epoch);
-        drop(fetches);
-        hosted.set_fetcher(Some(Arc::clone(&shared.wake)));
-        shared.wake.notify_one();
-    }
-
-    /// Stops fetching `hosted`.
-    pub fn leave(&self, hosted: &Arc<Hosted>) {
-        let mut state = self.state.lock();
-        if let Some(leader) = state.following.remove(&hosted.key())
-            && let Some(shared) = state.leaders.get(&leader)
-        {
-            shared.fetches.lock().leave(hosted.key());
-            shared.wake.notify_one();
-            hosted.set_fetcher(None);
-        }
-    }
-
-    /// Drops the fetchers' references to all replicas, so that their logs can be closed. The
-    /// fetcher tasks must already have ended.
-    pub fn close(&self) {
-        let mut state = self.state.lock();
-        state.following.clear();
-        state.threads.clear();
-        for (_, shared) in state.leaders.drain() {
-            *shared.fetches.lock() = FetcherSession::default();
-        }
-    }
-
-    /// Returns the leaders that this broker has recently lost contact with, each with the time at
-    /// which contact was lost.
-    ///
-    /// Responses to clients do not name these brokers as leaders. When a leader dies, its clients
-    /// refresh their metadata before the controllers have fenced it. If they were given the dead
-    /// leader again, some would wait a second before their next refresh.
-    pub fn recently_unreachable(&self) -> Vec<(BrokerId, Instant)> {
-        let state = self.state.lock();
-        let followed = state.leaders.values();
-        let followed = followed.filter(|shared| !shared.fetches.lock().follows_nothing());
-        let lost = followed.filter_map(|shared| {
-            let since = shared.reachability.lock().recently_unreachable()?;
-            Some((shared.leader, since))
-        });
-        lost.collect()
-    }
-
-    /// Whether `leader` has responded within the last `within`.
-    pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
-        let state = self.state.lock();
-        let shared = state.leaders.get(&leader);
-        let heard = shared.and_then(|shared| shared.reachability.lock().heard);
-        heard.is_some_and(|at| at.elapsed() < within)
-    }
-
-    /// Returns the fetcher for `leader`, starting it on first use. There is at most one per broker.
-    fn fetcher_of(&self, state: &mut State, leader: BrokerId) -> Arc<Shared> {
-        if let Some(shared) = state.leaders.get(&leader) {
-            return Arc::clone(shared);
-        }
-        let shared = Arc::new(Shared {
-            leader,
-            wake: Arc::new(Notify::new()),
-            fetches: Mutex::default(),
-            address: Arc::clone(state.addresses.entry(leader).or_default()),
-            reachability: Mutex::default(),
-        });
-        state.leaders.insert(leader, Arc::clone(&shared));
-        let thread = self.limits.own_threads.then(|| {
-            RuntimeThread::start(&format!("fetcher-{leader}"))
-                .inspect_err(|cause| warn!(%cause, "a replica fetcher gets no thread of its own"))
-        });
-        let thread = thread.and_then(Result::ok);
-        let mut fetcher = LeaderFetcher::new(self, Arc::clone(&shared));
-        fetcher.limits.own_threads = thread.is_some();
-        let runtime = thread.as_ref().map_or(&self.runtime, |it| &it.handle);
-        let running = fetcher.run(self.stop.clone());
-        self.supervisor.spawn_on(FETCHER, running, runtime);
-        state.threads.extend(thread);
-        shared
     }
 }
 
@@ -407,6 +255,8 @@ struct LeaderFetcher {
     /// When the fetcher started to delay a due Fetch request in order to wait for partitions that
     /// are still flushing.
     held_since: Option<Instant>,
+    /// The partitions whose flushes that request may still be waiting for.
+    held_for: Vec<Arc<Hosted>>,
     turn: usize,
 }
 
@@ -415,8 +265,8 @@ struct LeaderFetcher {
 struct DueRequests {
     epochs: Vec<RequestedPartition>,
     fetches: Vec<RequestedPartition>,
-    /// A partition is flushing, and will wake the fetcher when it is done.
-    flushing: bool,
+    /// The partitions that are flushing. Each wakes the fetcher when it is done.
+    flushing: Vec<Arc<Hosted>>,
     /// A partition is backing off, throttled or busy, and must be rechecked.
     waiting: bool,
 }
@@ -442,13 +292,14 @@ impl LeaderFetcher {
             supervisor: fetchers.supervisor.clone(),
             appending: Arc::default(),
             held_since: None,
+            held_for: Vec::new(),
             turn: 0,
         }
     }
 
     async fn run(mut self, stop: CancellationToken) {
         let wake = Arc::clone(&self.shared.wake);
-        loop {
+        while !stop.is_cancelled() {
             let look_again = self.send_what_is_due();
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -463,6 +314,9 @@ impl LeaderFetcher {
     /// sooner.
     fn send_what_is_due(&mut self) -> Option<Instant> {
         let instant = Instant::now();
+        if let Some(until) = self.still_held(instant) {
+            return Some(until);
+        }
         if let Some(until) = self.backoff_until {
             if instant < until {
                 return Some(until);
@@ -499,7 +353,8 @@ impl LeaderFetcher {
             return look_again;
         };
         let held_until = *self.held_since.get_or_insert(instant) + FLUSH_LINGER;
-        if due_requests.flushing && instant < held_until {
+        if !due_requests.flushing.is_empty() && instant < held_until {
+            self.held_for = due_requests.flushing;
             return Some(held_until);
         }
         self.held_since = None;
@@ -508,6 +363,23 @@ impl LeaderFetcher {
         let request = self.fetch_request(session, &due_requests.fetches);
         self.send(lane, session, Request::Fetch(request, self.limits.wait_max));
         look_again
+    }
+
+    /// Returns until when the next Fetch request waits, if a flush still delays it. Every finished
+    /// flush wakes the fetcher, so checking all partitions each time would take quadratic time.
+    fn still_held(&mut self, now: Instant) -> Option<Instant> {
+        let until = self.held_since? + FLUSH_LINGER;
+        while now < until
+            && let Some(hosted) = self.held_for.last()
+        {
+            let log = hosted.try_with(|partition, _| partition.log_view());
+            if log.is_none_or(|log| log.flushed_end < log.log_end) {
+                return Some(until);
+            }
+            self.held_for.pop();
+        }
+        self.held_for.clear();
+        None
     }
 
     fn due_requests(&mut self, fetches: &FetcherSession<Arc<Hosted>>, now: Now) -> DueRequests {
@@ -549,7 +421,7 @@ impl LeaderFetcher {
                 // The partition has a new leader and is about to be handed to the fetcher for that
                 // leader.
                 FollowerStep::EpochEnd { .. } | FollowerStep::Fetch { .. } => {}
-                FollowerStep::Nothing if flushing => due_requests.flushing = true,
+                FollowerStep::Nothing if flushing => due_requests.flushing.push(asked.hosted),
                 FollowerStep::Nothing => due_requests.waiting = true,
             }
         }
@@ -573,13 +445,11 @@ impl LeaderFetcher {
             .connection
             .take()
             .filter(|connection| !connection.is_closed());
-        let address = self.shared.address.lock().clone();
-        let client_id = format!("broker-{}-fetcher", self.membership.id);
+        let shared = Arc::clone(&self.shared);
         let network = Arc::clone(&self.network);
         self.requests.push(Box::pin(async move {
             let began = Instant::now();
-            let (connection, answer) =
-                ask(connection, &*network, &address, &client_id, request).await;
+            let (connection, answer) = ask(connection, &*network, &shared, request).await;
             Completion {
                 lane,
                 connection,
@@ -763,23 +633,7 @@ impl LeaderFetcher {
     fn take_partitions(&self, arrived: Vec<FetchedPartition>) {
         let handler = self.handler();
         if !self.limits.several_disks {
-            // The flusher's threads take all flushes but the last, so that they run in parallel.
-            let last = arrived
-                .iter()
-                .rposition(|(.., data)| size_of_records(data) > 0);
-            let mut to_flush = None;
-            for (at, (hosted, ticket, data)) in arrived.into_iter().enumerate() {
-                let flushes_here = self.limits.own_threads
-                    && Some(at) == last
-                    && size_of_records(&data) <= MAX_INLINE_FLUSH_BYTES
-                    && hosted.disk_threads.flushes_quickly();
-                if handler.take_partition(&hosted, &ticket, data, flushes_here) {
-                    to_flush = Some(hosted);
-                }
-            }
-            if let Some(hosted) = to_flush {
-                hosted.flush_here();
-            }
+            handler.take_partitions(arrived, self.limits.own_threads);
             return;
         }
         let mut by_disk: HashMap<DirectoryId, Vec<FetchedPartition>> = HashMap::new();
@@ -793,9 +647,10 @@ impl LeaderFetcher {
             let (handler, appending) = (handler.clone(), Arc::clone(&self.appending));
             let wake = Arc::clone(&self.shared.wake);
             self.supervisor.spawn_finite(FETCHER, async move {
-                for (hosted, ticket, data) in arrived {
-                    handler.take_partition(&hosted, &ticket, data, false);
-                    appending.lock().remove(&hosted.key());
+                let keys: Vec<_> = arrived.iter().map(|(hosted, ..)| hosted.key()).collect();
+                handler.take_partitions(arrived, false);
+                for key in keys {
+                    appending.lock().remove(&key);
                 }
                 wake.notify_one();
             });
@@ -864,14 +719,27 @@ struct ResponseHandler {
 }
 
 impl ResponseHandler {
-    /// With `caller_flushes`, submits no flush, and returns whether one is needed.
+    /// Appends to partitions of one log directory, and commits its journal once for all of them.
+    fn take_partitions(&self, arrived: Vec<FetchedPartition>, may_block: bool) {
+        let mut journaled = None;
+        for (hosted, ticket, data) in arrived {
+            if let Some(frame) = self.take_partition(&hosted, &ticket, data) {
+                hosted.await_frame(frame);
+                journaled = Some(hosted);
+            }
+        }
+        if let Some(hosted) = journaled {
+            hosted.committer.request(may_block);
+        }
+    }
+
+    /// Returns the effect `journal_frame` instead of carrying it out.
     fn take_partition(
         &self,
         hosted: &Arc<Hosted>,
         ticket: &Ticket,
         data: PartitionData,
-        caller_flushes: bool,
-    ) -> bool {
+    ) -> Option<u64> {
         let now = self.clock.now();
         if data.error_code != ErrorCode::None.code() {
             let log_start = (data.log_start_offset >= 0).then_some(Offset(data.log_start_offset));
@@ -879,12 +747,12 @@ impl ResponseHandler {
                    error = ErrorCode::from(data.error_code).name(), offset = ticket.offset.0,
                    "a leader refused a fetch");
             self.failed(hosted, ticket, failure(data.error_code, log_start));
-            return false;
+            return None;
         }
         if size_of_records(&data) > 0 && hosted.space().level() == SpaceLevel::Exhausted {
             // A failed write would take the directory offline until a restart. Fetch again later.
             self.failed(hosted, ticket, FetchFailure::WaitForMetadata);
-            return false;
+            return None;
         }
         let diverging = (data.diverging_epoch.end_offset >= 0).then_some((
             LeaderEpoch(data.diverging_epoch.epoch),
@@ -903,7 +771,7 @@ impl ResponseHandler {
         let act = || {
             hosted.with(|partition, effects| {
                 partition.on_fetched(ticket, &fetched, now, effects);
-                caller_flushes && std::mem::take(&mut effects.log_dirty)
+                effects.journal_frame.take()
             })
         };
         // If the leader's log starts at or after the fetch offset, its first batch may begin before
@@ -953,15 +821,18 @@ enum Request {
 async fn ask(
     connection: Option<Connection>,
     network: &dyn Dialing,
-    address: &str,
-    client_id: &str,
+    shared: &Shared,
     request: Request,
 ) -> (Option<Connection>, Result<LeaderResponse, CallError>) {
     let connection = match connection {
         Some(connection) => connection,
         None => {
             let deadline = Instant::now() + CONNECT_TIMEOUT;
-            match network.dial(address, Some(client_id), deadline).await {
+            let address = shared.address.lock().clone();
+            match network
+                .dial(&address, Some(&shared.client_id), deadline)
+                .await
+            {
                 Ok(connection) => connection,
                 Err(error) => return (None, Err(error)),
             }

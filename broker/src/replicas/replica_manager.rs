@@ -35,14 +35,16 @@ use crate::cluster::event_reporter::EventReports;
 use crate::metrics::Metrics;
 use crate::replicas::alter_partition::IsrProposals;
 use crate::replicas::assign_directories::{Placement, Placements};
+use crate::replicas::deletion_lock::DeletionLock;
 use crate::replicas::disk_watch::{self, DiskWatch};
 use crate::replicas::hosted::{EffectSinks, Hosted};
+use crate::replicas::journal::Committer;
 use crate::replicas::replica_fetcher::Fetchers;
 use crate::replicas::salvage::Salvage;
 use crate::replicas::throttle::Throttle;
-use kuorum_partition::replica_set::parallel::in_parallel;
 use kuorum_partition::replica_set::{Defaults, Key, Opened, ReplicaSet, Shell};
 use kuorum_partition::{Effects, Partition};
+use kuorum_storage::parallel::in_parallel;
 
 use hosts::Hosts;
 
@@ -68,13 +70,12 @@ pub struct Dependencies {
 pub struct ReplicaManager {
     hosts: Hosts,
     set: ReplicaSet<Hosts>,
-    /// For each follower broker, a handle that makes its latest Fetch request stop waiting for data
-    /// and return.
-    newest_fetches: Mutex<HashMap<BrokerId, Arc<Notify>>>,
     failures: Mutex<Option<mpsc::UnboundedReceiver<(DirectoryId, StorageFailure)>>>,
     /// The image last applied to the replicas. Locked while an image is applied or a replica is
     /// recreated.
     applied: Mutex<Arc<MetadataImage>>,
+    start_requested: Notify,
+    pub(super) deletion_lock: DeletionLock,
 }
 
 impl ReplicaManager {
@@ -108,21 +109,34 @@ impl ReplicaManager {
             reports: Arc::clone(&dependencies.reports),
             salvage: Arc::clone(&dependencies.salvage),
             damage_changed: Notify::new(),
+            loads: Mutex::default(),
+            load_requested: Notify::new(),
             failures,
         });
-        let hosts = Hosts {
+        let mut hosts = Hosts {
             me: dependencies.membership.id,
             dependencies,
             sinks,
             has_several_dirs: log_dirs.directories().len() > 1,
+            committers: HashMap::new(),
             disk_threads: Mutex::default(),
         };
+        for (id, dir) in log_dirs.roots() {
+            let committer = Committer::new(
+                Arc::clone(log_dirs.journal(id).expect("every directory has a journal")),
+                Arc::clone(dir.activity()),
+                (&hosts.dependencies.flusher, hosts.disk_threads(id).0),
+                Arc::clone(&hosts.dependencies.metrics),
+            );
+            hosts.committers.insert(id, committer);
+        }
         Arc::new(Self {
             set: ReplicaSet::new(hosts.me, log_dirs, defaults, THREADS),
             hosts,
-            newest_fetches: Mutex::default(),
             failures: Mutex::new(Some(failed)),
             applied: Mutex::default(),
+            start_requested: Notify::new(),
+            deletion_lock: DeletionLock::default(),
         })
     }
 
@@ -177,10 +191,22 @@ impl ReplicaManager {
         self.hosts.sinks.damage_changed.notified().await;
     }
 
+    /// Waits until replicas ask to load from the archive, and returns them.
+    pub(super) async fn requested_loads(&self) -> BTreeSet<Key> {
+        let sinks = &self.hosts.sinks;
+        sinks.load_requested.notified().await;
+        std::mem::take(&mut *sinks.loads.lock())
+    }
+
     /// Writes the offset checkpoint files of the log directories. Blocks. See
     /// [`ReplicaSet::checkpoint_if_room`].
     pub fn checkpoint(&self) {
         self.set.checkpoint_if_room(&self.hosts);
+    }
+
+    /// Writes the producer snapshots that are due. Blocks on the disk.
+    pub fn snapshot_producers(&self, interval: Duration) {
+        self.set.snapshot_producers(&self.hosts, interval);
     }
 
     /// How many replicas this broker holds.
@@ -211,21 +237,6 @@ impl ReplicaManager {
         set.close(&hosts);
     }
 
-    /// Registers a new Fetch request from follower `broker`. If that follower's previous request is
-    /// still waiting for data, it is answered at once, because the new request covers its
-    /// partitions too. The returned handle is notified when a later request supersedes this one.
-    pub fn fetch_begins(&self, broker: BrokerId) -> Arc<Notify> {
-        let newest = Arc::new(Notify::new());
-        let older = self
-            .newest_fetches
-            .lock()
-            .insert(broker, Arc::clone(&newest));
-        if let Some(older) = older {
-            older.notify_one();
-        }
-        newest
-    }
-
     /// Syncs the logs of new replicas, and returns the replica-to-directory assignments that can
     /// now be reported to the controllers. An assignment can be reported once its log is durable,
     /// or if its directory has failed. An empty log in a failed directory is assigned to
@@ -253,6 +264,11 @@ impl ReplicaManager {
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
     }
 
+    /// Waits for a DeleteRecords request, whose log start a tiered partition must commit.
+    pub(super) async fn start_requested(&self) {
+        self.start_requested.notified().await;
+    }
+
     /// Handles DeleteRecords: advances the log starts in parallel on blocking threads, then waits
     /// until `deadline` for the other live replicas. Returns the results in request order.
     pub async fn delete_records(
@@ -260,6 +276,8 @@ impl ReplicaManager {
         asked: Vec<(Arc<Hosted>, Option<Offset>)>,
         deadline: Instant,
     ) -> Vec<Result<Offset, ErrorCode>> {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let _permit = self.deletion_lock.permit(timeout / 2).await;
         let this = Arc::clone(self);
         let here = tokio::task::spawn_blocking(move || {
             in_parallel(THREADS, &asked, |(hosted, before)| {
@@ -276,6 +294,7 @@ impl ReplicaManager {
         let here = here
             .await
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
+        self.start_requested.notify_one();
         let mut everywhere = Vec::with_capacity(here.len());
         for (hosted, start) in here {
             everywhere.push(match start {

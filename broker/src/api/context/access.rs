@@ -16,7 +16,6 @@ use kuorum_metadata::rpc::activity::TrafficCounts;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::TransactionEnd;
 use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, TopicId};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -186,12 +185,6 @@ impl Context {
                 .activity
                 .count(&self.services.clock, topic, counts);
         }
-    }
-
-    /// Registers a follower's fetch. Returns a handle that is notified when the same follower sends
-    /// a newer fetch.
-    pub fn follower_fetch_begins(&self, follower: BrokerId) -> Arc<Notify> {
-        self.services.replicas.fetch_begins(follower)
     }
 
     /// Whether a hung disk keeps this broker's metadata out of date.

@@ -372,6 +372,7 @@ async fn produces_overlap_and_are_answered_in_order() {
         "kafka_server_replicamanager_failedisrupdates_total 0",
         "kafka_server_replicamanager_produceridcount 0",
         "kafka_server_replicafetchermanager_maxlag 0",
+        "kuorum_broker_journal_used_bytes{path=",
         "kafka_server_delayedoperationpurgatory_purgatorysize{delayedOperation=\"Produce\"} 0",
         "kafka_server_delayedoperationpurgatory_purgatorysize{delayedOperation=\"Fetch\"} 0",
         "kafka_server_brokertopicmetrics_reassignmentbytesin_total 0",

@@ -259,10 +259,11 @@ fn the_epoch_wraps_to_one() {
     let id = opened(&sessions, 1);
     sessions
         .state
-        .lock()
+        .write()
         .sessions
         .get_mut(&id)
         .expect("open")
+        .get_mut()
         .next_epoch = i32::MAX;
     for epoch in [i32::MAX, 1, 2] {
         sessions.finish(resumed(&sessions, ask(id, epoch), 1));
@@ -329,7 +330,7 @@ fn a_session_evicted_during_a_parked_fetch_stays_evicted() {
     let sessions = FetchSessions::new(1);
     let id = opened(&sessions, 2);
     let plan = resumed(&sessions, ask(id, 1), 1);
-    sessions.state.lock().sessions.clear();
+    sessions.state.write().sessions.clear();
     assert_eq!(sessions.finish(plan), id);
     let result = sessions.begin(ask(id, 2), vec![], &[], at(1), 0);
     assert_eq!(result.err(), Some(ErrorCode::FetchSessionIdNotFound));

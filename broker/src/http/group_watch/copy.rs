@@ -1,10 +1,11 @@
-//! Passes the offsets that a mirror has read from its source to the groups' coordinator.
+//! Passes the offsets that come from a mirror's source or the archive to the groups' coordinator.
 
 use futures_util::future::join_all;
 use kuorum_coordinator::Response;
 use kuorum_coordinator::shard::mirror::{Relation, SourceOffset};
 use kuorum_metadata::mirror_offsets::GroupOffsets;
 use kuorum_metadata::rpc::mirror_sync::{CopyOffsets, CopyResult};
+use kuorum_protocol::TopicId;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::GroupWatch;
@@ -14,7 +15,8 @@ impl GroupWatch {
     /// Returns one result per group.
     pub(super) async fn copy_offsets(&self, request: CopyOffsets) -> Vec<CopyResult> {
         let groups = request.groups.into_iter();
-        let results = join_all(groups.map(|it| self.copy_group(it, request.dry_run))).await;
+        let results = groups.map(|it| self.copy_group(it, request.dry_run, request.restored));
+        let results = join_all(results).await;
         self.invalidate();
         let results = results.into_iter().map(|result| match result {
             Ok(relation) if request.reports_kept && relation != Relation::Same => {
@@ -28,7 +30,12 @@ impl GroupWatch {
         results.collect()
     }
 
-    async fn copy_group(&self, copied: GroupOffsets, dry_run: bool) -> Result<Relation, ErrorCode> {
+    async fn copy_group(
+        &self,
+        copied: GroupOffsets,
+        dry_run: bool,
+        restored: Option<TopicId>,
+    ) -> Result<Relation, ErrorCode> {
         let offsets = copied.offsets.into_iter().map(|it| SourceOffset {
             topic: it.topic,
             partition: it.partition,
@@ -41,6 +48,9 @@ impl GroupWatch {
         let written =
             self.coordinators
                 .ask(group, Some(COMMIT_TIMEOUT), |shard, token, now, fx| {
+                    if let Some(topic_id) = restored {
+                        return shard.restore_offsets(group, topic_id, &offsets, token, now, fx);
+                    }
                     let plan = shard.plan_copy(group, &offsets, now);
                     match plan.inspect(|plan| relation = plan.relation) {
                         Ok(plan) if !dry_run => shard.copy(group, plan, token, fx),

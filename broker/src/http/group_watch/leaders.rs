@@ -16,17 +16,24 @@ use kuorum_storage::Backlog;
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::{Client, read_body};
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlogs::{Backlogs, Pending};
 use crate::cluster::MetadataCache;
+use crate::replicas::archive::reader::{CONCURRENT_READS, RemoteReader};
+use crate::replicas::hosted::Hosted;
 use crate::replicas::replica_manager::ReplicaManager;
-use kuorum_partition::{Isolation, OffsetQuery, Reader};
+use kuorum_partition::{Isolation, OffsetQuery, Reader, RemotePart};
 
 /// The base timeout for a request to another broker.
 const DEADLINE: Duration = Duration::from_millis(600);
 /// Added to the timeout for each query in the request.
 const TIMEOUT_PER_QUERY: Duration = Duration::from_micros(100);
+/// How long searches by time wait for the archive.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a request waits for the first unread records in the archive. Those that arrive later
+/// are cached for the next request.
+const UNREAD_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum number of queries per request.
 const PER_REQUEST: usize = 10_000;
 /// Requests in flight to one leader.
@@ -110,6 +117,13 @@ pub(super) struct Unread {
     pub estimated: bool,
 }
 
+/// What is left to do for a query after the partition's offsets were read.
+struct Unfinished {
+    count: Option<Pending>,
+    /// Set if the query concerns records that are only in the archive.
+    remote: Option<(Arc<Hosted>, RemotePart)>,
+}
+
 /// The results of a set of queries.
 #[derive(Debug, Default)]
 pub(super) struct QueryResults {
@@ -126,6 +140,7 @@ pub(super) struct Leaders {
     pub clock: Clock,
     pub metadata: Arc<MetadataCache>,
     pub replicas: Arc<ReplicaManager>,
+    pub remote: Arc<RemoteReader>,
     pub http: Client,
     pub backlogs: Arc<Backlogs>,
 }
@@ -190,7 +205,10 @@ impl Leaders {
             let places: Vec<_> = serde_json::from_slice(&body).ok()?;
             (places.len() == queries.len()).then_some(places)
         };
-        let deadline = DEADLINE + TIMEOUT_PER_QUERY * queries.len() as u32;
+        let mut deadline = DEADLINE + TIMEOUT_PER_QUERY * queries.len() as u32;
+        if queries.iter().any(|it| it.time.is_some()) && image.remote_logs().next().is_some() {
+            deadline += SEARCH_TIMEOUT;
+        }
         timeout(deadline, exchange).await.ok()?
     }
 
@@ -198,15 +216,19 @@ impl Leaders {
     pub async fn answer(&self, queries: &[&OffsetsQuery]) -> Vec<Option<PartitionOffsets>> {
         let image = self.metadata.image();
         let mut places = Vec::with_capacity(queries.len());
-        let (mut pending, mut awaited) = (Vec::new(), Vec::new());
+        let (mut pending, mut awaited, mut tiered) = (Vec::new(), Vec::new(), Vec::new());
         for some in queries.chunks(YIELD_INTERVAL) {
             for offsets_query in some {
-                let (place, count) = self.place(&image, offsets_query).unzip();
-                if let Some(count) = count.flatten() {
+                let Some((place, rest)) = self.place(&image, offsets_query) else {
+                    places.push(None);
+                    continue;
+                };
+                tiered.extend(rest.remote.map(|it| (places.len(), it)));
+                if let Some(count) = rest.count {
                     awaited.push((places.len(), count.key, count.until));
                     pending.push(count);
                 }
-                places.push(place);
+                places.push(Some(place));
             }
             tokio::task::yield_now().await;
         }
@@ -216,16 +238,59 @@ impl Leaders {
                 places[at] = places[at].map(|place| place.with(backlog, until));
             }
         }
+        let began = Instant::now();
+        let searches = stream::iter(tiered).map(|(at, (hosted, part))| {
+            let (query, place) = (queries[at], places[at]);
+            async move {
+                (
+                    at,
+                    self.add_remote(query, place, &hosted, &part, began).await,
+                )
+            }
+        });
+        let found: Vec<_> = searches.buffer_unordered(CONCURRENT_READS).collect().await;
+        for (at, place) in found {
+            places[at] = place;
+        }
         places
     }
 
+    /// Extends the local log's answer to the records in the archive. Unread ones are not downloaded
+    /// to be counted: each offset from the first of them on counts as a record.
+    async fn add_remote(
+        &self,
+        query: &OffsetsQuery,
+        place: Option<PartitionOffsets>,
+        hosted: &Arc<Hosted>,
+        part: &RemotePart,
+        began: Instant,
+    ) -> Option<PartitionOffsets> {
+        let mut place = place?;
+        if let Some(time) = query.time {
+            let found = self.remote.offset_at(hosted, time, began + SEARCH_TIMEOUT);
+            place.at_time = found.await.ok()?;
+        }
+        if let Some(next) = query.next.filter(|it| *it < part.end) {
+            let next = next.max(part.start);
+            let search = self.remote.first_unread(hosted, part, next);
+            let found = timeout_at(began + UNREAD_TIMEOUT, search).await;
+            let (first, since) = found.ok().and_then(Result::ok).unwrap_or((next, None));
+            if let Some(unread) = place.unread.as_mut().filter(|_| first < part.end) {
+                unread.records += part.end.0 - first.0;
+                unread.estimated = true;
+                place.unread_since = since.or(place.unread_since);
+            }
+        }
+        Some(place)
+    }
+
     /// Answers an offsets query for one partition as far as that is possible without scanning the
-    /// log. If the unread records still have to be counted, also returns that unfinished count.
+    /// log or reading the archive.
     fn place(
         &self,
         image: &MetadataImage,
         offsets_query: &OffsetsQuery,
-    ) -> Option<(PartitionOffsets, Option<Pending>)> {
+    ) -> Option<(PartitionOffsets, Unfinished)> {
         let topic = image.topic(&offsets_query.topic)?;
         let hosted = self.replicas.get(topic.id, offsets_query.partition)?;
         if hosted.hangs() {
@@ -249,8 +314,18 @@ impl Leaders {
                 unread_since: None,
                 at_time,
             };
+            let remote = partition.remote_part().filter(|part| {
+                offsets_query.time.is_some() || offsets_query.next.is_some_and(|it| it < part.end)
+            });
+            let remote = remote.map(|part| (Arc::clone(&hosted), part));
             let Some(next) = offsets_query.next else {
-                return Some((place, None));
+                return Some((
+                    place,
+                    Unfinished {
+                        count: None,
+                        remote,
+                    },
+                ));
             };
             let key = (hosted.key(), end.leader_epoch, next);
             let until = partition.last_stable_offset();
@@ -258,13 +333,13 @@ impl Leaders {
             if next < until {
                 self.backlogs.put(key, backlog, self.clock.now().monotonic);
             }
-            let pending = (!backlog.is_complete(until)).then(|| Pending {
+            let count = (!backlog.is_complete(until)).then(|| Pending {
                 hosted: Arc::clone(&hosted),
                 key,
                 backlog,
                 until,
             });
-            Some((place.with(backlog, until), pending))
+            Some((place.with(backlog, until), Unfinished { count, remote }))
         })
     }
 }

@@ -73,6 +73,7 @@ impl Fixture {
             services.clock.clone(),
             Arc::clone(&services.metadata),
             Arc::clone(&services.replicas),
+            Arc::clone(&services.remote),
             Arc::clone(&services.coordinators),
             Client::with_transport(silence.clone()),
         ));

@@ -9,14 +9,18 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use kuorum_metadata::rpc::inspection::{RecordScan, ScannedPartition};
-use kuorum_partition::{Isolation, OffsetQuery, Reader};
 use kuorum_protocol::record::{BatchView, DecompressLimit, RecordsReader, batches};
 use kuorum_protocol::{Offset, PartitionIndex, ProducerId, Timestamp};
+use tokio::time::Instant;
 
+use super::batches::{ARCHIVE_TIMEOUT, read_at};
 use super::view::{RecordView, Transaction};
+use crate::api::services::BrokerServices;
+use crate::replicas::archive::reader::CONCURRENT_READS;
+use crate::replicas::disk_threads::run_blocking;
 use crate::replicas::hosted::Hosted;
-use crate::replicas::replica_manager::ReplicaManager;
 
 /// How many bytes of records one request examines, over all its partitions.
 const SCAN_BYTES: usize = 16 * 1024 * 1024;
@@ -31,56 +35,52 @@ const DECOMPRESS_LIMIT: DecompressLimit = DecompressLimit::bytes(64 * 1024 * 102
 
 /// Scans the requested partitions, leaving out those that cannot be read here.
 pub(super) async fn partitions(
-    replicas: &ReplicaManager,
-    request: RecordScan,
+    services: &BrokerServices,
+    request: &RecordScan,
 ) -> Vec<ScannedPartition<RecordView>> {
-    let request = Arc::new(request);
-    let mut found = Vec::new();
-    for &(index, position) in &request.partitions {
-        let Some(hosted) = replicas
-            .get(request.topic_id, index)
-            .filter(|hosted| !hosted.hangs())
-        else {
-            continue;
-        };
-        let (request, threads) = (Arc::clone(&request), Arc::clone(hosted.disk_threads()));
-        let work = move || {
-            let (log, start) = locate(&hosted, &request, position)?;
-            Scan::new(&request, index, |from| read(&hosted, from)).run(log, start)
-        };
-        found.extend(threads.run(work).await);
-    }
-    found
+    let deadline = Instant::now() + ARCHIVE_TIMEOUT;
+    let scan = |at: usize| async move {
+        let (index, position) = request.partitions[at];
+        let hosted = services.replicas.get(request.topic_id, index);
+        let hosted = &hosted.filter(|hosted| !hosted.hangs())?;
+        let (log, start) = locate(services, hosted, request, position, deadline).await?;
+        let read = |from| read(services, hosted, from, deadline);
+        Scan::new(request, index, read).run(log, start).await
+    };
+    // Only the waits overlap. Decoding stays on one thread.
+    let scans = stream::iter(0..request.partitions.len()).map(scan);
+    let found: Vec<_> = scans.buffered(CONCURRENT_READS).collect().await;
+    found.into_iter().flatten().collect()
 }
 
 /// Returns the partition's readable offsets, from the log start to the high watermark, and the
-/// offset at which the scan starts. This may block on disk I/O.
-fn locate(
+/// offset at which the scan starts.
+async fn locate(
+    services: &BrokerServices,
     hosted: &Arc<Hosted>,
     request: &RecordScan,
     position: Option<Offset>,
+    deadline: Instant,
 ) -> Option<(Range<Offset>, Offset)> {
-    hosted.with(|partition, effects| {
-        let log = partition.log().start_offset()..partition.high_watermark();
-        let start = match (position, request.timestamp) {
-            (Some(position), _) => position,
-            (None, Some(time)) => {
-                // A backward scan returns the records before its start position. Add one
-                // millisecond, so that it includes records with exactly the requested timestamp.
-                let query = OffsetQuery::At(Timestamp(
-                    time.0.saturating_add(request.newest_first.into()),
-                ));
-                let isolation = Isolation::ReadUncommitted;
-                let found =
-                    partition.list_offset(query, None, Reader::Consumer { isolation }, effects);
-                found.ok()?.map_or(log.end, |found| found.offset)
-            }
-            (None, None) if request.newest_first => log.end,
-            (None, None) => log.start,
-        };
-        let start = start.min(log.end).max(log.start);
-        partition.is_leader().then_some((log, start))
-    })
+    let log = hosted.with(|partition, _| {
+        partition
+            .is_leader()
+            .then(|| partition.log_start()..partition.high_watermark())
+    })?;
+    let start = match (position, request.timestamp) {
+        (Some(position), _) => position,
+        (None, Some(time)) => {
+            // A backward scan returns the records before its start position. Add one millisecond,
+            // so that it includes records with exactly the requested timestamp.
+            let time = Timestamp(time.0.saturating_add(request.newest_first.into()));
+            let found = services.remote.offset_at(hosted, time, deadline).await;
+            found.ok()?.unwrap_or(log.end)
+        }
+        (None, None) if request.newest_first => log.end,
+        (None, None) => log.start,
+    };
+    let start = start.min(log.end).max(log.start);
+    Some((log, start))
 }
 
 /// The batches from one read of the log. Also holds the producer and offset range of each open or
@@ -91,27 +91,23 @@ struct Chunk {
     uncommitted: Vec<(ProducerId, Range<Offset>, Transaction)>,
 }
 
-/// Reads some batches, starting with the one that contains `from`. Blocks.
-fn read(hosted: &Arc<Hosted>, from: Offset) -> Option<Chunk> {
-    let (planned, mut uncommitted) = hosted.with(|partition, effects| {
+/// Reads some batches, starting with the one that contains `from`.
+async fn read(
+    services: &BrokerServices,
+    hosted: &Arc<Hosted>,
+    from: Offset,
+    deadline: Instant,
+) -> Option<Chunk> {
+    // Listed before the read, so that a transaction that aborts meanwhile is in one of the lists.
+    let mut uncommitted: Vec<_> = hosted.with(|partition, _| {
         let open = partition.log().producers().open_transactions();
-        let open: Vec<_> = open
-            .map(|(first, id, _)| (id, first..Offset(i64::MAX), Transaction::Open))
-            .collect();
-        (partition.plan_inspection(from, READ_BYTES, effects), open)
+        open.map(|(first, id, _)| (id, first..Offset(i64::MAX), Transaction::Open))
+            .collect()
     });
-    let planned = planned.ok()?;
-    let Some(plan) = &planned.plan else {
-        return Some(Chunk::default());
-    };
-    let read = plan.read();
-    let outcome = hosted
-        .with(|partition, effects| partition.finish_read(&planned, read, effects))
-        .ok()??;
-    let aborted = outcome.aborted.iter();
+    let (batches, aborted) = read_at(services, hosted, from, READ_BYTES, deadline).await?;
+    let aborted = aborted.iter();
     uncommitted
         .extend(aborted.map(|it| (it.producer_id, it.first..it.marker, Transaction::Aborted)));
-    let batches = outcome.records;
     Some(Chunk {
         batches,
         uncommitted,
@@ -144,7 +140,7 @@ struct Scan<'a, R> {
     found: ScannedPartition<RecordView>,
 }
 
-impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
+impl<'a, R: FnMut(Offset) -> F, F: Future<Output = Option<Chunk>>> Scan<'a, R> {
     fn new(request: &'a RecordScan, partition: PartitionIndex, read: R) -> Self {
         let shares = request.partitions.len().max(1);
         Self {
@@ -162,23 +158,29 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
         }
     }
 
-    fn run(mut self, log: Range<Offset>, start: Offset) -> Option<ScannedPartition<RecordView>> {
+    async fn run(
+        mut self,
+        log: Range<Offset>,
+        start: Offset,
+    ) -> Option<ScannedPartition<RecordView>> {
         self.found.next = match self.request.newest_first {
-            true => Some(self.backwards(log.start..start)?).filter(|next| *next > log.start),
-            false => Some(self.forwards(start..log.end)?).filter(|next| *next < log.end),
+            true => Some(self.backwards(log.start..start).await?).filter(|next| *next > log.start),
+            false => Some(self.forwards(start..log.end).await?).filter(|next| *next < log.end),
         };
         Some(self.found)
     }
 
     /// Scans `rest` from oldest to newest, and returns the position at which to continue.
-    fn forwards(&mut self, mut rest: Range<Offset>) -> Option<Offset> {
+    async fn forwards(&mut self, mut rest: Range<Offset>) -> Option<Offset> {
         while !rest.is_empty() && self.unscanned > 0 {
             let (mut matches, limit) = (Vec::new(), self.request.limit);
-            let covered = self.read_once(&rest, rest.start, |record| {
+            let chunk = (self.read)(rest.start).await?;
+            let matched = |record| {
                 if matches.len() < limit {
                     matches.push(record);
                 }
-            })?;
+            };
+            let covered = run_blocking(|| self.examine(&chunk, &rest, rest.start, matched));
             for record in matches {
                 let after = Offset(record.offset.0 + 1);
                 if !self.keep(record) {
@@ -193,7 +195,7 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
     /// Scans `rest` from newest to oldest, and returns the position at which to continue. A log can
     /// only be read forwards, so this reads ever larger windows, each of which ends where the
     /// previous one began.
-    fn backwards(&mut self, mut rest: Range<Offset>) -> Option<Offset> {
+    async fn backwards(&mut self, mut rest: Range<Offset>) -> Option<Offset> {
         let mut width = 1;
         while !rest.is_empty() {
             let mut window = Offset(rest.end.0.saturating_sub(width)).max(rest.start)..rest.end;
@@ -206,12 +208,14 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
                 if self.unscanned == 0 {
                     return Some(rest.end);
                 }
-                let covered = self.read_once(&window, lowest, |record| {
+                let chunk = (self.read)(window.start).await?;
+                let matched = |record| {
                     if newest.len() == limit {
                         newest.pop_front();
                     }
                     newest.push_back(record);
-                })?;
+                };
+                let covered = run_blocking(|| self.examine(&chunk, &window, lowest, matched));
                 start = start.min(covered.start).max(rest.start);
                 (window.start, lowest) = (covered.end, covered.end);
             }
@@ -234,16 +238,15 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
         self.room > 0 && self.found.records.len() < self.request.limit
     }
 
-    /// Reads batches from the start of `wanted`, and calls `matched` with each matching record from
-    /// offset `lowest` to the end of `wanted`. Returns the offset range of the batches that were
-    /// examined.
-    fn read_once(
+    /// Calls `matched` with each matching record of `chunk` from offset `lowest` to the end of
+    /// `wanted`. Returns the offset range of the batches that were examined.
+    fn examine(
         &mut self,
+        chunk: &Chunk,
         wanted: &Range<Offset>,
         lowest: Offset,
         mut matched: impl FnMut(RecordView),
-    ) -> Option<Range<Offset>> {
-        let chunk = (self.read)(wanted.start)?;
+    ) -> Range<Offset> {
         let mut covered = wanted.start..wanted.start;
         for batch in batches(&chunk.batches).filter_map(Result::ok) {
             if batch.base_offset() >= wanted.end || (self.unscanned == 0 && !covered.is_empty()) {
@@ -266,11 +269,11 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
         }
         // If the read returned no batch, compaction has removed all records in the rest of the
         // range, so the whole range counts as examined.
-        Some(if covered.end > wanted.start {
+        if covered.end > wanted.start {
             covered
         } else {
             wanted.clone()
-        })
+        }
     }
 
     /// Decodes a batch, and calls `matched` with each record that is in `offsets` and has the
@@ -305,6 +308,8 @@ impl<'a, R: FnMut(Offset) -> Option<Chunk>> Scan<'a, R> {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
     use kuorum_protocol::record::{BatchBuilder, BatchMut, Codec};
     use kuorum_protocol::{ProducerEpoch, Sequence};
 
@@ -351,8 +356,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn pages_cover_every_record_once_in_either_direction() {
+    #[tokio::test]
+    async fn pages_cover_every_record_once_in_either_direction() {
         // The log starts inside its first batch, and compaction has left gaps.
         let ranges = [0..5, 5..6, 6..20, 100..101, 101..104, 104..105, 900..930];
         let log = ranges.clone().map(|offsets| batch(offsets, false));
@@ -390,9 +395,9 @@ mod tests {
                 });
                 let mut found = Vec::new();
                 while let Some(start) = next {
-                    let mut scan = Scan::new(&request, 0, |from| Some(chunk(&log, from)));
+                    let mut scan = Scan::new(&request, 0, |from| ready(Some(chunk(&log, from))));
                     scan.unscanned = budget;
-                    let page = scan.run(readable.clone(), start).unwrap();
+                    let page = scan.run(readable.clone(), start).await.unwrap();
                     assert!(page.records.len() <= limit && page.next != next);
                     assert!(
                         budget > 1 || page.scanned_records <= 30,
@@ -406,8 +411,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn records_are_marked_with_the_state_of_their_transaction() {
+    #[tokio::test]
+    async fn records_are_marked_with_the_state_of_their_transaction() {
         let log = [
             batch(0..1, false),
             batch(1..2, true),
@@ -418,8 +423,12 @@ mod tests {
             limit: 10,
             ..RecordScan::default()
         };
-        let scan = Scan::new(&request, 0, |from| Some(chunk(&log, from)));
-        let records = scan.run(Offset(0)..Offset(4), Offset(0)).unwrap().records;
+        let scan = Scan::new(&request, 0, |from| ready(Some(chunk(&log, from))));
+        let records = scan
+            .run(Offset(0)..Offset(4), Offset(0))
+            .await
+            .unwrap()
+            .records;
         let states: Vec<_> = records.iter().map(|record| record.transaction).collect();
         assert_eq!(
             states,

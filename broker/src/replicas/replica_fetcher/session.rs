@@ -12,7 +12,7 @@ use kuorum_replication::Ticket;
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::messages::fetch::NO_SESSION;
 
-/// The replicas `R` that follow one leader.
+/// The replicas `R` of one fetcher.
 #[derive(Debug)]
 pub(super) struct FetcherSession<R> {
     following: HashMap<Key, R>,
@@ -40,6 +40,16 @@ impl<R> Default for FetcherSession<R> {
 }
 
 impl<R> FetcherSession<R> {
+    /// Starts with no replicas, in the session that follows `session`.
+    pub(super) fn after(session: i32) -> Self {
+        let mut next = Self {
+            session,
+            ..Self::default()
+        };
+        next.renew();
+        next
+    }
+
     /// Adds a partition that follows this leader in `epoch`.
     pub(super) fn follow(&mut self, key: Key, replica: R, epoch: LeaderEpoch) {
         self.following.insert(key, replica);
@@ -64,10 +74,6 @@ impl<R> FetcherSession<R> {
 
     pub(super) fn follows(&self, key: Key) -> bool {
         self.following.contains_key(&key)
-    }
-
-    pub(super) fn follows_nothing(&self) -> bool {
-        self.following.is_empty()
     }
 
     pub(super) fn session(&self) -> i32 {

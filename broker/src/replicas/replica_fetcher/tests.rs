@@ -1,14 +1,19 @@
 //! How a leader's response affects each of its partitions. The tests supply the responses, without
 //! a connection.
 
+use kuorum_metadata::MetadataRecord;
+use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_protocol::messages::fetch::FetchableTopicResponse;
 use kuorum_protocol::record::batch::BatchMut;
+use kuorum_storage::journal::JournalOptions;
 use kuorum_transport::SystemNetwork;
+use tokio::runtime::Handle;
 
 use super::*;
 use crate::testing::{TestBroker, Topic, batch, topic_id};
 
 const LIMITS: FetchLimits = FetchLimits {
+    fetchers: 1,
     wait_max: Duration::from_millis(500),
     min_bytes: 1,
     backoff: Duration::from_secs(1),
@@ -41,6 +46,7 @@ fn fetcher(broker: &TestBroker, partitions: i32) -> LeaderFetcher {
     }
     let shared = Shared {
         leader: BrokerId(2),
+        client_id: String::new(),
         wake,
         fetches: Mutex::new(fetches),
         address: Arc::default(),
@@ -71,7 +77,7 @@ async fn due_requests(fetcher: &mut LeaderFetcher) -> DueRequests {
     loop {
         let later = fetcher.clock.now() + Duration::from_secs(1);
         let due_requests = due_requests_at(fetcher, later);
-        if !due_requests.flushing {
+        if due_requests.flushing.is_empty() {
             return due_requests;
         }
         tokio::time::timeout(Duration::from_secs(10), wake.notified())
@@ -189,11 +195,29 @@ async fn a_fetcher_with_its_own_thread_fetches_again_without_waiting_for_the_flu
         ..Topic::default()
     }])
     .await;
+    let level = MetadataRecord::FeatureLevel {
+        name: KUORUM_VERSION.to_owned(),
+        level: INTEGRITY_LEVEL,
+    };
+    broker.apply_metadata(vec![level]).await;
     let mut fetcher = fetcher(&broker, 1);
     fetcher.limits.own_threads = true;
     let asked = due_requests(&mut fetcher).await.fetches;
     let hosted = &asked[0].hosted;
-    hosted.disk_threads.flushed(Duration::ZERO);
+    let options = JournalOptions {
+        bytes: 1 << 20,
+        salt: 1,
+        max_files: 8,
+        threads: 1,
+    };
+    let journal = broker
+        .services
+        .replicas
+        .log_dirs()
+        .journal(hosted.directory);
+    journal.expect("online").start(&options).expect("started");
+    assert!(hosted.sync_new_log());
+    let _no_direct_flush = hosted.flushing.lock();
     responded(&mut fetcher, &asked, vec![record_at(0)]);
     let flushed_end = hosted.with(|partition, _| partition.log().flushed_end());
     assert_eq!(flushed_end, Offset(1));
@@ -206,6 +230,35 @@ async fn a_fetcher_with_its_own_thread_fetches_again_without_waiting_for_the_flu
             ..
         }
     ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_waits_for_a_flush_but_no_longer_than_the_linger() {
+    let broker = TestBroker::with(&[Topic {
+        partitions: 2,
+        replicas: &[2, 1],
+        ..Topic::default()
+    }])
+    .await;
+    let mut fetcher = fetcher(&broker, 2);
+    let asked = due_requests(&mut fetcher).await.fetches;
+    let slow = &asked[0].hosted;
+    let slow_disk = slow.flushing.lock();
+    responded(&mut fetcher, &asked, vec![record_at(0)]);
+    let until = Instant::now() + FLUSH_LINGER;
+    let scans = fetcher.turn;
+    for _ in 0..3 {
+        assert_eq!(fetcher.send_what_is_due(), Some(until));
+    }
+    assert_eq!(fetcher.turn, scans + 1, "later wake-ups scan nothing");
+    assert_eq!(fetcher.still_held(until), None);
+    assert_eq!(fetcher.send_what_is_due(), Some(until));
+    assert!(fetcher.requests.is_empty());
+
+    drop(slow_disk);
+    slow.flush_now();
+    fetcher.send_what_is_due();
+    assert_eq!(fetcher.requests.len(), 1);
 }
 
 /// A follower fetches again at once after advancing its log start offset, because a DeleteRecords

@@ -5,6 +5,7 @@
 //! This module makes no decisions. It only passes the replica set's notifications on to the
 //! components concerned.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -17,6 +18,7 @@ use tokio::sync::Notify;
 use super::Dependencies;
 use crate::replicas::disk_threads::DiskThreads;
 use crate::replicas::hosted::{EffectSinks, FlushTarget, Hosted};
+use crate::replicas::journal::Committer;
 use kuorum_partition::replica_set::Shell;
 use kuorum_partition::{Effects, Partition, ProduceToken};
 
@@ -29,6 +31,7 @@ pub(super) struct Hosts {
     pub(super) sinks: Arc<EffectSinks>,
     /// Whether the broker has several log directories to place a replica in.
     pub(super) has_several_dirs: bool,
+    pub(super) committers: HashMap<DirectoryId, Arc<Committer>>,
     /// The blocking threads of each log directory.
     pub(super) disk_threads: Mutex<Vec<(DirectoryId, Arc<DiskThreads>)>>,
 }
@@ -75,6 +78,7 @@ impl Shell for Hosts {
             parked: Mutex::new(Vec::new()),
             deletions: Notify::new(),
             fetcher: Mutex::new(None),
+            committer: Arc::clone(&self.committers[&directory]),
             flush: OnceLock::new(),
             background_flush: OnceLock::new(),
             flushing: Mutex::new(()),

@@ -70,6 +70,7 @@ impl ReplicaManager {
 
     fn update(self: &Arc<Self>, image: &Arc<MetadataImage>, delta: Option<&MetadataDelta>) {
         self.update_addresses(image);
+        self.hosts.dependencies.fetchers.configure(image);
         self.hosts.sinks.throttle.configure(image, self.hosts.me);
         let left = self.set.apply(&self.hosts, image, delta);
         self.hosts

@@ -17,7 +17,7 @@ use uuid::Uuid;
 use crate::replicas::hosted::event_of;
 use crate::testing::{TestBroker, Topic, topic_id};
 use kuorum_partition::Truncation;
-use kuorum_partition::replica_set::parallel::in_parallel;
+use kuorum_storage::parallel::in_parallel;
 
 fn directory(number: u128) -> DirectoryId {
     DirectoryId(Uuid::from_u128(number))

@@ -388,6 +388,21 @@ impl MetadataQuery {
         cluster: &Cluster<'_>,
         version: i16,
     ) -> MetadataResponseTopic {
+        if image
+            .topic_restore(topic.id)
+            .is_some_and(|it| it.awaits_offsets() && !it.name_reused)
+        {
+            // A coordinator whose metadata lacks the restored topic would tell its consumers that
+            // they have no offsets. Once the offsets are back, their coordinators know the topic.
+            // If the name was reused, members must rejoin meanwhile, and librdkafka would then keep
+            // an empty assignment for minutes.
+            return MetadataResponseTopic {
+                error_code: ErrorCode::LeaderNotAvailable.code(),
+                name: Some(topic.name.clone()),
+                topic_id: topic.id.0,
+                ..Default::default()
+            };
+        }
         let partitions = topic.partitions.iter().map(|(index, partition)| {
             let mut seen = view::partition(image, partition, cluster.listener);
             if cluster.who.lost.contains(&BrokerId(seen.leader)) {

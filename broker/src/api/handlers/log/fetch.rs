@@ -4,6 +4,7 @@
 //! returned whole, and the first is returned even if it exceeds the size limits.
 
 mod out_of_range;
+mod remote;
 mod response;
 mod turn;
 mod waiting;
@@ -16,10 +17,10 @@ use kuorum_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use kuorum_protocol::{BrokerEpoch, BrokerId, TopicId};
 
 use crate::api::context::Context;
-use crate::api::fetch_session::{FINAL_EPOCH, SessionRequest, TopicKey, Wanted};
+use crate::api::fetch_session::{FINAL_EPOCH, INITIAL_EPOCH, SessionRequest, TopicKey, Wanted};
 use crate::api::pending_writes::await_own_writes;
 use crate::api::reply::Reply;
-use crate::replicas::replica_fetcher::FULL_DIRECTORY;
+use crate::replicas::replica_fetcher::{FULL_DIRECTORY, FetcherId};
 use kuorum_partition::{Isolation, ReadOutcome, Reader};
 use kuorum_protocol::messages::fetch::NO_SESSION;
 use response::{build_response, refused};
@@ -69,7 +70,10 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         && id != NO_SESSION
         && epoch == FINAL_EPOCH
     {
-        let Some(session) = cx.follower_sessions.find(broker, broker_epoch, id) else {
+        let Some(session) = cx
+            .follower_sessions
+            .find(fetcher_id(cx, broker), broker_epoch, id)
+        else {
             return build_response(cx, id, [], None, &requester);
         };
         let reading = Reading::begin(cx, &requester, limits, Arc::clone(&session.parked));
@@ -91,7 +95,12 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
         read_committed: requester.wants_aborted(),
         metadata_offset: cx.metadata.image().offset(),
     };
-    let (now, random) = (cx.clock.now().monotonic, cx.clock.random());
+    let now = cx.clock.now().monotonic;
+    // The generator has a broker-wide lock, and only a new session needs a random id.
+    let random = match epoch {
+        INITIAL_EPOCH => cx.clock.random(),
+        _ => 0,
+    };
     let mut plan = match cx.sessions.begin(ask, named, &forgotten, now, random) {
         Ok(plan) => plan,
         Err(error) => return refused(&FetchRequest::default(), error, ErrorCode::None),
@@ -113,6 +122,13 @@ pub async fn fetch(cx: &Context, request: FetchRequest, version: i16) -> Reply<F
     reads.retain(|(pending, read)| plan.settle(pending.position, read.finding(&pending.wanted)));
     let sent = reads.into_iter().map(|(it, read)| (it.wanted, read));
     build_response(cx, cx.sessions.finish(plan), sent, share, &requester)
+}
+
+/// Returns which of `follower`'s fetchers sent the request.
+fn fetcher_id(cx: &Context, follower: BrokerId) -> FetcherId {
+    let named = cx.client_id.as_deref().and_then(FetcherId::parse);
+    let index = named.map_or(0, |it| it.index);
+    FetcherId { follower, index }
 }
 
 /// The consumer or follower that sent the fetch.
@@ -247,5 +263,33 @@ fn topic_key(name: &str, id: TopicId, version: i16) -> TopicKey {
         TopicKey::Id(id)
     } else {
         TopicKey::Name(name.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::fetch_session::PendingFetch;
+    use crate::testing::{TestBroker, Topic, follower_fetch};
+
+    #[tokio::test]
+    async fn a_superseded_fetch_leaves_its_partitions_to_the_newer_one() {
+        let topic = Topic {
+            replicas: &[1, 2],
+            ..Topic::default()
+        };
+        let broker = TestBroker::with(&[topic]).await;
+        let (cx, request) = (broker.internal(), follower_fetch(0));
+        let requester = Requester::read(&cx, &request, 18);
+        let begin = || Reading::begin(&cx, &requester, Limits::read(&cx, &request), Arc::default());
+        let (older, newer) = (begin(), begin());
+        let due = [PendingFetch {
+            position: 7,
+            serial: 1,
+            wanted: named(follower_fetch(0), 18).remove(0),
+        }];
+        assert!(older.turn(&due, 1024).await.unwrap().reads.is_empty());
+        assert_eq!(older.parked.take_changed(), [7]);
+        assert_eq!(newer.turn(&due, 1024).await.unwrap().reads.len(), 1);
     }
 }

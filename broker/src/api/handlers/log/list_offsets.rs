@@ -4,24 +4,30 @@
 //! the log end offset.
 
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use kuorum_metadata::image::TopicImage;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::list_offsets::{
-    EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, ListOffsetsPartition,
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, ListOffsetsPartition,
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse, MAX_TIMESTAMP,
 };
 use kuorum_protocol::{BrokerEpoch, BrokerId, LeaderEpoch, Timestamp};
+use tokio::time::Instant;
 
 use super::leaders::{self, NotServed};
 use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
 use crate::api::pending_writes::await_own_writes;
+use crate::replicas::archive::reader::CONCURRENT_READS;
 use kuorum_partition::{FoundOffset, Isolation, OffsetQuery, ReadError, Reader};
 
 /// OFFSET_NOT_AVAILABLE is known to clients from this version on.
 const NOT_AVAILABLE_ERROR_SINCE: i16 = 5;
+
+const TIMEOUT: &str = "remote.list.offsets.request.timeout.ms";
 
 /// Looks up the offset of each requested partition.
 pub async fn list_offsets(
@@ -47,33 +53,44 @@ pub async fn list_offsets(
             },
         },
     };
-    let topics = request
-        .topics
-        .into_iter()
-        .map(|topic| {
-            let known = leaders::topic(cx, Operation::Describe, &image, &topic.name);
-            let mut answered = HashSet::new();
-            let partitions = topic
-                .partitions
-                .iter()
-                .filter(|asked| answered.insert(asked.partition_index))
-                .map(|asked| {
-                    let found = if matches!(known, Err(NotServed::Denied)) {
-                        Err(ErrorCode::TopicAuthorizationFailed)
-                    } else if twice.contains(&(topic.name.clone(), asked.partition_index)) {
-                        Err(ErrorCode::InvalidRequest)
-                    } else {
-                        one(cx, known, asked, reader, version)
-                    };
-                    to_response(asked.partition_index, found)
-                })
-                .collect();
-            ListOffsetsTopicResponse {
-                name: topic.name,
-                partitions,
+    let file = cx.config.remote_list_offsets_request_timeout_ms;
+    let timeout = match request.timeout_ms {
+        1.. => request.timeout_ms.unsigned_abs().into(),
+        _ => image.live_number(cx.membership.id, TIMEOUT, file),
+    };
+    let deadline = Instant::now() + Duration::from_millis(timeout);
+    let (mut topics, mut lookups) = (Vec::new(), Vec::new());
+    for (at, topic) in request.topics.iter().enumerate() {
+        let known = leaders::topic(cx, Operation::Describe, &image, &topic.name);
+        let mut answered = HashSet::new();
+        for asked in &topic.partitions {
+            if answered.insert(asked.partition_index) {
+                let is_repeated = twice.contains(&(topic.name.clone(), asked.partition_index));
+                lookups.push((at, known, asked, is_repeated));
             }
-        })
-        .collect();
+        }
+        topics.push(ListOffsetsTopicResponse {
+            name: topic.name.clone(),
+            partitions: Vec::new(),
+        });
+    }
+    let look_up = |number: usize| {
+        let (at, known, asked, is_repeated) = lookups[number];
+        async move {
+            let found = match known {
+                Err(NotServed::Denied) => Err(ErrorCode::TopicAuthorizationFailed),
+                _ if is_repeated => Err(ErrorCode::InvalidRequest),
+                _ => one(cx, known, asked, reader, version, deadline).await,
+            };
+            (at, to_response(asked.partition_index, found))
+        }
+    };
+    let mut answers = stream::iter(0..lookups.len())
+        .map(look_up)
+        .buffered(CONCURRENT_READS);
+    while let Some((at, answer)) = answers.next().await {
+        topics[at].partitions.push(answer);
+    }
     ListOffsetsResponse {
         topics,
         ..ListOffsetsResponse::default()
@@ -96,16 +113,16 @@ fn named_twice(request: &ListOffsetsRequest) -> HashSet<(String, i32)> {
         .collect()
 }
 
-/// Converts a request's timestamp to a query. `None` for LATEST_TIERED, since there is no tiered
-/// storage.
-fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode> {
+/// Converts a request's timestamp to a query.
+fn query(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
     let (since, query) = match timestamp {
-        LATEST => (1, Some(OffsetQuery::Latest)),
-        EARLIEST => (1, Some(OffsetQuery::Earliest)),
-        MAX_TIMESTAMP => (7, Some(OffsetQuery::MaxTimestamp)),
-        EARLIEST_LOCAL => (8, Some(OffsetQuery::Earliest)),
-        LATEST_TIERED => (9, None),
-        0.. => (1, Some(OffsetQuery::At(Timestamp(timestamp)))),
+        LATEST => (1, OffsetQuery::Latest),
+        EARLIEST => (1, OffsetQuery::Earliest),
+        MAX_TIMESTAMP => (7, OffsetQuery::MaxTimestamp),
+        EARLIEST_LOCAL => (8, OffsetQuery::EarliestLocal),
+        LATEST_TIERED => (9, OffsetQuery::LatestTiered),
+        EARLIEST_PENDING_UPLOAD => (11, OffsetQuery::EarliestPendingUpload),
+        0.. => (1, OffsetQuery::At(Timestamp(timestamp))),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
     if version < since {
@@ -114,32 +131,27 @@ fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode>
     Ok(query)
 }
 
-fn one(
+async fn one(
     cx: &Context,
     topic: Result<Allowed<&TopicImage>, NotServed>,
     asked: &ListOffsetsPartition,
     reader: Reader,
     version: i16,
+    deadline: Instant,
 ) -> Result<Option<FoundOffset>, ErrorCode> {
     let query = query(asked.timestamp, version)?;
     let hosted = leaders::replica(cx, topic?, asked.partition_index)?;
     let epoch =
         (asked.current_leader_epoch >= 0).then_some(LeaderEpoch(asked.current_leader_epoch));
-    hosted
-        .with(|partition, fx| {
-            // `query` is `None` for LATEST_TIERED, which never has an offset here. The leadership
-            // and leader epoch must still be checked, so run a placeholder query and discard its
-            // offset.
-            let checked = query.unwrap_or(OffsetQuery::Earliest);
-            let found = partition.list_offset(checked, epoch, reader, fx);
-            found.map(|found| query.and(found))
-        })
-        .map_err(|error| match error {
-            ReadError::OffsetNotAvailable if version < NOT_AVAILABLE_ERROR_SINCE => {
-                ErrorCode::LeaderNotAvailable
-            }
-            error => (&error).into(),
-        })
+    let found = cx
+        .remote
+        .list_offset(&hosted, query, epoch, reader, deadline);
+    found.await.map_err(|error| match error {
+        ReadError::OffsetNotAvailable if version < NOT_AVAILABLE_ERROR_SINCE => {
+            ErrorCode::LeaderNotAvailable
+        }
+        error => (&error).into(),
+    })
 }
 
 fn to_response(
@@ -171,18 +183,19 @@ mod tests {
 
     #[test]
     fn special_timestamps_select_the_query() {
-        let at = |ms| Ok(Some(OffsetQuery::At(Timestamp(ms))));
+        let at = |ms| Ok(OffsetQuery::At(Timestamp(ms)));
         let unsupported = Err(ErrorCode::UnsupportedVersion);
         let rows = [
-            (-1, 1, Ok(Some(OffsetQuery::Latest))),
-            (-2, 1, Ok(Some(OffsetQuery::Earliest))),
+            (-1, 1, Ok(OffsetQuery::Latest)),
+            (-2, 1, Ok(OffsetQuery::Earliest)),
             (-3, 6, unsupported),
-            (-3, 7, Ok(Some(OffsetQuery::MaxTimestamp))),
+            (-3, 7, Ok(OffsetQuery::MaxTimestamp)),
             (-4, 7, unsupported),
-            (-4, 8, Ok(Some(OffsetQuery::Earliest))),
+            (-4, 8, Ok(OffsetQuery::EarliestLocal)),
             (-5, 8, unsupported),
-            (-5, 9, Ok(None)),
+            (-5, 9, Ok(OffsetQuery::LatestTiered)),
             (-6, 10, unsupported),
+            (-6, 11, Ok(OffsetQuery::EarliestPendingUpload)),
             (i64::MIN, 10, unsupported),
             (0, 1, at(0)),
             (1_767_225_600_000, 10, at(1_767_225_600_000)),

@@ -31,6 +31,7 @@ use super::leaders::{self, Endpoints, NotServed};
 use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
 use crate::api::pending_writes;
+use crate::api::refused_batches::SequencedBatch;
 use crate::api::reply::Reply;
 use crate::metrics::slow_writes::WriteTimes;
 use crate::replicas::disk_threads::run_blocking;
@@ -177,6 +178,8 @@ enum PartitionError {
     NoTransactionalId,
     /// The transaction coordinator rejected the batch, or could not be reached.
     Unverified(ErrorCode),
+    /// An earlier batch of the producer was refused, and must be appended first.
+    Overtakes,
     Partition(ProduceError),
 }
 
@@ -205,6 +208,7 @@ fn append_one(
     image: &MetadataImage,
     (topic, index): (Allowed<&TopicImage>, PartitionIndex),
     (records, guard): (Bytes, Option<VerificationGuard>),
+    sequenced: Option<&SequencedBatch<'_>>,
     options: AppendOptions,
     (run_on, budget): (RunOn, &mut usize),
 ) -> Result<State, PartitionError> {
@@ -219,6 +223,10 @@ fn append_one(
     hosted
         .with(|partition, _| partition.admit(acks).and_then(|()| partition.check_space()))
         .map_err(PartitionError::Partition)?;
+    let log_checks = |id| hosted.with(|partition, _| partition.knows_sequence_of(id));
+    if sequenced.is_some_and(|it| cx.refused_batches.overtakes(it, log_checks)) {
+        return Err(PartitionError::Overtakes);
+    }
     let to_verify = match guard {
         None => verification::to_verify(cx, &hosted, &records, options),
         Some(_) => None,
@@ -395,11 +403,19 @@ impl Progress {
                 let State::ToDo(records, guard) = state else {
                     continue;
                 };
+                let sequenced = SequencedBatch::of((&topic.name, topic.id, *index), records);
                 let records = (std::mem::take(records), *guard);
                 let appended = found.map_err(PartitionError::NotServed).and_then(|topic| {
                     let at = (topic, *index);
-                    append_one(cx, &image, at, records, options, (run_on, &mut budget))
+                    let limits = (run_on, &mut budget);
+                    append_one(cx, &image, at, records, sequenced.as_ref(), options, limits)
                 });
+                if let (Err(error), Some(batch)) = (&appended, &sequenced)
+                    && !matches!(error, PartitionError::Batch(_))
+                    && error.code().is_retriable()
+                {
+                    cx.refused_batches.add(batch);
+                }
                 *state = appended.unwrap_or_else(|error| State::Done(Err(error)));
             }
         }
@@ -558,7 +574,7 @@ impl Settled {
 
 fn log_start(cx: &Context, topic: Allowed<TopicId>, index: PartitionIndex) -> i64 {
     cx.replica(topic, index).map_or(-1, |hosted| {
-        hosted.with(|partition, _| partition.log().start_offset().0)
+        hosted.with(|partition, _| partition.log_start().0)
     })
 }
 
@@ -583,6 +599,8 @@ impl PartitionError {
             Self::Batch(invalid) => invalid.into(),
             Self::NoTransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
             Self::Unverified(error) => *error,
+            // Every client retries after this error, and knows that nothing was appended.
+            Self::Overtakes => ErrorCode::NotEnoughReplicas,
             Self::Partition(error) => error.into(),
         }
     }
@@ -660,6 +678,9 @@ impl std::fmt::Display for PartitionError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Acks => f.write_str("acks must be -1, 0 or 1"),
+            Self::Overtakes => {
+                f.write_str("an earlier batch of this producer must be retried first")
+            }
             Self::Internal => f.write_str("clients may not write to the brokers' internal topics"),
             Self::Batch(invalid) => invalid.fmt(f),
             Self::Partition(error) => error.fmt(f),

@@ -184,11 +184,10 @@ impl FetchError {
         // Include the leader's log start offset in an OFFSET_OUT_OF_RANGE error for a follower. A
         // follower whose log ends before that offset needs it to restart its log there.
         let log_start_offset = match self {
-            Self::Partition(ReadError::OffsetOutOfRange { log_start, .. })
-                if requester.is_replica() =>
-            {
-                log_start.0
-            }
+            Self::Partition(
+                ReadError::OffsetOutOfRange { log_start, .. }
+                | ReadError::MovedToArchive { log_start },
+            ) if requester.is_replica() => log_start.0,
             _ => -1,
         };
         // For these errors, Kafka sends `aborted_transactions` as an empty list rather than null.

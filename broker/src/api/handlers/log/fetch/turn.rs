@@ -13,10 +13,11 @@ use futures_util::stream::FuturesUnordered;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::{LeaderEpoch, Offset};
 use kuorum_storage::{AnyDir, ReadPlan};
-use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 
-use super::{Limits, Requester};
+use super::remote::Downloads;
+use super::{Limits, Requester, fetcher_id};
 use crate::api::authorizer::Operation;
 use crate::api::context::Context;
 use crate::api::fetch_session::{FetchSummary, PendingFetch, SentOffsets, TopicKey, Wanted};
@@ -69,7 +70,9 @@ enum FirstRead {
     /// quota, how long the follower must wait before it gets more records.
     Now(ReadOutcome, Option<Duration>),
     /// The records must still be read from disk.
-    Later(OnDisk),
+    Later(Box<OnDisk>),
+    /// Nothing was read, because the same fetcher has sent a newer fetch.
+    Superseded,
 }
 
 #[derive(Debug)]
@@ -79,14 +82,15 @@ pub(super) enum FetchError {
 }
 
 /// The result of one pass.
-#[derive(Debug)]
 pub(super) struct Pass {
-    /// The results, in the order in which the partitions were read.
+    /// The results, in the order in which the partitions were read. A superseded fetch leaves the
+    /// remaining partitions to its successor.
     pub(super) reads: Vec<Read>,
     pub(super) bytes: usize,
     /// The latest time until which the fetch may wait before it reads its partitions again. `None`
     /// means that it must respond now.
     pub(super) wait_until: Option<Instant>,
+    pub(super) downloads: Downloads,
 }
 
 /// The state that a fetch keeps while it alternates between reading its partitions and waiting for
@@ -97,8 +101,8 @@ pub(super) struct Reading<'a> {
     pub(super) limits: Limits,
     pub(super) parked: Arc<ParkedFetch>,
     began: Instant,
-    /// Notified when the same follower sends a newer fetch.
-    newer_fetch: Option<Arc<Notify>>,
+    /// Cancelled when the same fetcher sends a newer fetch.
+    newer_fetch: Option<CancellationToken>,
 }
 
 impl<'a> Reading<'a> {
@@ -109,7 +113,9 @@ impl<'a> Reading<'a> {
         parked: Arc<ParkedFetch>,
     ) -> Self {
         let newer_fetch = match requester.reader {
-            Reader::Replica { broker, .. } => Some(cx.follower_fetch_begins(broker)),
+            Reader::Replica { broker, .. } => {
+                Some(cx.follower_sessions.fetch_begins(fetcher_id(cx, broker)))
+            }
             Reader::Consumer { .. } => None,
         };
         parked.request_began();
@@ -125,7 +131,7 @@ impl<'a> Reading<'a> {
 
     /// Makes one pass over the partitions in `due`: reads up to `budget` bytes from them in order,
     /// and registers to be woken when any of them changes. Returns `None` if a newer fetch from the
-    /// same follower has superseded this one.
+    /// same fetcher has superseded this one.
     pub(super) async fn turn(&self, due: &[PendingFetch], budget: usize) -> Option<Pass> {
         let Self { cx, requester, .. } = self;
         let now = Instant::now();
@@ -133,12 +139,18 @@ impl<'a> Reading<'a> {
         let (mut bytes, mut expected) = (0, 0);
         // How long until a throttled follower may read more.
         let mut withheld = None;
+        let mut downloads = Downloads::default();
         let (mut reads, mut on_disk) = (Vec::with_capacity(due.len()), Vec::new());
         for (at, pending) in due.iter().enumerate() {
             let budget = budget.saturating_sub(bytes + expected);
             let is_first = bytes + expected == 0;
-            let (wanted, interest) = (&pending.wanted, (&self.parked, pending.position));
-            let read = match read_one(cx, &image, wanted, requester, budget, is_first, interest) {
+            let read = match read_one(self, &image, pending, budget, is_first, &mut downloads) {
+                Ok(FirstRead::Superseded) => {
+                    for unread in &due[at..] {
+                        self.parked.wake(unread.position);
+                    }
+                    break;
+                }
                 Ok(FirstRead::Now(outcome, wait)) => {
                     bytes += requester.counted_bytes(&outcome);
                     withheld = withheld.max(wait);
@@ -147,7 +159,7 @@ impl<'a> Reading<'a> {
                 Ok(FirstRead::Later(later)) => {
                     let outcome = later.planned.outcome.clone();
                     expected += later.planned.plan.as_ref().map_or(0, ReadPlan::size_bound);
-                    on_disk.push((at, later));
+                    on_disk.push((at, *later));
                     Read::Found(outcome)
                 }
                 Err(failure) => Read::Failed(failure),
@@ -185,6 +197,7 @@ impl<'a> Reading<'a> {
             reads,
             bytes,
             wait_until,
+            downloads,
         })
     }
 
@@ -198,19 +211,20 @@ impl<'a> Reading<'a> {
             || (self.requester.is_replica() && (is_awaited || read.has_deleted_more(wanted)))
     }
 
-    /// Waits for a partition to change, or until `until`. Returns `None` if a newer fetch has
-    /// superseded this one.
-    pub(super) async fn wait(&self, until: Instant) -> Option<()> {
+    /// Waits for a partition to change, for a download, or until `until`. Returns `None` if a newer
+    /// fetch has superseded this one.
+    pub(super) async fn wait(&self, until: Instant, downloads: Downloads) -> Option<()> {
         tokio::select! {
             biased;
             () = self.superseded() => None,
             _ = timeout_at(until, self.parked.woken()) => Some(()),
+            () = downloads.progress() => Some(()),
         }
     }
 
     async fn superseded(&self) {
         match &self.newer_fetch {
-            Some(newer) => newer.notified().await,
+            Some(newer) => newer.cancelled().await,
             None => std::future::pending().await,
         }
     }
@@ -279,21 +293,21 @@ async fn read_from_disk(
 /// Reads one partition. For a throttled follower over its quota, reads no records and returns the
 /// time to wait.
 fn read_one(
-    cx: &Context,
+    reading: &Reading<'_>,
     image: &MetadataImage,
-    wanted: &Wanted,
-    requester: &Requester,
+    pending: &PendingFetch,
     budget: usize,
     is_first: bool,
-    (fetch, place): (&Arc<ParkedFetch>, usize),
+    downloads: &mut Downloads,
 ) -> Result<FirstRead, FetchError> {
+    let (cx, requester, wanted) = (reading.cx, reading.requester, &pending.wanted);
     let hosted = find(cx, image, wanted)?;
     let interest = match requester.reader {
         Reader::Consumer { .. } => Interest::HighWatermark,
         Reader::Replica { .. } if cx.config.follower_reads => Interest::Both,
         Reader::Replica { .. } => Interest::Appends,
     };
-    hosted.wake_on_change(fetch, place, interest);
+    hosted.wake_on_change(&reading.parked, pending.position, interest);
     let now = cx.clock.now();
     let limit = match requester.reader {
         Reader::Replica { broker, .. } => hosted.serving_limit(broker),
@@ -312,7 +326,7 @@ fn read_one(
         let leader = partition.and_then(|partition| partition.leader);
         leader.is_some_and(|leader| cx.responded_within(leader, timeout))
     };
-    let spec = ReadSpec {
+    let mut spec = ReadSpec {
         from_follower: is_near && hears_leader(),
         from: Offset(wanted.fetch_offset),
         max_bytes: usize::try_from(wanted.max_bytes).unwrap_or(0).min(budget),
@@ -325,6 +339,15 @@ fn read_one(
     let mut tries = 0;
     loop {
         let planned = hosted.with(|partition, fx| {
+            // A newer fetch may have reported a higher offset. Reading would lower the follower's
+            // progress again, and hold back the high watermark until the partition is next read.
+            if reading
+                .newer_fetch
+                .as_ref()
+                .is_some_and(CancellationToken::is_cancelled)
+            {
+                return Ok(None);
+            }
             let is_withheld = match requester.reader {
                 Reader::Replica { broker, .. } => {
                     partition.note_follower_space(broker, wanted.is_full)
@@ -343,20 +366,28 @@ fn read_one(
             if cx.config.follower_reads
                 && !is_near
                 && planned.outcome.diverging.is_none()
-                && let Some(leader) = partition.leader()
-                && let Some(nearer) = leader.read_replica(&requester.nearby, spec.from)
+                && let Some(nearer) = partition.read_replica(&requester.nearby, spec.from)
             {
                 planned.outcome.read_replica = Some(nearer);
-                planned.plan = None;
+                (planned.plan, planned.remote) = (None, None);
             }
-            Ok(planned)
+            Ok(Some(planned))
         });
-        let planned = planned.map_err(FetchError::Partition)?;
+        let Some(mut planned) = planned.map_err(FetchError::Partition)? else {
+            return Ok(FirstRead::Superseded);
+        };
+        if let Some(part) = &planned.remote {
+            let read = downloads.read(cx, image, &hosted, part, spec, &mut planned.outcome);
+            if let Some(local_start) = read.map_err(FetchError::Partition)? {
+                (spec.from, spec.last_fetched_epoch) = (local_start, None);
+                continue;
+            }
+        }
         let Some(plan) = &planned.plan else {
             return Ok(FirstRead::Now(planned.outcome, wait));
         };
         let Some(read) = plan.read_at_once() else {
-            return Ok(FirstRead::Later(OnDisk { hosted, planned }));
+            return Ok(FirstRead::Later(Box::new(OnDisk { hosted, planned })));
         };
         let finished = hosted
             .with(|partition, fx| partition.finish_read(&planned, read, fx))
@@ -423,6 +454,8 @@ impl Read {
     fn is_urgent(&self) -> bool {
         match self {
             Self::Found(outcome) => outcome.diverging.is_some() || outcome.read_replica.is_some(),
+            // No other broker would do better, and clients retry without a pause.
+            Self::Failed(FetchError::Partition(ReadError::Archive(_))) => false,
             Self::Failed(_) => true,
         }
     }

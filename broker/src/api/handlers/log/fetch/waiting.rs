@@ -49,7 +49,7 @@ pub(super) async fn read_planned(reading: &Reading<'_>, plan: &FetchPlan) -> Opt
 
 /// Reads the partitions that are due until there is enough data, the wait expires, or a partition
 /// has a result that must be returned at once, such as an error. A result with nothing to read goes
-/// to `on_idle`, and the others are returned. Returns `None` if the same follower has meanwhile sent
+/// to `on_idle`, and the others are returned. Returns `None` if the same fetcher has meanwhile sent
 /// a newer fetch, which replaces this one.
 async fn read_until(
     reading: &Reading<'_>,
@@ -95,7 +95,7 @@ async fn read_until(
         // are read again after the wait.
         let unsettled: Vec<_> = answers.into_iter().map(|(pending, _)| pending).collect();
         drop(share);
-        let goes_on = reading.wait(until).await;
+        let goes_on = reading.wait(until, turn.downloads).await;
         read_again(&unsettled);
         goes_on?;
     }

@@ -125,3 +125,23 @@ async fn a_newer_fetch_takes_over_what_the_older_one_had_read() {
     assert_eq!(answers(&older), []);
     assert_eq!(answers(&newer), [(0, 1, 0)]);
 }
+
+#[tokio::test]
+async fn the_fetchers_of_one_follower_do_not_disturb_each_other() {
+    let broker = broker().await;
+    let mut cx = broker.internal();
+    cx.client_id = Some("broker-2-fetcher-1".into());
+    let waits = FetchRequest {
+        max_wait_ms: 60_000,
+        ..request(2, &[(0, 0, 0)])
+    };
+    let mut waiting = pin!(fetch(&cx, waits, 18));
+    write(&broker, 1).await;
+    // The other fetcher uses a lower, the same and a higher session id.
+    for session in 1..=3 {
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert_eq!(ask(&broker, session, &[(1, 0, 0)]).await, [(1, 1, 0)]);
+    }
+    write(&broker, 0).await;
+    assert_eq!(answers(&waiting.await), [(0, 1, 0)]);
+}

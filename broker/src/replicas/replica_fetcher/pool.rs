@@ -1,0 +1,420 @@
+//! Runs up to `num.replica.fetchers` fetchers for each leader, and divides the replicas among them.
+//!
+//! Invariant: a replica belongs to one fetcher. It moves only when its leader or the number of
+//! fetchers changes.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage};
+use kuorum_partition::replica_set::Key;
+use kuorum_protocol::{BrokerId, LeaderEpoch};
+use kuorum_transport::{Clock, Dialing, Supervisor, descriptors};
+use parking_lot::{Mutex, RwLock};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{info, warn};
+
+use super::session::FetcherSession;
+use super::{FETCHER, FetchLimits, LeaderFetcher, Shared};
+use crate::cluster::Membership;
+use crate::cluster::control_runtime::RuntimeThread;
+use crate::replicas::hosted::Hosted;
+
+/// The most fetchers for one leader, which bounds the sessions that it keeps for a follower.
+const MAX_FETCHERS: usize = 64;
+
+/// A broker runs at most one fetcher per leader for this many connections that its open-file limit
+/// allows, so that fetchers do not use up the descriptors that logs need.
+const CONNECTIONS_PER_FETCHER: usize = 128;
+
+/// How a leader tells its followers' fetchers apart. As in Kafka, the client id holds the index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct FetcherId {
+    pub follower: BrokerId,
+    pub index: usize,
+}
+
+impl FetcherId {
+    fn client_id(self) -> String {
+        match self.index {
+            // Older leaders recognize only this form.
+            0 => format!("broker-{}-fetcher", self.follower),
+            index => format!("broker-{}-fetcher-{index}", self.follower),
+        }
+    }
+
+    /// Returns `None` if no fetcher has this client id.
+    pub(crate) fn parse(client_id: &str) -> Option<Self> {
+        let (follower, rest) = client_id.strip_prefix("broker-")?.split_once('-')?;
+        let follower = BrokerId(follower.parse().ok()?);
+        let index = match rest {
+            "fetcher" => 0,
+            _ => rest.strip_prefix("fetcher-")?.parse().ok()?,
+        };
+        (index < MAX_FETCHERS).then_some(Self { follower, index })
+    }
+}
+
+/// All fetchers of this broker.
+#[derive(Debug)]
+pub struct Fetchers {
+    pub(super) clock: Clock,
+    pub(super) membership: Arc<Membership>,
+    pub(super) limits: FetchLimits,
+    pub(super) network: Arc<dyn Dialing>,
+    pub(super) supervisor: Supervisor,
+    runtime: Handle,
+    stop: CancellationToken,
+    state: RwLock<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The value of `num.replica.fetchers`.
+    configured: usize,
+    /// How many of those may run.
+    per_leader: usize,
+    addresses: HashMap<BrokerId, Arc<Mutex<String>>>,
+    leaders: BTreeMap<BrokerId, Vec<Fetcher>>,
+    following: BTreeMap<Key, Assignment>,
+    /// The last session id of each stopped fetcher, by leader and index. Its successor continues
+    /// from there, because the leader ignores lower ids.
+    last_sessions: HashMap<(BrokerId, usize), i32>,
+}
+
+/// A running fetcher. Dropping this stops it.
+#[derive(Debug)]
+struct Fetcher {
+    shared: Arc<Shared>,
+    replicas: usize,
+    _stop: DropGuard,
+}
+
+#[derive(Debug)]
+struct Assignment {
+    hosted: Arc<Hosted>,
+    leader: BrokerId,
+    epoch: LeaderEpoch,
+    /// The index among the leader's fetchers.
+    fetcher: usize,
+}
+
+impl State {
+    fn unassign(&mut self, key: Key) -> Option<Assignment> {
+        let assignment = self.following.remove(&key)?;
+        let fetcher = &mut self.leaders.get_mut(&assignment.leader)?[assignment.fetcher];
+        fetcher.replicas -= 1;
+        fetcher.shared.fetches.lock().leave(key);
+        fetcher.shared.wake.notify_one();
+        assignment.hosted.set_fetcher(None);
+        Some(assignment)
+    }
+}
+
+impl Fetchers {
+    /// Starts with no fetchers. They connect over `network` and run under the supervisor on the
+    /// given runtime, until `stop` is cancelled.
+    pub fn new(
+        clock: Clock,
+        membership: Arc<Membership>,
+        limits: FetchLimits,
+        network: Arc<dyn Dialing>,
+        (supervisor, runtime): (Supervisor, Handle),
+        stop: CancellationToken,
+    ) -> Self {
+        Self {
+            clock,
+            membership,
+            limits,
+            network,
+            supervisor,
+            runtime,
+            stop,
+            state: RwLock::new(State {
+                configured: 1,
+                per_leader: 1,
+                ..State::default()
+            }),
+        }
+    }
+
+    /// Updates the brokers' inter-broker addresses.
+    pub fn set_addresses(&self, addresses: impl Iterator<Item = (BrokerId, String)>) {
+        let mut state = self.state.write();
+        for (broker, address) in addresses {
+            let known = state.addresses.entry(broker).or_default();
+            let mut known = known.lock();
+            if *known != address {
+                *known = address;
+            }
+        }
+    }
+
+    /// Applies `num.replica.fetchers`. If the number changes, all replicas are divided anew.
+    pub fn configure(&self, image: &MetadataImage) {
+        let configured = image.live_number(
+            self.membership.id,
+            "num.replica.fetchers",
+            self.limits.fetchers,
+        );
+        let level = image.feature(KUORUM_VERSION);
+        let per_leader = allowed(configured, level, descriptors::for_connections());
+        let state = &mut *self.state.write();
+        if (configured, per_leader) != (state.configured, state.per_leader) {
+            info!(configured, per_leader, "applying num.replica.fetchers");
+        }
+        state.configured = configured;
+        if std::mem::replace(&mut state.per_leader, per_leader) == per_leader {
+            return;
+        }
+        let keys: Vec<Key> = state.following.keys().copied().collect();
+        let all: Vec<_> = keys.iter().filter_map(|key| state.unassign(*key)).collect();
+        for (leader, fetchers) in &mut state.leaders {
+            for (index, surplus) in fetchers.iter().enumerate().skip(per_leader) {
+                let session = surplus.shared.fetches.lock().session();
+                state.last_sessions.insert((*leader, index), session);
+            }
+            fetchers.truncate(per_leader);
+        }
+        for one in all {
+            self.assign(state, &one.hosted, one.leader, one.epoch);
+        }
+    }
+
+    /// Starts fetching the replica `hosted` from `leader` in leader epoch `epoch`. If the epoch is
+    /// new, the replica is fetched at once, even if a request from the previous epoch is still in
+    /// flight.
+    pub fn follow(&self, hosted: &Arc<Hosted>, leader: BrokerId, epoch: LeaderEpoch) {
+        self.assign(&mut self.state.write(), hosted, leader, epoch);
+    }
+
+    fn assign(
+        &self,
+        state: &mut State,
+        hosted: &Arc<Hosted>,
+        leader: BrokerId,
+        epoch: LeaderEpoch,
+    ) {
+        let key = hosted.key();
+        let fetcher = match state.following.get(&key) {
+            Some(known) if known.leader == leader => known.fetcher,
+            _ => {
+                state.unassign(key);
+                self.choose_fetcher(state, leader)
+            }
+        };
+        let shared = &state.leaders[&leader][fetcher].shared;
+        shared.fetches.lock().follow(key, Arc::clone(hosted), epoch);
+        hosted.set_fetcher(Some(Arc::clone(&shared.wake)));
+        shared.wake.notify_one();
+        let assignment = Assignment {
+            hosted: Arc::clone(hosted),
+            leader,
+            epoch,
+            fetcher,
+        };
+        state.following.insert(key, assignment);
+    }
+
+    /// Counts one more replica for the leader's least loaded fetcher, starting it if necessary, and
+    /// returns its index. Kafka goes by the partition number, which gives a single fetcher all of a
+    /// leader's partitions of a topic when there are as many fetchers as brokers.
+    fn choose_fetcher(&self, state: &mut State, leader: BrokerId) -> usize {
+        let fetchers = state.leaders.entry(leader).or_default();
+        let load = |index: &usize| fetchers.get(*index).map_or(0, |it| it.replicas);
+        let index = (0..state.per_leader).min_by_key(load).unwrap_or(0);
+        if index == fetchers.len() {
+            let follower = self.membership.id;
+            let last = state.last_sessions.remove(&(leader, index));
+            let shared = Shared {
+                leader,
+                client_id: FetcherId { follower, index }.client_id(),
+                wake: Arc::default(),
+                fetches: Mutex::new(last.map(FetcherSession::after).unwrap_or_default()),
+                address: Arc::clone(state.addresses.entry(leader).or_default()),
+                reachability: Mutex::default(),
+            };
+            fetchers.push(self.start(Arc::new(shared), index));
+        }
+        fetchers[index].replicas += 1;
+        index
+    }
+
+    /// Stops fetching `hosted`.
+    pub fn leave(&self, hosted: &Arc<Hosted>) {
+        self.state.write().unassign(hosted.key());
+    }
+
+    /// Drops the fetchers' references to all replicas, so that their logs can be closed. The
+    /// fetcher tasks must already have ended.
+    pub fn close(&self) {
+        let mut state = self.state.write();
+        state.following.clear();
+        for fetcher in std::mem::take(&mut state.leaders).into_values().flatten() {
+            *fetcher.shared.fetches.lock() = FetcherSession::default();
+        }
+    }
+
+    /// Returns the leaders that this broker has recently lost contact with, each with the time at
+    /// which contact was lost.
+    ///
+    /// Responses to clients do not name these brokers as leaders. When a leader dies, its clients
+    /// refresh their metadata before the controllers have fenced it. If they were given the dead
+    /// leader again, some would wait a second before their next refresh.
+    pub fn recently_unreachable(&self) -> Vec<(BrokerId, Instant)> {
+        let state = self.state.read();
+        let lost = state.leaders.iter().filter_map(|(leader, fetchers)| {
+            let in_use = fetchers.iter().filter(|it| it.replicas > 0);
+            let since =
+                in_use.filter_map(|it| it.shared.reachability.lock().recently_unreachable());
+            Some((*leader, since.min()?))
+        });
+        lost.collect()
+    }
+
+    /// Whether `leader` has responded to any fetcher within the last `within`.
+    pub fn responded_within(&self, leader: BrokerId, within: Duration) -> bool {
+        let state = self.state.read();
+        let fetchers = state.leaders.get(&leader).into_iter().flatten();
+        let mut heard = fetchers.filter_map(|it| it.shared.reachability.lock().heard);
+        heard.any(|at| at.elapsed() < within)
+    }
+
+    fn start(&self, shared: Arc<Shared>, index: usize) -> Fetcher {
+        let thread = self.limits.own_threads.then(|| {
+            RuntimeThread::start(&format!("fetcher-{}-{index}", shared.leader))
+                .inspect_err(|cause| warn!(%cause, "a replica fetcher gets no thread of its own"))
+        });
+        let thread = thread.and_then(Result::ok);
+        let mut fetcher = LeaderFetcher::new(self, Arc::clone(&shared));
+        fetcher.limits.own_threads = thread.is_some();
+        let runtime = thread
+            .as_ref()
+            .map_or(&self.runtime, |it| &it.handle)
+            .clone();
+        let stop = self.stop.child_token();
+        let running = fetcher.run(stop.clone());
+        let _entered = runtime.enter();
+        self.supervisor.spawn_finite(FETCHER, async move {
+            running.await;
+            // Ending the thread any earlier would abort the task, which counts as a failure.
+            drop(thread);
+        });
+        Fetcher {
+            shared,
+            replicas: 0,
+            _stop: stop.drop_guard(),
+        }
+    }
+}
+
+/// Returns how many fetchers may run for each leader at this level of `kuorum.version`.
+fn allowed(configured: usize, level: i16, max_connections: usize) -> usize {
+    // An older leader keeps one session per follower, so several fetchers would end each other's
+    // sessions. Until the level is raised, any leader may be rolled back to such a version.
+    if level < INTEGRITY_LEVEL {
+        return 1;
+    }
+    configured
+        .min(max_connections / CONNECTIONS_PER_FETCHER)
+        .clamp(1, MAX_FETCHERS)
+}
+
+#[cfg(test)]
+mod tests {
+    use kuorum_metadata::record::{ConfigResource, MetadataRecord};
+
+    use super::*;
+    use crate::testing::{ME, TestBroker, Topic, leader_change, records_of};
+
+    #[test]
+    fn how_many_fetchers_may_run() {
+        for row @ (configured, level, connections, expected) in [
+            (1, 4, 500_000, 1),
+            (8, 4, 500_000, 8),
+            (8, 3, 500_000, 1),
+            (1_000_000, 4, 500_000, 64),
+            (8, 4, 512, 4),
+            (8, 4, 50, 1),
+        ] {
+            assert_eq!(allowed(configured, level, connections), expected, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_id_names_its_fetcher() {
+        for (index, client_id) in [(0, "broker-1-fetcher"), (63, "broker-1-fetcher-63")] {
+            let fetcher = FetcherId {
+                follower: ME,
+                index,
+            };
+            assert_eq!(fetcher.client_id(), client_id);
+            assert_eq!(FetcherId::parse(client_id), Some(fetcher));
+        }
+        for other in [
+            "broker-1",
+            "broker-x-fetcher",
+            "broker-1-fetcher-",
+            "broker-1-fetcher-64",
+        ] {
+            assert_eq!(FetcherId::parse(other), None, "{other}");
+        }
+    }
+
+    #[tokio::test]
+    async fn replicas_are_spread_evenly_whenever_the_setting_changes() {
+        let topic = Topic {
+            partitions: 6,
+            replicas: &[2, 1],
+            ..Topic::default()
+        };
+        let broker = TestBroker::configured("num.replica.fetchers=3", &[]).await;
+        // The assignment is under test, so no fetcher needs to connect.
+        broker.fetchers.stop.cancel();
+        broker.apply_metadata(records_of(&topic)).await;
+        let set = |resource, value: Option<&str>| MetadataRecord::Config {
+            resource,
+            name: "num.replica.fetchers".to_owned(),
+            value: value.map(str::to_owned),
+        };
+        let level = |level| MetadataRecord::FeatureLevel {
+            name: KUORUM_VERSION.to_owned(),
+            level,
+        };
+        // Each change, and then the partitions of each fetcher.
+        let steps = [
+            (level(3), "012345"),
+            (level(4), "03 14 25"),
+            (set(ConfigResource::ClusterDefault, Some("2")), "024 135"),
+            (set(ConfigResource::Broker(ME), Some("4")), "04 15 2 3"),
+            (leader_change("orders", Some(2), 1), "04 15 2 3"),
+            (leader_change("orders", Some(3), 2), "4 15 2 3 0"),
+            (leader_change("orders", Some(1), 3), "4 15 2 3 "),
+            (set(ConfigResource::Broker(ME), None), "135 24 "),
+        ];
+        let mut sessions = HashMap::new();
+        for (change, expected) in steps {
+            broker.apply_metadata(vec![change]).await;
+            let state = broker.fetchers.state.read();
+            let mut found = Vec::new();
+            for Fetcher {
+                shared, replicas, ..
+            } in state.leaders.values().flatten()
+            {
+                let mut fetches = shared.fetches.lock();
+                let keys = state.following.keys().filter(|key| fetches.follows(**key));
+                let partitions: String = keys.map(|key| key.1.to_string()).collect();
+                assert_eq!(partitions.len(), *replicas);
+                found.push(partitions);
+                fetches.renew();
+                let name = (shared.leader, shared.client_id.clone());
+                let before = sessions.insert(name, fetches.session());
+                assert!(before < Some(fetches.session()), "session ids only grow");
+            }
+            assert_eq!(found.join(" "), expected);
+        }
+    }
+}
