@@ -26,10 +26,10 @@ export class Cluster {
   #client
   #children = []
 
-  /** Starts a new cluster. `env` may set SECURE and SET, and for a second cluster CLUSTER_DIR and PORT_BASE. */
+  /** Starts a new cluster. `env` may set SECURE, ARCHIVE and SET, and for a second cluster CLUSTER_DIR and PORT_BASE. */
   static async start(env = {}) {
     const cluster = new Cluster()
-    cluster.#env = { ...process.env, SECURE: '', SET: '', ...env }
+    cluster.#env = { ...process.env, SECURE: '', ARCHIVE: '', SET: '', ...env }
     await cluster.control('clean')
     await cluster.control('up')
     const lines = (await cluster.control('env')).trim().split('\n')

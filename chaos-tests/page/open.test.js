@@ -245,6 +245,7 @@ test('every view is accessible and fits a phone, also while a broker is down', a
     ['broker', `/brokers/${(leader % 3) + 1}`, 'must keep running'],
     ['balancer', '/balancer', 'Queued'],
     ['mirrors', '/mirrors', 'No mirrors to show'],
+    ['archive-off', '/archive', 'The archive is off'],
     ['access', '/access', 'ACLs have no effect'],
   ]) {
     await t.test(name, async () => {

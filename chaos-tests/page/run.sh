@@ -17,7 +17,7 @@ export CHROMIUM
 # The ports of `make up` may be in use.
 [ "${PORT_BASE:-9092}" != 9092 ] || PORT_BASE=26092
 export PORT_BASE CLUSTER_DIR=.cluster-page BIN_DIR=${BIN_DIR:-${CARGO_TARGET_DIR:-target}/release}
-trap 'for name in "" -source; do CLUSTER_DIR=.cluster-page$name deploy/cluster.sh clean >/dev/null; done' EXIT
+trap 'for name in "" -source; do CLUSTER_DIR=.cluster-page$name deploy/cluster.sh clean >/dev/null; done; rm -rf .cluster-page-archive' EXIT
 
 # One file at a time, because they share the ports.
 tests() {

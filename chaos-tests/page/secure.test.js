@@ -19,7 +19,7 @@ const allow = (resource_type, resource_name, operation) =>
   cluster.api('POST', '/acls', { acls: [{ principal: 'User:alice', resource_type, resource_name, operation }] })
 
 before(async () => {
-  ;[cluster, browser] = await Promise.all([Cluster.start({ SECURE: '1' }), launch()])
+  ;[cluster, browser] = await Promise.all([Cluster.start({ SECURE: '1', ARCHIVE: '1' }), launch()])
   for (const name of ['stock', 'salaries']) {
     await cluster.api('POST', '/topics', { name, partitions: 3 })
     await cluster.produce(name, [`key|a record of ${name}`])
@@ -36,6 +36,16 @@ test('a permalink opens after the login, and a wrong password is explained', asy
   await inspect(admin, 'login')
   await logIn(admin, 'admin', cluster.password)
   await shows(admin, 'a record of salaries')
+})
+
+test('a restore point is written and verified', async () => {
+  await visit(admin, '/archive')
+  await button(admin, 'Write a point').click()
+  await button(admin.getByRole('dialog'), 'Write point').click()
+  await admin.getByRole('row', { name: 'Requested' }).getByRole('button').click()
+  await button(admin.getByRole('dialog'), 'Verify').click()
+  await shows(admin, 'is intact')
+  await inspect(admin, 'archive')
 })
 
 test('a user and an ACL are created, checked and deleted', async () => {
@@ -89,6 +99,7 @@ test('a user without rights sees nothing of a topic', async () => {
     '/brokers',
     '/balancer',
     '/mirrors',
+    '/archive',
     '/access',
   ])
   for (const route of ['/topics/salaries', '/topics/salaries/records', '/topics/salaries/partitions/0']) {

@@ -68,6 +68,35 @@ declare namespace Api {
     text: string
     topic?: string | null
   }
+  type ArchiveJob = {
+    bytes: number
+    finished: boolean
+    id: string
+    objects: number
+    point?: string | null
+    problem_count: number
+    problems: Array<string>
+  }
+  type ArchiveSource = {
+    prefix: string
+    state: ArchiveSourceState
+    url: string
+  }
+  type ArchiveSourceState = "needed" | "needed_by_points" | "unneeded"
+  type ArchiveStatus = {
+    chunk_bytes: number
+    health: Health
+    interval_ms: number
+    newest_point?: string | null
+    newest_point_age_ms?: number | null
+    prefix?: string | null
+    ready: boolean
+    retention_ms: number
+    sources: Array<ArchiveSource>
+    tiered_partitions: number
+    url?: string | null
+    verification?: null | ArchiveJob
+  }
   type AssignedTopic = {
     partitions: Array<number>
     topic: string
@@ -503,6 +532,7 @@ declare namespace Api {
     lag_ms?: number | null
     lag_records?: number | null
     name: string
+    observed_at_ms?: number | null
     offsets_copied_at_ms?: number | null
     own_retention: boolean
     partition_count: number
@@ -587,6 +617,7 @@ declare namespace Api {
     partitions: Array<PartitionVerification>
     problems?: Array<MirrorProblem>
     source_cluster_id: string
+    warnings?: Array<MirrorProblem>
   }
   type MirroredPartition = {
     aborted_transactions: Array<MirrorAbort>
@@ -865,11 +896,13 @@ declare namespace Api {
     id: string
     leader_epoch: number
     next_producer_id: number
+    point?: string | null
     source: string
     topics: Array<RecoveryTopic>
     warnings: Array<string>
   }
   type RecoveryRequest = {
+    allow_missing?: boolean
     confirm?: string | null
     topic_ids?: Array<string>
     without_brokers?: Array<number>
@@ -925,6 +958,31 @@ declare namespace Api {
   type ResetTopic = {
     partitions?: Array<number> | null
     topic: string
+  }
+  type RestorePoint = {
+    id: string
+    reason: string
+    taken_at_ms: number
+  }
+  type RestoreProgress = {
+    done: boolean
+    problems: Array<string>
+    topics: Array<RestoredTopic>
+  }
+  type RestoredPartition = {
+    end_offset: number
+    open: boolean
+    partition: number
+    start_offset: number
+  }
+  type RestoredTopic = {
+    as_of: number
+    groups?: number | null
+    missing: Array<string>
+    name: string
+    notes: Array<string>
+    partitions: Array<RestoredPartition>
+    point: string
   }
   type ResumePartitions = {
     partition?: number | null
@@ -1091,6 +1149,18 @@ declare namespace Api {
     scanned_records: number
     skipped_batches: number
   }
+  type TopicRestorePlan = {
+    replaces?: string | null
+    topic: RestoredTopic
+  }
+  type TopicRestoreRequest = {
+    allow_missing?: boolean
+    as?: string | null
+    dry_run?: boolean
+    keep_existing_as?: string | null
+    point?: string | null
+    replace?: string | null
+  }
   type TopicSize = {
     brokers: Array<BrokerSize>
     bytes: number
@@ -1167,6 +1237,9 @@ declare namespace Api {
     dry_run: boolean
     imported: Array<string>
     unchanged: Array<string>
+  }
+  type VerifyArchive = {
+    point?: string | null
   }
   type VerifyMirror = {
     page_token?: string | null

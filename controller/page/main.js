@@ -31,6 +31,7 @@ const ROUTES = [
   ['/balancer', () => import('./views/balancer.js')],
   ['/mirrors', () => import('./views/mirrors.js')],
   ['/mirrors/*', () => import('./views/mirror.js')],
+  ['/archive', () => import('./views/archive.js')],
   ['/access', () => import('./views/access.js')],
 ]
 

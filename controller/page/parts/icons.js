@@ -14,6 +14,7 @@ const PATHS = {
   brokers: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1',
   balancer: 'M3.5 13.5v-7M8 13.5v-11M12.5 13.5v-7M1.5 13.5h13',
   mirrors: 'M5.5 5.5h8v8h-8zM2.5 10.5v-8h8',
+  archive: 'M2.5 4a5.5 2 0 1 0 11 0a5.5 2 0 1 0-11 0zM2.5 4L4 12.5a4 1.5 0 0 0 8 0L13.5 4',
   access: 'M3.5 7h9v6.5h-9zM5.5 7V5a2.5 2.5 0 0 1 5 0v2',
   good: `${CIRCLE}M5.25 8.25l2 2 3.5-4.25`,
   warn: 'M8 2l6.5 11.5h-13zM8 6.5v3M8 11.5v.1',

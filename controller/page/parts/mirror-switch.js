@@ -113,7 +113,8 @@ export function promote(mirror) {
     verb: 'Promote',
     about:
       'First stop the producers and consumers that move. ' +
-      'The topics open for writing, and what is written to the source afterwards does not arrive. This cannot be undone.',
+      'The topics open for writing, and what is written to the source afterwards does not arrive. ' +
+      'This cannot be undone.',
     typed: mirror.name,
     fields: values => [targetFields(mirror, values), choices(values)],
     async preview(values) {

@@ -19,6 +19,7 @@ const MENU = [
   ['brokers', 'Brokers', '/brokers'],
   ['balancer', 'Balancer', '/balancer'],
   ['mirrors', 'Mirrors', '/mirrors'],
+  ['archive', 'Archive', '/archive'],
   ['access', 'Users and ACLs', '/access'],
 ]
 
