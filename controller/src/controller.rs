@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::routing::get;
+use axum::routing::{get, post};
 use futures_util::future::LocalBoxFuture;
+use kuorum_archive::Memory;
 use kuorum_metadata::config_def::{ControllerConfig, ListenAddress, ListenerConfig};
+use kuorum_metadata::rpc::archive_check::{PATH_ARCHIVE_PROBE, Probe};
 use kuorum_metadata::rpc::internal::PATH_SECURITY;
 use kuorum_metadata::rpc::security::accepts_http_tls;
 use kuorum_storage::{AnyDir, RealDir, check_not_kafka};
@@ -26,6 +28,7 @@ use kuorum_transport::{
 use crate::active::Active;
 use crate::activity::{self, Activity};
 use crate::admin::{self, Admin};
+use crate::archive::Archive;
 use crate::broker_client::BrokerClient;
 use crate::events;
 use crate::mirrors::Mirrors;
@@ -95,6 +98,8 @@ pub struct Environment<N> {
     /// Creates an HTTP client on that network, with the given connect timeout.
     pub http_client: fn(&N, Duration, Option<Connector>) -> Client,
     pub threads: Threads,
+    /// Replaces all object stores.
+    pub archive: Option<Memory>,
 }
 
 /// A running controller.
@@ -102,6 +107,7 @@ pub struct Environment<N> {
 pub struct Controller {
     quorum: Quorum,
     active: Active,
+    archive: Archive,
     supervisor: Supervisor,
     audit: AuditLog,
     rpc_address: SocketAddr,
@@ -125,6 +131,7 @@ impl Controller {
             network: Arc::new(SystemNetwork),
             http_client: |_, connect_timeout, tls| Client::new(connect_timeout, tls),
             threads: Threads::Own,
+            archive: None,
         };
         if let Err(error) = check_not_kafka(&environment.dir) {
             return Box::pin(ready(Err(IdentityError::from(error).into())));
@@ -246,7 +253,17 @@ impl Controller {
             clock.clone(),
             security.authorizer.allow_everyone_if_no_acl_found,
         );
+        let archive = Archive::new(
+            active.clone(),
+            quorum.clone(),
+            broker_client.clone(),
+            controller_client(),
+            clock.clone(),
+            Arc::clone(&config),
+            environment.archive,
+        );
         let admin = Admin {
+            archive: archive.clone(),
             security: Arc::clone(&security),
             active: active.clone(),
             quorum: quorum.clone(),
@@ -267,12 +284,18 @@ impl Controller {
             clock: clock.clone(),
             going_down: going_down.clone(),
         };
-        // Besides the RPCs, the quorum listener serves this controller's security report and the
-        // admin requests that other controllers forward. Only cluster nodes may use it.
+        // Besides the RPCs, the quorum listener serves this controller's security report, the
+        // archive's probe and the admin requests that other controllers forward. Only cluster nodes
+        // may use it.
         let reporter = admin.clone();
         let report = move || ready(Json(reporter.security_report()));
-        let rpc_router =
-            rpc::router(rpc, admin::relayed(admin.clone())).route(PATH_SECURITY, get(report));
+        let reader = archive.clone();
+        let read_probe = move |Json(probe): Json<Probe>| async move {
+            Json(reader.store().read_probe(&probe).await)
+        };
+        let rpc_router = rpc::router(rpc, admin::relayed(admin.clone()))
+            .route(PATH_SECURITY, get(report))
+            .route(PATH_ARCHIVE_PROBE, post(read_probe));
         for (what, listener, options, router) in [
             (
                 "controller.listener",
@@ -339,10 +362,12 @@ impl Controller {
             ticker::refresh_reports(active.clone(), quorum.clone(), broker_client, clock),
         );
         supervisor.spawn_until_shutdown("mirrors", mirrors.run());
+        supervisor.spawn_until_shutdown("archive", archive.clone().run());
         supervisor.spawn_until_shutdown("salvage replays", replays.resume_all());
         Ok(Self {
             quorum,
             active,
+            archive,
             supervisor,
             audit: security.audit.clone(),
             rpc_address,
@@ -360,6 +385,11 @@ impl Controller {
     /// active one.
     pub fn active(&self) -> &Active {
         &self.active
+    }
+
+    /// Returns the handle to the archive's tasks.
+    pub fn archive(&self) -> &Archive {
+        &self.archive
     }
 
     /// Where `controller.listener` is bound.

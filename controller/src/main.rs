@@ -15,10 +15,10 @@ use kuorum_controller::recover;
 use kuorum_metadata::config_def::{ControllerConfig, LogFormat, read_properties};
 use kuorum_transport::program::{self, StopSignals};
 use kuorum_transport::read_external;
-use kuorum_transport::{Clock, descriptors, logging};
+use kuorum_transport::{Clock, allocator, descriptors, logging};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::MiMalloc = allocator::MiMalloc;
 
 /// A controller of a Kuorum cluster.
 #[derive(Debug, Parser)]
@@ -59,6 +59,7 @@ struct Format {
 }
 
 fn main() -> ExitCode {
+    allocator::start();
     #[cfg(feature = "mutations")]
     if let Ok(rule) = std::env::var("KUORUM_WITHOUT")
         && let Err(error) = kuorum_metadata::mutation::switch_off_everywhere(&rule)
@@ -97,9 +98,11 @@ fn run(path: &Path) -> Result<()> {
     let is_json = config.log_format == LogFormat::Json;
     // Turn off openraft's logging, because it logs every failed request to a peer. Its fatal errors
     // are not lost, because the controller reports them itself, through `Failure`.
-    drop(logging::start("info,openraft=off", is_json).context("cannot start logging")?);
+    let filter = "info,openraft=off,object_store=off";
+    drop(logging::start(filter, is_json).context("cannot start logging")?);
     descriptors::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .on_thread_park(allocator::on_park)
         .enable_all()
         .build()
         .context("cannot start the runtime")?;

@@ -6,6 +6,7 @@
 
 mod acl;
 mod annotation;
+mod archive;
 mod audit;
 mod balancer;
 mod broker;
@@ -33,6 +34,7 @@ mod rates;
 mod reassignment;
 mod record;
 mod recovery;
+mod restore;
 mod salvage;
 mod scrub;
 mod session;
@@ -46,6 +48,9 @@ pub use acl::{
     Acl, AclChanges, AclCheck, AclDecision, AclFilter, AclQuery, CreateAcls, DeleteAcls,
 };
 pub use annotation::Annotation;
+pub use archive::{
+    ArchiveJob, ArchiveSource, ArchiveSourceState, ArchiveStatus, RestorePoint, VerifyArchive,
+};
 pub use audit::{AuditEntry, AuditReport};
 pub use balancer::{
     Balancer, BalancerBlocker, BalancerBroker, BalancerMode, BalancerMove, BalancerQuery,
@@ -98,6 +103,9 @@ pub use record::{
 };
 pub use recovery::{
     RecoveryBroker, RecoveryPartition, RecoveryPlan, RecoveryRequest, RecoveryTopic,
+};
+pub use restore::{
+    RestoreProgress, RestoredPartition, RestoredTopic, TopicRestorePlan, TopicRestoreRequest,
 };
 pub use salvage::{
     ReplaySalvage, ReplayState, SalvageDeleted, SalvageDetail, SalvageEpoch, SalvageHeader,

@@ -151,7 +151,9 @@ pub struct Mirror {
     pub lag_records: Option<u64>,
     /// The largest among the partitions that follow the source; `null` if that of one is unknown.
     pub lag_ms: Option<u64>,
-    /// When the controller last read the source's state, in epoch milliseconds.
+    /// The controller's time when it made this response, in epoch milliseconds.
+    pub observed_at_ms: Option<i64>,
+    /// When the controller's last read of the source's state began, in epoch milliseconds.
     pub source_reached_at_ms: Option<i64>,
     /// When groups' offsets were last copied, in epoch milliseconds.
     pub offsets_copied_at_ms: Option<i64>,

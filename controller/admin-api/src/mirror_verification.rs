@@ -29,6 +29,9 @@ pub struct MirrorVerification {
     /// and ACLs. The mirror equals its source only if no response has any.
     #[serde(default)]
     pub problems: Vec<MirrorProblem>,
+    /// Differences that may be intended, such as a group with offsets that the source lacks.
+    #[serde(default)]
+    pub warnings: Vec<MirrorProblem>,
     /// How many groups that follow the source had their offsets compared.
     #[serde(default)]
     pub groups: usize,
@@ -51,6 +54,7 @@ impl MirrorVerification {
             }
         }
         self.problems.extend(next.problems);
+        self.warnings.extend(next.warnings);
         self.groups += next.groups;
         self.acls += next.acls;
         self.source_cluster_id = next.source_cluster_id;

@@ -16,6 +16,9 @@ pub struct RecoveryRequest {
     /// The ids of brokers that the recovery should proceed without, although some or all of their
     /// logs could not be listed.
     pub without_brokers: Vec<i32>,
+    /// Whether to restore from the archive although objects are missing from it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_missing: bool,
     /// The `id` of the plan to carry out. If omitted, the plan is only returned and nothing
     /// changes.
     pub confirm: Option<String>,
@@ -30,8 +33,10 @@ pub struct RecoveryPlan {
     /// Whether the plan has been carried out.
     pub finished: bool,
     /// The source of the restored metadata: `backup` (a backup file), `controller` (a surviving
-    /// controller's directory) or `brokers` (the brokers' logs alone).
+    /// controller's directory), `brokers` (the brokers' logs alone) or `archive`.
     pub source: String,
+    /// The id of the restore point, if the source is the archive.
+    pub point: Option<String>,
     /// The time as of which the restored metadata was up to date, in epoch milliseconds.
     pub as_of: Option<i64>,
     pub brokers: Vec<RecoveryBroker>,
@@ -63,7 +68,8 @@ pub struct RecoveryTopic {
     /// brokers have it, and it is added to the metadata. `drop`: it is left out of the metadata,
     /// and its logs stay on disk unused. `delete`: the metadata records its deletion, so its logs
     /// are deleted. `undecided`: several topics had its name, and one must be chosen with
-    /// `topic_ids`.
+    /// `topic_ids`. `restore`: its records come from the archive. `empty`: the archive lacks its
+    /// records, so it starts empty.
     pub action: String,
     /// The values that the topic's most important settings will have after the recovery.
     pub settings: BTreeMap<String, String>,

@@ -198,6 +198,33 @@ impl Active {
         actor: Option<Actor>,
         client: Option<&QuotaClient>,
     ) -> Result<(MeteredReply, Option<i64>), RpcError> {
+        let archived = self.archived_topics_deleted_by(&command);
+        // A repeated request must not close a new topic that has the deleted one's name.
+        let is_repeat = |id| {
+            let state = self.inner.state.lock();
+            state
+                .as_ref()
+                .is_some_and(|it| self.earlier_reply(it, id).is_some())
+        };
+        if archived.is_empty() || request_id.is_some_and(is_repeat) {
+            return self.execute(command, request_id, actor, client).await;
+        }
+        let (this, client) = (self.clone(), client.cloned());
+        let delete = async move {
+            this.execute(command, request_id, actor, client.as_ref())
+                .await
+        };
+        let reply = self.after_last_point(archived, Box::pin(delete)).await;
+        reply.unwrap_or_else(|| Err(self.not_controller()))
+    }
+
+    async fn execute(
+        &self,
+        command: Command,
+        request_id: Option<Uuid>,
+        actor: Option<Actor>,
+        client: Option<&QuotaClient>,
+    ) -> Result<(MeteredReply, Option<i64>), RpcError> {
         let now = self.inner.clock.now().monotonic;
         self.inner.demand.observe(&command, now);
         let quorum = &self.inner.quorum;

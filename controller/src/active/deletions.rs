@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Active {
     /// Waits until no unfenced broker may still serve a deleted topic with one of these names.
-    pub(super) async fn await_deletions(&self, names: &[&str]) -> Result<(), RpcError> {
+    pub(crate) async fn await_deletions(&self, names: &[&str]) -> Result<(), RpcError> {
         if names.is_empty() {
             return Ok(());
         }

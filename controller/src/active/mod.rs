@@ -6,8 +6,10 @@
 //! those not committed yet. Nothing is decided before this controller's own `ControllerEpoch`
 //! record is applied. On loss of leadership, all pending requests fail with NOT_CONTROLLER.
 
+mod archive_upkeep;
 mod balancer;
 mod brokers;
+mod closing;
 mod commands;
 mod config_files;
 mod deletions;
@@ -17,6 +19,8 @@ mod mirrors;
 mod periodic;
 mod pipeline;
 mod presence;
+mod remote_logs;
+mod restores;
 mod state;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,10 +40,11 @@ use kuorum_metadata::rpc::presence::PresenceRequest;
 use kuorum_protocol::{BrokerId, ControllerEpoch, Monotonic, Now, QuorumId};
 use kuorum_transport::Clock;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use uuid::Uuid;
 
 pub use brokers::Session;
+pub use closing::{ClosedTopics, Closing};
 pub use metrics::ActiveMetrics;
 use state::ActiveState;
 
@@ -90,6 +95,8 @@ struct Inner {
     foreign_brokers: ForeignBrokers,
     /// Each broker's latest presence request, and when it arrived.
     presences: Mutex<BTreeMap<BrokerId, (PresenceRequest, Monotonic)>>,
+    /// Leads to the task that takes restore points, if there is one.
+    closings: watch::Sender<Option<mpsc::Sender<Closing>>>,
     /// Set at shutdown to prevent further activation.
     retired: Mutex<bool>,
 }
@@ -117,6 +124,7 @@ impl Active {
                 demand: Demand::default(),
                 foreign_brokers: ForeignBrokers::default(),
                 presences: Mutex::default(),
+                closings: watch::channel(None).0,
                 retired: Mutex::new(false),
             }),
         }

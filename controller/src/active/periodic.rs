@@ -1,6 +1,6 @@
 //! The active controller's periodic work: fencing silent brokers and electing leaders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kuorum_metadata::MetadataImage;
@@ -175,6 +175,24 @@ impl Active {
         let state = self.inner.state.lock();
         let known = state.as_ref().map(|it| it.heartbeats.impairments().clone());
         known.unwrap_or_default()
+    }
+
+    /// Returns the brokers that are unfenced in `image`, but have not contacted this controller
+    /// under that registration since it became active. Empty on a standby.
+    pub(crate) fn unconfirmed(&self, image: &MetadataImage) -> Vec<BrokerId> {
+        let state = self.inner.state.lock();
+        let Some(state) = state.as_ref() else {
+            return Vec::new();
+        };
+        let heard = state.heartbeats.heard_from();
+        let heard: BTreeSet<_> = heard
+            .filter_map(|(id, ..)| Some((id, state.projected.broker(id)?.epoch)))
+            .collect();
+        image
+            .brokers()
+            .filter(|it| !it.fenced && !heard.contains(&(it.id, it.epoch)))
+            .map(|it| it.id)
+            .collect()
     }
 
     /// Returns the unfenced brokers whose heartbeats are overdue, with how long each has been

@@ -59,7 +59,8 @@ struct BrokerTraffic {
     cursor: ActivityCursor,
     /// The time ranges for which the broker has reported its traffic, oldest first.
     periods: VecDeque<Range<i64>>,
-    total: BTreeMap<i64, Counts>,
+    /// Sorted by time. A B-tree that is filled in order would take twice the memory.
+    total: VecDeque<(i64, Counts)>,
     topics: BTreeMap<(i64, TopicId), Counts>,
     /// The time from which per-topic traffic counts are available. Older ones have been evicted to
     /// bound memory.
@@ -107,12 +108,8 @@ impl Store {
     pub fn expire(&mut self, now: Timestamp) {
         let oldest = now.0 - RETENTION_MS;
         self.brokers.retain(|_, traffic| {
-            while traffic
-                .total
-                .first_key_value()
-                .is_some_and(|(at, _)| *at < oldest)
-            {
-                traffic.total.pop_first();
+            while traffic.total.front().is_some_and(|(at, _)| *at < oldest) {
+                traffic.total.pop_front();
             }
             while traffic
                 .topics
@@ -187,6 +184,11 @@ impl BrokerTraffic {
         }
     }
 
+    /// The index in `total` of the first interval that starts at or after `time`.
+    fn position(&self, time: i64) -> usize {
+        self.total.partition_point(|(at, _)| *at < time)
+    }
+
     fn add_counts(&mut self, at: i64, topic_id: Option<TopicId>, counts: TrafficCounts) {
         let counts = [
             counts.records_in,
@@ -196,11 +198,17 @@ impl BrokerTraffic {
         ];
         let sum = match topic_id {
             Some(topic_id) => self.topics.entry((at, topic_id)).or_default(),
-            None => self.total.entry(at).or_default(),
+            None => {
+                let index = self.position(at);
+                if self.total.get(index).is_none_or(|(found, _)| *found != at) {
+                    self.total.insert(index, (at, Counts::default()));
+                }
+                &mut self.total[index].1
+            }
         };
         add(sum, counts.map(|count| count as f32));
         if self.total.len() > MAX_INTERVALS {
-            self.total.pop_first();
+            self.total.pop_front();
         }
         if self.topics.len() > MAX_TOPIC_INTERVALS
             && let Some(((dropped, _), _)) = self.topics.pop_first()
@@ -244,7 +252,7 @@ impl BrokerTraffic {
             }
             None => self
                 .total
-                .range(from..to)
+                .range(self.position(from)..self.position(to))
                 .for_each(|(at, counts)| count(*at, counts)),
         }
         found
@@ -359,6 +367,14 @@ mod tests {
         store.expire(Timestamp(RETENTION_MS + 550));
         assert_eq!(store.brokers.len(), 1);
         assert!(store.brokers[&BrokerId(2)].total.is_empty());
+    }
+
+    #[test]
+    fn traffic_after_a_clock_was_set_back_is_added_to_its_interval() {
+        let mut store = Store::default();
+        let writes = [(200, None, 1), (0, None, 2), (100, None, 3), (200, None, 4)];
+        store.add(BrokerId(1), &report(0..300, &writes));
+        assert_eq!(records(&store, 100, 100, 2, None), [Some(30.0), Some(50.0)]);
     }
 
     #[test]

@@ -32,6 +32,7 @@ use utoipa::OpenApi;
 
 use crate::active::Active;
 use crate::activity::Activity;
+use crate::archive::Archive;
 use crate::broker_client::BrokerClient;
 use crate::mirrors::Mirrors;
 use crate::quorum::Quorum;
@@ -51,10 +52,10 @@ use http::problem::{ApiError, ProblemCode};
 use http::{context, ignored_input, openapi, relay, web_page};
 use routes::mirrors::{checks, follow, rejoin, switch};
 use routes::{
-    acls, annotations, audit, balancer, brokers, clients, configs, elections, epochs, events,
-    features, groups, health, incidents, index, matrix, metrics, mirrors, partitions, probes,
-    quorum, quotas, rates, reassignments, records, recovery, salvage, scrub, sizes, stop_checks,
-    topics, transactions, truncation, user_imports, users,
+    acls, annotations, archive, audit, balancer, brokers, clients, configs, elections, epochs,
+    events, features, groups, health, incidents, index, matrix, metrics, mirrors, partitions,
+    probes, quorum, quotas, rates, reassignments, records, recovery, restore, salvage, scrub,
+    sizes, stop_checks, topics, transactions, truncation, user_imports, users,
 };
 
 /// The largest body of an admin request.
@@ -72,6 +73,7 @@ pub struct Admin {
     pub broker_client: BrokerClient,
     pub replays: Replays,
     pub mirrors: Mirrors,
+    pub archive: Archive,
     pub activity: Activity,
     pub client: Client,
     pub certificates: Certificates,
@@ -223,6 +225,9 @@ paths! {
     get "/topics/{topic}/records" records::list, Topic(Read);
     post "/topics/{topic}/truncate" truncation::truncate, Topic(Delete),
         ChangesOrDryRun(objects::truncation);
+    get "/topics/{topic}/restore" restore::topic, Cluster(Alter);
+    post "/topics/{topic}/restore" restore::begin, Cluster(Alter),
+        ChangesOrDryRun(objects::topic_restore);
     get "/partitions" matrix::list, Filtered("DESCRIBE on its topic");
     get "/sizes" sizes::get, Filtered("DESCRIBE on the topic");
     get "/topics/{topic}/partitions" partitions::list, Topic(Describe);
@@ -258,6 +263,13 @@ paths! {
         ChangesOrDryRun(objects::mirror_switch);
     post "/mirrors/{name}/follow" follow::follow, Cluster(Alter), Changes(objects::mirror);
     post "/mirrors/{name}/verify" checks::verify, Cluster(Alter), NoChange;
+    get "/archive" archive::get, Cluster(Describe);
+    get "/archive/points" archive::list_points, Cluster(Describe);
+    post "/archive/points" archive::create_point, Cluster(Alter), Changes(objects::cluster);
+    get "/archive/verify" archive::verification, Cluster(Alter);
+    post "/archive/verify" archive::verify, Cluster(Alter), NoChange;
+    get "/archive/copy" archive::latest_copy, Cluster(Alter);
+    post "/archive/copy" archive::copy, Cluster(Alter), Changes(objects::cluster);
     get "/salvage" salvage::list, Filtered("DESCRIBE on its topic");
     get "/salvage/{id}" salvage::get, Salvage(Describe);
     delete "/salvage/{id}" salvage::delete, Salvage(Delete), Changes(objects::salvage);
@@ -292,6 +304,7 @@ paths! {
     get "/cluster/backup" recovery::backup, Cluster(Alter);
     post "/cluster/recovery" recovery::recover, Cluster(Alter),
         ChangesIfConfirmed(objects::cluster);
+    get "/cluster/restore" restore::cluster, Cluster(Alter);
     get "/cluster/configs" configs::get_cluster, Cluster(DescribeConfigs);
     patch "/cluster/configs" configs::patch_cluster, Cluster(AlterConfigs),
         ChangesOrDryRun(objects::cluster);

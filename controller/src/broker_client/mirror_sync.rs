@@ -12,6 +12,7 @@ use kuorum_metadata::rpc::mirror_sync::{
     CopyOffsets, CopyResult, PATH_COPY_OFFSETS, PATH_READ_BATCHES, ReadBatches,
 };
 use kuorum_metadata::{BrokerImage, MetadataImage};
+use kuorum_protocol::TopicId;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_transport::http::client::read_body;
 
@@ -28,12 +29,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl BrokerClient {
     /// Commits the groups' offsets. Returns each group that failed or kept its own offsets.
+    /// `restored` names their topic if they come from the archive instead of a mirror.
     pub async fn copy_offsets(
         &self,
         image: &MetadataImage,
         cluster_id: &str,
         groups: &[GroupOffsets],
         dry_run: bool,
+        restored: Option<TopicId>,
     ) -> BTreeMap<String, CopyResult> {
         let (mut failed, mut coordinated) = (BTreeMap::new(), BTreeMap::new());
         for it in groups {
@@ -50,7 +53,7 @@ impl BrokerClient {
         }
         let mut requests = Vec::new();
         for (broker, groups) in coordinated.into_values() {
-            requests.push(self.copy_offsets_at(broker, cluster_id, groups, dry_run));
+            requests.push(self.copy_offsets_at(broker, cluster_id, groups, dry_run, restored));
         }
         failed.extend(join_all(requests).await.into_iter().flatten());
         failed
@@ -62,6 +65,7 @@ impl BrokerClient {
         cluster_id: &str,
         mut groups: Vec<GroupOffsets>,
         dry_run: bool,
+        restored: Option<TopicId>,
     ) -> Vec<(String, CopyResult)> {
         let mut failed = Vec::new();
         while !groups.is_empty() {
@@ -69,6 +73,7 @@ impl BrokerClient {
                 groups: groups.drain(..groups_in_request(&groups)).collect(),
                 dry_run,
                 reports_kept: true,
+                restored,
             };
             let request = self.client.post(&broker.http, PATH_COPY_OFFSETS);
             let request = request.header(HEADER_CLUSTER_ID, cluster_id).json(&body);

@@ -3,6 +3,8 @@
 //! Queries send one request per broker, by default with a one-second timeout. Results may be
 //! partial and list the brokers that did not respond.
 
+mod archive_check;
+mod archive_points;
 mod audit;
 mod coordinated;
 mod damage;

@@ -181,7 +181,7 @@ impl Mirrors {
             && last.read == read
             && self
                 .acl_target(&self.quorum.image(), link)
-                .is_like(&last.image)
+                .has_same_inputs(&last.image)
         {
             return Ok(Some(last.change.clone()));
         }
@@ -193,10 +193,11 @@ impl Mirrors {
                 .plan_acls(Arc::clone(&image), link, Arc::clone(&read))
                 .await?;
             let is_settled = planned.is_unchanged();
-            let changed = self.change_acls(link, None, |target| match target.is_like(&image) {
-                true => Ok(planned),
-                false => acls::follow(target, &read),
-            });
+            let changed =
+                self.change_acls(link, None, |target| match target.has_same_inputs(&image) {
+                    true => Ok(planned),
+                    false => acls::follow(target, &read),
+                });
             let change = changed
                 .await
                 .map_err(|it| SourceError::Failed(it.message))?;
@@ -257,7 +258,8 @@ impl Mirrors {
             })
             .map(|it| it.resource_name.clone())
             .collect();
-        // Revocations must not wait for the list. The copying of offsets reports its failure.
+        // Go on without the list, so that revocations are still copied. The same error is reported
+        // when offsets are copied.
         let Ok(listed) = source.list_groups().await else {
             return known;
         };

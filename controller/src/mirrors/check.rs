@@ -249,8 +249,8 @@ impl Findings {
                 ("remote.storage.enable", _) if value == "true" => (
                     Warning,
                     "TIERED_STORAGE",
-                    "this cluster has no tiered storage, so its disks must hold all records of \
-                     these topics",
+                    "tiering is not copied: set remote.storage.enable on these topics here too, \
+                     or the disks must hold all their records",
                 ),
                 (_, Some(key)) if is_copied && key.check(value).is_err() => (
                     Blocker,

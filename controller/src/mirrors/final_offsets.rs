@@ -172,7 +172,7 @@ fn positions(groups: &[GroupOffsets]) -> BTreeSet<(&str, &str, PartitionIndex, O
     all
 }
 
-/// Checks that the groups which the operator named exist, and that all their topics come along.
+/// Checks that the groups which the operator named exist, and that all their topics are mirrored.
 fn check_named(
     image: &MetadataImage,
     link: &MirrorLink,

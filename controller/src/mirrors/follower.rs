@@ -70,8 +70,10 @@ impl Follower {
         // This needs no source, so the last round is committed even after the source is lost.
         mirrors.settle_offsets(link, report).await;
 
+        // The time is taken first, so that the listing has every topic that existed at that time.
+        let listed_at = mirrors.clock.wall();
         let mut listing = source.topics(false).await?;
-        report.source_reached_at = Some(mirrors.clock.wall());
+        report.source_reached_at = Some(listed_at);
         report.missing = (mirrors.quorum.image().topics_of_mirror(&link.name))
             .filter(|(topic, it)| it.is_following() && !listing.contains_key(&topic.name))
             .map(|(topic, _)| topic.name.clone())
@@ -186,15 +188,16 @@ impl Follower {
         }
         let names = Vec::from_iter(names);
         let mut found = grown(&image, &link.name, &source.high_watermarks(&names).await?);
-        // After a fail-back the source grows by this cluster's records, and reports those that
-        // only it has in its own health. If it cannot be asked, all growth is reported.
+        // After a fail-back the source mirrors this cluster, so it is expected to grow. Its own
+        // health reports any records that only it has. If it cannot be asked, all growth is
+        // reported.
         let mut topics: Vec<String> = found.iter().map(|it| it.topic.clone()).collect();
         topics.dedup();
         let failed_back = source.topics_following(self.mirrors.cluster_id(), &topics);
         let failed_back = failed_back.await.unwrap_or_default();
         found.retain(|it| !failed_back.contains(&it.topic));
         report.grown = found;
-        if !names.is_empty() || link.ended.is_some() {
+        if !link.is_copying() && (!names.is_empty() || link.ended.is_some()) {
             report.source_reached_at = Some(self.mirrors.clock.wall());
         }
         Ok(())

@@ -64,8 +64,8 @@ impl Mirrors {
             .await;
     }
 
-    /// Reads a new round, which counts unless one is waiting, and commits it if the mirror has
-    /// reached its ends.
+    /// Reads the source's offsets as a new round, but prefers an earlier round that is still
+    /// waiting. Commits the round if the mirror has reached its end offsets.
     pub(super) async fn next_round(
         &self,
         source: &Source,
@@ -87,10 +87,10 @@ impl Mirrors {
             .await?;
         rounds.history.observe(&mut groups, self.clock.wall());
         let image = self.quorum.image();
-        let strays = groups
+        let committing = groups
             .iter()
             .filter(|it| it.commits_after_switch(&image, link));
-        rounds.still_at_source = strays.map(|it| it.name.clone()).collect();
+        rounds.still_at_source = committing.map(|it| it.name.clone()).collect();
         let mut round = self.read_round(source, link, groups, &mut rounds).await?;
         round.read_at = read_at;
         rounds.waiting = Some(match rounds.waiting.take() {
@@ -155,7 +155,7 @@ impl Mirrors {
                 let mut problems = self.commit(groups, false).await;
                 if problems.iter().all(|it| it.code != NOT_COPIED) {
                     report.offsets_as_of = Some(read_at);
-                    // If this fails, the stored time is only older than the truth.
+                    // A failure is harmless: the offsets then only seem older than they are.
                     let _ = self.active.store_offsets_copied(link, read_at).await;
                 }
                 let moved = problems.extract_if(.., |it| it.code == MOVED);
@@ -233,7 +233,7 @@ impl Mirrors {
                 offsets.retain(|it| image.copies_offsets(group, &it.topic));
                 !offsets.is_empty()
             });
-            let results = brokers.copy_offsets(&image, self.cluster_id(), &groups, dry_run);
+            let results = brokers.copy_offsets(&image, self.cluster_id(), &groups, dry_run, None);
             let results = results.await;
             let may_retry = Instant::now() < deadline;
             groups.retain(|it| {

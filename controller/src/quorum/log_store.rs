@@ -41,6 +41,8 @@ const READ_BUDGET: usize = 256 * 1024;
 /// How many bytes of the newest entries are kept in memory, so that followers and the state machine
 /// do not read the disk.
 const TAIL_BYTES: usize = 4 * 1024 * 1024;
+/// How many entries are kept in memory. A small one takes several times its size on disk.
+const TAIL_ENTRIES: usize = 1_000;
 /// The log's subdirectory. It has Kafka's name so that Kafka's tools recognize it.
 const LOG_DIRECTORY: &str = "__cluster_metadata-0";
 /// How often to update the `durable-end` file, which holds the index below which the log is known
@@ -797,7 +799,8 @@ impl Tail {
         }
         self.entries.push_back((entry, size));
         self.bytes += size;
-        while self.bytes > TAIL_BYTES && self.entries.len() > 1 {
+        while self.entries.len() > TAIL_ENTRIES || self.bytes > TAIL_BYTES && self.entries.len() > 1
+        {
             if let Some((_, size)) = self.entries.pop_front() {
                 self.bytes -= size;
             }
@@ -934,5 +937,22 @@ impl<D: Dir> RaftLogStorage<TypeConfig> for LogStore<D> {
         covered.map_err(|_| StorageIOError::write_logs(&io::Error::other(NO_SNAPSHOT)))?;
         let result = self.submit(|done| Job::Purge(log_id, done)).await;
         Ok(result.map_err(|e| StorageIOError::write_logs(&e))?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tail_keeps_a_limited_number_of_small_entries() {
+        let (mut tail, end) = (Tail::default(), TAIL_ENTRIES as u64 + 5);
+        for index in 0..end {
+            let mut entry = Entry::default();
+            entry.log_id.index = index;
+            tail.push(entry, 1);
+        }
+        assert!(tail.read(4, end, usize::MAX).is_none());
+        assert_eq!(tail.read(5, end, usize::MAX).unwrap().len(), TAIL_ENTRIES);
     }
 }

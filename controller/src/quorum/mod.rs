@@ -16,7 +16,7 @@ mod members;
 mod network;
 mod pre_vote;
 mod restart;
-pub(crate) mod restore;
+pub mod restore;
 mod reverted;
 mod routes;
 mod runtime;
@@ -379,6 +379,7 @@ impl Quorum {
                 tokio::runtime::Builder::new_multi_thread()
                     .worker_threads(RAFT_THREADS)
                     .thread_name("quorum")
+                    .on_thread_park(kuorum_transport::allocator::on_park)
                     .enable_all()
                     .build()?,
             ),

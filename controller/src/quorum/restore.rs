@@ -35,7 +35,7 @@ pub(crate) async fn read<D: Dir>(
 }
 
 /// Initializes an empty directory as the only voter of a new quorum, with `image` as its metadata.
-pub(crate) async fn write<D: Dir>(
+pub async fn write<D: Dir>(
     dir: &D,
     identity: &Identity,
     address: String,

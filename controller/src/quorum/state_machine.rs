@@ -36,6 +36,13 @@ use super::types::{
 /// How many bytes of recently applied entries are kept in memory, to be streamed to brokers.
 const RECENT_BYTES: usize = 16 * 1024 * 1024;
 
+/// Beyond this many entries, those older than [`RECENT_MS`] are dropped too. A broker that is
+/// further behind receives the whole image.
+const RECENT_ENTRIES: usize = 1_000;
+
+/// Far longer than a broker retries a command, whose reply is looked up in the recent entries.
+const RECENT_MS: i64 = 10 * 60 * 1_000;
+
 /// How many bytes of events, as JSON, are kept.
 const EVENT_BYTES: usize = 16 * 1024 * 1024;
 
@@ -91,8 +98,25 @@ pub enum Next {
 struct Recent {
     /// Entries below this offset are not retained.
     from: i64,
-    entries: VecDeque<(AppliedEntry, usize)>,
+    /// Each entry with its size and the time of its decision.
+    entries: VecDeque<(AppliedEntry, usize, i64)>,
     bytes: usize,
+}
+
+impl Recent {
+    fn push(&mut self, entry: AppliedEntry, size: usize, now: i64) {
+        self.bytes += size;
+        self.entries.push_back((entry, size, now));
+        while self.entries.len() > 1
+            && let Some(&((offset, _), size, at)) = self.entries.front()
+            && (self.bytes > RECENT_BYTES
+                || self.entries.len() > RECENT_ENTRIES && now.saturating_sub(at) > RECENT_MS)
+        {
+            self.entries.pop_front();
+            self.bytes -= size;
+            self.from = offset + 1;
+        }
+    }
 }
 
 impl Published {
@@ -128,9 +152,10 @@ impl Published {
         self.records_since_snapshot.load(Ordering::Relaxed)
     }
 
-    /// Calls `look` with the event history locked.
+    /// Calls `look` with a copy of the event history, so that a long scan does not delay Raft.
     pub fn with_history<R>(&self, look: impl FnOnce(&History) -> R) -> R {
-        look(&self.history.lock())
+        let history = self.history.lock().clone();
+        look(&history)
     }
 
     /// The image as of now.
@@ -153,7 +178,7 @@ impl Published {
     pub fn find_recent<R>(&self, find: impl FnMut(&MetadataRecord) -> Option<R>) -> Option<R> {
         let recent = self.recent.lock();
         let entries = recent.entries.iter().rev();
-        let mut records = entries.flat_map(|((_, records), _)| records.iter());
+        let mut records = entries.flat_map(|((_, records), ..)| records.iter());
         records.find_map(find)
     }
 
@@ -172,10 +197,10 @@ impl Published {
         }
         let begin = recent
             .entries
-            .partition_point(|((offset, _), _)| *offset < from);
+            .partition_point(|((offset, _), ..)| *offset < from);
         let mut taken = Vec::new();
         let mut bytes = 0;
-        for ((offset, records), size) in recent.entries.iter().skip(begin) {
+        for ((offset, records), size, _) in recent.entries.iter().skip(begin) {
             if bytes >= max_bytes {
                 return Next::Entries(taken, *offset);
             }
@@ -198,15 +223,9 @@ impl Published {
         // woken by that offset find them.
         self.history.lock().push(events);
         let mut recent = self.recent.lock();
+        let now = self.last_decided_at.load(Ordering::Relaxed);
         for (entry, size) in entries {
-            recent.bytes += size;
-            recent.entries.push_back((entry, size));
-        }
-        while recent.bytes > RECENT_BYTES && recent.entries.len() > 1 {
-            if let Some(((offset, _), size)) = recent.entries.pop_front() {
-                recent.bytes -= size;
-                recent.from = offset + 1;
-            }
+            recent.push(entry, size, now);
         }
         self.image.store(Arc::new(image));
         self.applied_end.send_replace(end);
@@ -688,4 +707,30 @@ async fn store<D: Dir>(
         supervisor.report(format!("cannot write a snapshot of the metadata: {error}"));
     }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recent_entries_are_limited_by_age_and_size() {
+        // The time between entries, their size, and how many of 3,000 remain.
+        let rows = [
+            (1, 1, 3_000),
+            (-1, 1, 3_000),
+            (RECENT_MS / 2_000, 1, 2_001),
+            (RECENT_MS, 1, RECENT_ENTRIES),
+            (1, RECENT_BYTES / 4, 4),
+            (1, RECENT_BYTES * 2, 1),
+        ];
+        for (step, size, kept) in rows {
+            let mut recent = Recent::default();
+            for offset in 0..3_000 {
+                recent.push((offset, Vec::new().into()), size, offset * step);
+            }
+            assert_eq!((recent.entries.len(), recent.bytes), (kept, kept * size));
+            assert_eq!(recent.from, 3_000 - kept as i64);
+        }
+    }
 }

@@ -20,6 +20,7 @@ use axum::middleware;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use kuorum_metadata::command::{Command, MeteredCommand};
+use kuorum_metadata::rpc::archive::{AlterArchivesRequest, PATH_ALTER_ARCHIVES};
 use kuorum_metadata::rpc::mirror::{AlterMirrorsRequest, PATH_ALTER_MIRRORS};
 use kuorum_metadata::rpc::presence::{PATH_PRESENCE, PATH_TIME, PresenceRequest};
 use kuorum_metadata::rpc::{
@@ -80,6 +81,7 @@ pub fn router(rpc: Rpc, relayed: Router) -> Router {
         .route(PATH_ASSIGN_DIRECTORIES, post(assign_directories))
         .route(PATH_REPORT_EVENTS, post(report_events))
         .route(PATH_ALTER_MIRRORS, post(alter_mirrors))
+        .route(PATH_ALTER_ARCHIVES, post(alter_archives))
         .route(PATH_PRODUCER_IDS, post(allocate_producer_ids))
         .route(PATH_COMMAND, post(command))
         .route(PATH_METERED_COMMAND, post(metered_command))
@@ -214,6 +216,13 @@ async fn alter_mirrors(
     Payload(request): Payload<AlterMirrorsRequest>,
 ) -> Response {
     reply(rpc.active.alter_mirrors(request).await)
+}
+
+async fn alter_archives(
+    State(rpc): State<Rpc>,
+    Payload(request): Payload<AlterArchivesRequest>,
+) -> Response {
+    reply(rpc.active.alter_archives(request).await)
 }
 
 async fn allocate_producer_ids(

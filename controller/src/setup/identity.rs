@@ -179,7 +179,10 @@ pub fn open(path: &Path, node: ControllerId) -> Result<MetadataDir, IdentityErro
 }
 
 /// Like [`open`], on any disk.
-pub(crate) fn open_dir(dir: AnyDir, node: ControllerId) -> Result<MetadataDir, IdentityError> {
+///
+/// # Errors
+/// As [`open`].
+pub fn open_dir(dir: AnyDir, node: ControllerId) -> Result<MetadataDir, IdentityError> {
     let failed = |source| IdentityError::Io {
         path: dir.path(),
         source,

@@ -4,3 +4,4 @@ pub mod format;
 pub mod identity;
 pub mod initial_users;
 pub mod recover;
+mod restore_point;

@@ -8,36 +8,45 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
+use kuorum_archive::Store;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::backup::{Backup, BackupError};
-use kuorum_metadata::config_def::ControllerConfig;
+use kuorum_metadata::config_def::{ArchiveConfig, ControllerConfig};
 use kuorum_metadata::control::activation::check_supported;
 use kuorum_metadata::control::recovery;
-use kuorum_metadata::record::{Recovery, RecoverySource};
+use kuorum_metadata::record::{Recovery, RecoverySource, UserCredential};
 use kuorum_protocol::{QuorumId, Timestamp};
 use kuorum_storage::{Dir, META_PROPERTIES, MetaProperties};
 use kuorum_transport::Clock;
 use uuid::Uuid;
 
 use super::identity::{self, IdentityError, MetadataDir};
-use super::initial_users;
-use crate::quorum::{self, restore};
+use super::{initial_users, restore_point};
+use crate::quorum::{self, Identity, restore};
 
 /// The largest file that is read as a backup.
 const MAX_BACKUP_BYTES: u64 = 2 << 30;
 
 /// The arguments of `recover`.
 #[derive(Clone, Debug, Args)]
-#[group(id = "source", required = true, multiple = false)]
+#[group(skip)]
+#[command(group(ArgGroup::new("source").required(true)))]
 pub struct Recover {
     /// A file from `kuorum cluster backup`, or the metadata directory of a stopped controller.
-    #[arg(long, value_name = "FILE|DIRECTORY")]
+    #[arg(long, value_name = "FILE|DIRECTORY", group = "source")]
     pub from: Option<PathBuf>,
     /// Recover the topics from the brokers' logs alone. Use this if there is no backup and no
     /// controller directory.
-    #[arg(long)]
+    #[arg(long, group = "source")]
     pub from_brokers: bool,
+    /// Restore the whole cluster onto empty brokers, from the archive.url of the original. It is
+    /// only read, with the endpoint and credentials in the configuration.
+    #[arg(long, value_name = "URL", group = "source")]
+    pub from_archive: Option<String>,
+    /// The restore point. By default the newest, if only one quorum has written any.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["from", "from_brokers"])]
+    pub point: Option<String>,
 }
 
 /// Why a quorum cannot be recovered. Each message says how to fix it.
@@ -45,7 +54,7 @@ pub struct Recover {
 pub enum RecoverError {
     #[error(
         "{path} is not formatted: run `format --cluster-id ID` first, with the cluster.id from a \
-         broker's meta.properties"
+         broker's meta.properties. With --from-archive, any id will do"
     )]
     Unformatted { path: String },
     #[error(transparent)]
@@ -109,27 +118,67 @@ pub fn run(config: &ControllerConfig, arguments: &Recover) -> Result<String, Rec
         .build()
         .map_err(failed)?;
     let (clock, me) = (Clock::system(), &directory.identity);
-    let source = match &arguments.from {
-        None => Source {
+    let source = match (&arguments.from, &arguments.from_archive) {
+        (Some(from), _) => runtime.block_on(read(from, &me.cluster_id, clock.clone()))?,
+        (None, Some(url)) => {
+            let store = Store::new(&config.archive, None, clock.clone());
+            let point = arguments.point.as_deref();
+            runtime.block_on(read_archive(config, me, &store, url, point, &clock))?
+        }
+        (None, None) => Source {
             kind: RecoverySource::Brokers,
             cluster_id: me.cluster_id.clone(),
             as_of: None,
             image: MetadataImage::default(),
         },
-        Some(from) => runtime.block_on(read(from, &me.cluster_id, clock.clone()))?,
     };
+    let users = initial_users::load(&directory).map_err(failed)?;
+    let directory = renew(config, directory)?;
+    let (dir, me) = (&directory.dir, &directory.identity);
+    runtime.block_on(found(dir, me, address, &source, &users, &clock))
+}
+
+/// Does what `recover --from-archive` does, in a newly formatted directory of any kind and with any
+/// store. Simulations use it.
+///
+/// # Errors
+/// If no restore point can be chosen or read, or the directory cannot be written.
+pub async fn from_archive(
+    config: &ControllerConfig,
+    dir: &impl Dir,
+    me: &Identity,
+    store: &Store,
+    url: &str,
+    point: Option<&str>,
+    clock: &Clock,
+) -> Result<String, RecoverError> {
+    let source = read_archive(config, me, store, url, point, clock).await?;
+    found(dir, me, address(config)?, &source, &[], clock).await
+}
+
+async fn found(
+    dir: &impl Dir,
+    me: &Identity,
+    address: String,
+    source: &Source,
+    users: &[UserCredential],
+    clock: &Clock,
+) -> Result<String, RecoverError> {
     let recovery = Recovery {
         source: source.kind,
         as_of: source.as_of,
         started_at: clock.now().wall,
     };
-    let users = initial_users::load(&directory).map_err(failed)?;
-    let directory = renew(config, directory)?;
-    let me = &directory.identity;
-    let quorum_id = QuorumId(Uuid::new_v4());
-    let image = recovery::begin(&source.image, recovery, quorum_id, me.controller_id, &users);
-    let written = restore::write(&directory.dir, me, address, &image);
-    runtime.block_on(written).map_err(failed)?;
+    let quorum_id = QuorumId(Uuid::from_u128(clock.random_u128()));
+    let image = recovery::begin(&source.image, recovery, quorum_id, me.controller_id, users);
+    let written = restore::write(dir, me, address, &image).await;
+    written.map_err(|cause| RecoverError::Write {
+        path: dir.path(),
+        cause,
+    })?;
+    if source.kind == RecoverySource::Archive {
+        return Ok(restore_point::report(me, &image));
+    }
     Ok(format!(
         "controller {} is the only voter of a new quorum of cluster {}, with {} topic(s), {} \
          broker(s) and {} user(s) so far. No broker has been changed.\n\
@@ -195,6 +244,30 @@ async fn read(from: &Path, cluster_id: &str, clock: Clock) -> Result<Source, Rec
             cause: format!("{cause:#}"),
         }),
     }
+}
+
+async fn read_archive(
+    config: &ControllerConfig,
+    me: &Identity,
+    store: &Store,
+    url: &str,
+    point: Option<&str>,
+    clock: &Clock,
+) -> Result<Source, RecoverError> {
+    let refused = |path: &str, cause| RecoverError::Source {
+        path: path.to_owned(),
+        cause,
+    };
+    // An invalid URL is not repeated, because it may contain a password.
+    let url = ArchiveConfig::parse_url(url).map_err(|cause| refused("the archive", cause))?;
+    let read = restore_point::read(store, &url, point, &config.given, clock.now().wall).await;
+    let (image, as_of) = read.map_err(|cause| refused(&url, format!("{cause:#}")))?;
+    Ok(Source {
+        kind: RecoverySource::Archive,
+        cluster_id: me.cluster_id.clone(),
+        as_of: Some(as_of),
+        image,
+    })
 }
 
 fn read_backup(path: &Path) -> anyhow::Result<Source> {

@@ -8,11 +8,13 @@ use kuorum_metadata::control::command::{
     CreatePartitions, CreateTopics, DeleteTopics, NewPartitions, NewTopic, TopicSelector,
 };
 use kuorum_metadata::control::{Command, CommandReply};
-use kuorum_metadata::rpc::{HEADER_QUORUM_ID, PATH_COMMAND, PATH_QUORUM};
+use kuorum_metadata::rpc::{
+    HEADER_QUORUM_ID, HeartbeatReply, PATH_COMMAND, PATH_HEARTBEAT, PATH_QUORUM,
+};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::support::{CLUSTER, Cluster};
+use crate::support::{CLUSTER, Cluster, heartbeat, registration};
 
 /// The sample of a health reason; empty if health does not give that reason.
 async fn sample(cluster: &Cluster, code: &str) -> Vec<String> {
@@ -21,6 +23,37 @@ async fn sample(cluster: &Cluster, code: &str) -> Vec<String> {
     let health: Health = response.json().await.unwrap();
     let reason = health.reasons.into_iter().find(|it| it.code == code);
     reason.map(|reason| reason.sample).unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_restart_health_reports_only_the_brokers_that_stay_silent() {
+    let no_fencing = [
+        ("broker.session.timeout.ms", "60000"),
+        ("broker.disconnect.grace.ms", "30000"),
+    ];
+    let mut cluster = Cluster::start_with(1, &no_fencing).await;
+    // This socket never listens, so it refuses connections as a killed broker's address does.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap();
+    let mut heartbeats = Vec::new();
+    for id in [1, 2] {
+        let mut request = registration(id);
+        request.http = address.to_string();
+        for listener in &mut request.listeners {
+            listener.port = address.port();
+        }
+        heartbeats.push(heartbeat(id, cluster.join_with(request).await));
+    }
+    cluster.stop_one(1).await;
+    cluster.start_one(1).await;
+    for (heartbeat, expected) in heartbeats.iter().zip(["broker-2", ""]) {
+        let (silent, _): (_, HeartbeatReply) = tokio::join!(
+            sample(&cluster, "UNCONFIRMED_BROKERS"),
+            cluster.ask(PATH_HEARTBEAT, heartbeat)
+        );
+        assert_eq!(silent.concat(), expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

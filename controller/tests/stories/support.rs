@@ -231,7 +231,7 @@ impl Cluster {
         .await
     }
 
-    async fn join_with(&self, request: RegisterRequest) -> BrokerEpoch {
+    pub async fn join_with(&self, request: RegisterRequest) -> BrokerEpoch {
         let id = request.broker_id.0;
         let reply: RegisterReply = self.ask(PATH_REGISTER, &request).await;
         let heartbeat = heartbeat(id, reply.broker_epoch);

@@ -44,6 +44,8 @@ macro_rules! problem_codes {
 
 problem_codes! {
     AmbiguousItem = CONFLICT, "AMBIGUOUS_ITEM", "brokers hold different salvaged records under this id; `detail` lists an unambiguous id for each";
+    ArchiveBusy = CONFLICT, "ARCHIVE_BUSY", "another restore point is being verified";
+    ArchiveUnavailable = CONFLICT, "ARCHIVE_UNAVAILABLE", "the archive is off, its store fails, or no restore point can be taken; `detail` says why";
     AuthenticationFailed = UNAUTHORIZED, "AUTHENTICATION_FAILED", "the credentials are missing, wrong or expired";
     BeingReplayed = CONFLICT, "BEING_REPLAYED", "a salvaged item cannot be deleted while it is being replayed";
     BodyTooLarge = PAYLOAD_TOO_LARGE, "BODY_TOO_LARGE", "the body is larger than 1 MiB";

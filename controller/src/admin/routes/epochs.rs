@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use kuorum_admin_api::{Epoch, EpochPage, Page, PageQuery};
-use kuorum_metadata::events::EventKind;
+use kuorum_metadata::events::{EventFilter, EventKind};
 use kuorum_metadata::rpc::internal::EpochReport;
 use kuorum_metadata::{Event, PartitionImage};
 use kuorum_protocol::error_code::ErrorCode;
@@ -44,7 +44,12 @@ pub(crate) async fn list(
     };
     let list = format!("{name}/{index}/epochs");
     let epochs = admin.quorum.published().with_history(|history| {
-        let events = history.events().map(AsRef::as_ref);
+        let filter = EventFilter {
+            topic: Some(topic.name.clone()),
+            ..EventFilter::default()
+        };
+        let events: Vec<_> = history.select(0..i64::MAX, filter).collect();
+        let events = events.iter().map(AsRef::as_ref);
         epochs(topic.id, index, partition, events, report.as_ref())
     });
     let Page {

@@ -22,7 +22,7 @@ use crate::admin::Admin;
 use crate::admin::auth::access::Access;
 use crate::admin::http::context::{Json, RequestContext};
 use crate::admin::http::extract::Query;
-use crate::admin::http::pagination::page;
+use crate::admin::http::pagination::{self, page};
 use crate::admin::http::problem::{ApiError, ProblemCode};
 use crate::admin::http::relay::{EVENT_STREAM, wants_stream};
 use crate::events::{Authorize, Subscription, frames, view};
@@ -60,12 +60,17 @@ pub(crate) async fn list(
         page_size: query.page_size,
         page_token: query.page_token,
     };
+    // Skip the earlier pages without decompressing their events.
+    let mut ids = after.map_or(0, |after| after.0.saturating_add(1))..i64::MAX;
+    match pagination::after(&asked, &list)?.and_then(|key| key.parse::<i64>().ok()) {
+        Some(key) if newest_first => ids.end = i64::MAX.saturating_sub(key),
+        Some(key) => ids.start = ids.start.max(key),
+        None => {}
+    }
     let (found, dropped_through) = admin.quorum.published().with_history(|history| {
         let events = history
-            .events()
-            .filter(|event| after.is_none_or(|after| event.id > after) && filter.matches(event))
-            .filter(|event| event.at.0 < until && is_visible(&access, event))
-            .map(Arc::clone);
+            .select(ids, filter)
+            .filter(|event| event.at.0 < until && is_visible(&access, event));
         let found = match newest_first {
             false => page(&asked, &list, events, |event| key(event.id.0)),
             true => page(&asked, &list, events.rev(), |event| {

@@ -16,8 +16,8 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use super::mirrors;
 use super::probes::waiting;
+use super::{health, mirrors};
 use crate::admin::Admin;
 
 /// The label for metrics broken down by `acks.durability`.
@@ -44,6 +44,11 @@ fn register_gauge(registry: &mut Registry, name: &str, help: &str, value: impl I
 pub(crate) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> Response {
     let mirrors = match admin.active.may_decide() {
         true => mirrors::status::of_all(&admin, &admin.quorum.image()).await,
+        false => Vec::new(),
+    };
+    let has_archive = admin.archive.is_enabled() || admin.quorum.image().archive_url().is_some();
+    let archive_problems = match has_archive {
+        true => health::archive::counts(&admin, &admin.quorum.image()).await,
         false => Vec::new(),
     };
     let status = admin.quorum.status();
@@ -120,6 +125,7 @@ pub(crate) async fn metrics(State(admin): State<Admin>, headers: HeaderMap) -> R
     register_durability(&mut registry, &image);
     register_conditions(&mut registry, &admin);
     mirrors::metrics::register(&mut registry, &mirrors);
+    register_archive(&mut registry, &admin, &archive_problems);
     register_security(&mut registry, admin.security_report(), admin.clock.wall());
     register_process(&mut registry);
     registry.register(
@@ -147,6 +153,45 @@ fn register_conditions(registry: &mut Registry, admin: &Admin) {
         "kuorum_controller_broker_links_down" = impairments.links().down().len() as i64,
             "Links between running brokers that are down, counting each direction";
     }
+}
+
+/// Registers the archive's metrics. Only the active controller has counts of `problems`.
+fn register_archive(registry: &mut Registry, admin: &Admin, problems: &[(&'static str, usize)]) {
+    admin.archive.store().register_metrics(registry);
+    if problems.is_empty() {
+        return;
+    }
+    let counts = Family::<Label, Gauge>::default();
+    for (code, count) in problems {
+        counts.get_or_create(&[("code", *code)]).set(*count as i64);
+    }
+    let help = "The archive's problems, by their code in the health report";
+    registry.register("kuorum_archive_problems", help, counts);
+    let points = admin.archive.point_status();
+    if let Some(age) = points.age {
+        registry.register(
+            "kuorum_archive_point_age_seconds",
+            "The age of the newest restore point",
+            ConstGauge::new(age.as_secs_f64()),
+        );
+    }
+    if let Some(delay) = points.commit_delay {
+        registry.register(
+            "kuorum_archive_commit_delay_seconds",
+            "For how long the latest restore point paused commit decisions",
+            ConstGauge::new(delay.as_secs_f64()),
+        );
+    }
+    registry.register(
+        "kuorum_archive_points",
+        "Restore points that this controller has written",
+        ConstCounter::new(points.taken),
+    );
+    registry.register(
+        "kuorum_archive_failed_points",
+        "Attempts at a restore point that failed",
+        ConstCounter::new(points.failed),
+    );
 }
 
 /// Registers topic and partition counts per `acks.durability` value.

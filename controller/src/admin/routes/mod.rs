@@ -2,6 +2,7 @@
 
 pub(super) mod acls;
 pub(super) mod annotations;
+pub(super) mod archive;
 pub(super) mod audit;
 pub(super) mod balancer;
 pub(super) mod brokers;
@@ -28,6 +29,7 @@ pub(super) mod rates;
 pub(super) mod reassignments;
 pub(super) mod records;
 pub(super) mod recovery;
+pub(super) mod restore;
 mod retention_preview;
 pub(super) mod salvage;
 pub(super) mod scrub;

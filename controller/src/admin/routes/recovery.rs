@@ -62,7 +62,7 @@ pub(crate) async fn recover(
     }
     let plan = recovery::plan(&image, &survey, &choices)?;
     let Some(confirmed) = request.confirm else {
-        return Ok(Json(view(plan, false)));
+        return Ok(Json(view(plan, &image, false)));
     };
     plan.check()?;
     if confirmed != plan.id() {
@@ -75,7 +75,7 @@ pub(crate) async fn recover(
     let finished = admin
         .active
         .finish_recovery(&survey, &choices, access.actor());
-    Ok(Json(view(finished.await?, true)))
+    Ok(Json(view(finished.await?, &image, true)))
 }
 
 fn choices(request: &RecoveryRequest) -> Result<Choices, ApiError> {
@@ -87,6 +87,7 @@ fn choices(request: &RecoveryRequest) -> Result<Choices, ApiError> {
     };
     let topic_ids = request.topic_ids.iter().map(topic_id);
     Ok(Choices {
+        allow_missing: request.allow_missing,
         topic_ids: topic_ids.collect::<Result<_, _>>()?,
         without_brokers: request
             .without_brokers
@@ -97,12 +98,13 @@ fn choices(request: &RecoveryRequest) -> Result<Choices, ApiError> {
     })
 }
 
-fn view(plan: Plan, finished: bool) -> RecoveryPlan {
+fn view(plan: Plan, image: &MetadataImage, finished: bool) -> RecoveryPlan {
     let id = plan.id();
     let source = match plan.recovery.source {
         RecoverySource::Backup => "backup",
         RecoverySource::Controller => "controller",
         RecoverySource::Brokers => "brokers",
+        RecoverySource::Archive => "archive",
     };
     let brokers = plan.brokers.into_iter().map(|broker| RecoveryBroker {
         id: broker.id.0,
@@ -110,10 +112,15 @@ fn view(plan: Plan, finished: bool) -> RecoveryPlan {
         strays: broker.strays,
         missing: broker.missing.map(str::to_owned),
     });
+    let is_restore = plan.recovery.source == RecoverySource::Archive;
     RecoveryPlan {
         id,
         finished,
         source: source.to_owned(),
+        point: image
+            .restored_point()
+            .filter(|_| is_restore)
+            .map(str::to_owned),
         as_of: plan.recovery.as_of.map(|time| time.0),
         brokers: brokers.collect(),
         topics: plan.topics.into_iter().map(topic_view).collect(),
@@ -131,6 +138,8 @@ fn topic_view(topic: TopicPlan) -> RecoveryTopic {
         Action::Drop => "drop",
         Action::Delete => "delete",
         Action::Undecided => "undecided",
+        Action::Restore => "restore",
+        Action::Empty => "empty",
     };
     let partitions = topic.partitions.into_iter().map(|it| RecoveryPartition {
         partition: it.index,

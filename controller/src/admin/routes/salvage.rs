@@ -140,7 +140,7 @@ type Causes = HashMap<(String, PartitionIndex, i32), i64>;
 
 fn causes(admin: &Admin) -> Causes {
     admin.quorum.published().with_history(|history| {
-        let events = history.events().filter_map(|event| {
+        let events = history.without_routine().filter_map(|event| {
             let EventKind::UncleanElection { leader_epoch, .. } = &event.what else {
                 return None;
             };

@@ -24,7 +24,7 @@ const QUARTERS: [i64; 5] = [0, 4, 2, 1, 3];
 pub(super) struct Sample {
     pub has_old_format: bool,
     pub latest_timestamp: i64,
-    /// How many reads failed, or found no time.
+    /// How many reads failed or did not finish in time.
     pub unread: usize,
 }
 

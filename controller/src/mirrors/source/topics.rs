@@ -29,7 +29,8 @@ const TOPIC_OVERRIDE: i8 = 1;
 const TOPICS_PER_REQUEST: usize = 500;
 /// The last version of Fetch that names topics. Sources before Kafka 3.1 have no later one.
 const FETCH_BY_NAME: i16 = 12;
-const FETCH_WAIT_MS: i32 = 500;
+/// The records exist, but the source may have to download them from its tiered storage.
+const FETCH_WAIT_MS: i32 = 2_500;
 
 /// The source's topics, by name.
 pub(crate) type Listing = BTreeMap<String, ListedTopic>;

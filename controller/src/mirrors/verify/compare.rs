@@ -301,9 +301,9 @@ impl Comparison {
     /// Counts an entry of the source towards the transaction that a failover aborted, if it has one.
     /// Returns whether the entry is that transaction's marker, which is no difference by itself.
     fn ends_aborted(&mut self, extent: &Extent, entry: Entry) -> bool {
-        let is_its =
+        let contains_entry =
             |it: &Aborted| entry.transaction == Some(it.producer) && entry.offset >= it.first;
-        let Some(index) = self.aborted.iter().position(is_its) else {
+        let Some(index) = self.aborted.iter().position(contains_entry) else {
             return false;
         };
         let was_copied = entry.offset < extent.mirror.end;

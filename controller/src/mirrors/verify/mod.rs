@@ -231,6 +231,7 @@ impl Run<'_> {
             page.problems
                 .extend(messages.into_iter().map(|it| problem(code, None, it)));
         }
+        page.warnings = offsets::only_here(mirrors, source, link, &following).await?;
         Ok(page)
     }
 

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use kuorum_admin_api::MirrorProblem;
 use kuorum_metadata::mirror::MirrorLink;
 use kuorum_protocol::{ErrorCode, PartitionIndex};
 use kuorum_transport::Instant;
 
-use super::{SETTLE_INTERVAL, VerifyError};
+use super::{SETTLE_INTERVAL, VerifyError, problem};
 use crate::mirrors::{Mirrors, Source};
 
 /// How many groups are described at a time.
@@ -51,6 +52,52 @@ pub(super) async fn compare(
     }
 }
 
+/// Returns a warning for each following group with offsets on `topics` that the source lacks. It is
+/// no failure, because the group may be this cluster's own and not one that the source deleted.
+pub(super) async fn only_here(
+    mirrors: &Mirrors,
+    source: &Source,
+    link: &MirrorLink,
+    topics: &[String],
+) -> Result<Vec<MirrorProblem>, VerifyError> {
+    if link.groups.0.is_empty() || topics.is_empty() {
+        return Ok(Vec::new());
+    }
+    let listed = mirrors
+        .broker_client
+        .all_groups(&mirrors.quorum.image())
+        .await;
+    let follows = follows_source(mirrors, link);
+    let names = listed.items.into_keys().filter(|it| follows(it));
+    let reads = Vec::from_iter(names.map(|it| here(mirrors, it)));
+    let mut ours: Commits = stream::iter(reads).buffered(IN_FLIGHT).try_concat().await?;
+    // The source is read last, so that an offset that was just copied is found there too.
+    let theirs = at_source(mirrors, source, link, topics).await?;
+    let topics = BTreeSet::from_iter(topics);
+    ours.retain(|key, _| topics.contains(&key.1) && !theirs.contains_key(key));
+    let mut warnings = Vec::new();
+    for group in groups(&ours) {
+        let message = format!(
+            "group {group} has offsets here that the source lacks. If they were deleted there, \
+             delete them here too, or the group resumes from them after a switch"
+        );
+        warnings.push(problem("OFFSETS_ONLY_HERE", None, message));
+    }
+    if !listed.missing.is_empty() {
+        let message = "a coordinator here did not list its groups; see `kuorum status`";
+        warnings.push(problem("NOT_CHECKED", None, message.to_owned()));
+    }
+    Ok(warnings)
+}
+
+/// Returns a test for whether a group gets the source's offsets.
+fn follows_source(mirrors: &Mirrors, link: &MirrorLink) -> impl Fn(&str) -> bool + Send + Sync {
+    let image = mirrors.quorum.image();
+    let moved = mirrors.report(&link.name).unwrap_or_default().moved_groups;
+    let moved = BTreeSet::from_iter(moved);
+    move |name: &str| image.group_follows(link, name) && !moved.contains(name)
+}
+
 fn has_arrived(first: &Commit, latest: &Commit, ours: Option<&Commit>) -> bool {
     ours.is_some_and(|ours| {
         ours == latest || first != latest && (first.0..=latest.0).contains(&ours.0)
@@ -86,10 +133,7 @@ async fn at_source(
     link: &MirrorLink,
     topics: &[String],
 ) -> Result<Commits, VerifyError> {
-    let image = mirrors.quorum.image();
-    let moved = mirrors.report(&link.name).unwrap_or_default().moved_groups;
-    let moved = BTreeSet::from_iter(moved);
-    let follows = |name: &str| image.group_follows(link, name) && !moved.contains(name);
+    let follows = follows_source(mirrors, link);
     let groups = source.groups(&follows, false).await?;
     let ends = source.high_watermarks(topics).await?;
     let mut commits = Commits::new();

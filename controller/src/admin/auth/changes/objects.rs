@@ -99,6 +99,7 @@ pub(crate) fn cluster(call: &Exchange<'_>, lines: &mut Lines<'_>) {
         "topic",
         "topic_ids",
         "without_brokers",
+        "allow_missing",
     ];
     lines.push("CLUSTER", CLUSTER_NAME, call.status(), || {
         pick(call.input, &fields)
@@ -120,6 +121,17 @@ pub(crate) fn topic(call: &Exchange<'_>, lines: &mut Lines<'_>) {
             &["partitions", "replication_factor", "configs"],
         ),
     }
+}
+
+pub(crate) fn topic_restore(call: &Exchange<'_>, lines: &mut Lines<'_>) {
+    let fields = [
+        "point",
+        "as",
+        "replace",
+        "keep_existing_as",
+        "allow_missing",
+    ];
+    call.push(lines, "TOPIC", "topic", &fields);
 }
 
 pub(crate) fn truncation(call: &Exchange<'_>, lines: &mut Lines<'_>) {

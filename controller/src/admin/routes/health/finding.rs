@@ -138,6 +138,10 @@ impl Finding {
         self
     }
 
+    pub(super) fn is_problem(&self) -> bool {
+        self.cause.is_some()
+    }
+
     /// Reports `count` instead of the number of items.
     pub(super) fn counted(mut self, count: usize) -> Self {
         self.count = count;

@@ -7,6 +7,7 @@
 //!
 //! To add a check, write a module that returns [`Finding`]s and list it in [`CHECKS`].
 
+pub(super) mod archive;
 mod balancer;
 mod broker_links;
 mod config_files;
@@ -30,6 +31,7 @@ mod stuck_groups;
 mod tests;
 mod timestamps;
 mod truncations;
+mod unconfirmed_brokers;
 mod visibility;
 mod voter_directories;
 pub(super) mod voters;
@@ -45,6 +47,7 @@ use crate::admin::auth::access::Access;
 use crate::admin::http::context::Json;
 use crate::admin::http::extract::{NoParameters, Query};
 use finding::Finding;
+pub(super) use visibility::report_for;
 
 /// The input of a check. All checks of one request see the same image.
 struct Context<'a> {
@@ -73,6 +76,7 @@ const CHECKS: &[Check] = &[
     |cx| Box::pin(rebuilt_files::check(cx)),
     |cx| Box::pin(balancer::check(cx)),
     |cx| Box::pin(mirrors::check(cx)),
+    |cx| Box::pin(archive::findings(cx.admin, cx.image)),
     |cx| Box::pin(stuck_groups::check(cx)),
 ];
 
@@ -84,6 +88,7 @@ pub(crate) async fn get(
     Extension(access): Extension<Access>,
     _: Query<NoParameters>,
 ) -> Json<Health> {
+    unconfirmed_brokers::wait_for_contact(&admin).await;
     let image = admin.quorum.image();
     let cx = Context {
         admin: &admin,
@@ -105,9 +110,11 @@ pub(crate) async fn get(
     if findings.iter().any(is_excluded) {
         findings.retain(is_excluded);
     } else if !voters.is_empty() {
+        // Not in `CHECKS`, because this controller may have become active while those ran.
+        findings.push(unconfirmed_brokers::finding(&cx));
         findings.extend(disks::findings(&admin.active.impairments(), &voters));
         findings.extend(checked.into_iter().flatten());
         findings.extend(voters::note(&admin.quorum.status()));
     }
-    Json(visibility::report_for(&access, findings))
+    Json(report_for(&access, findings))
 }

@@ -1,4 +1,4 @@
-//! Reports checkpoints, indexes and similar files that a broker found damaged when it started.
+//! Reports checkpoints, indexes, journals and similar files that a broker found damaged.
 
 use futures_util::future::join_all;
 
@@ -17,7 +17,7 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
             let paths = report.unwrap_or_default().rebuilt_files.into_iter();
             paths.map(move |path| Item::any_topic(format!("broker-{id} {path}")))
         });
-    let meaning = "these files were damaged or outdated when their broker started, and it has \
-                   rebuilt them. Check its disk. The note ends when the broker restarts";
+    let meaning = "these files were damaged or outdated, and their broker has replaced them. \
+                   Check its disk. The note ends when the broker restarts";
     vec![Finding::note("FILES_REBUILT", items, meaning)]
 }

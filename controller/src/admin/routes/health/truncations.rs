@@ -47,7 +47,7 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
 fn leader_at(cx: &Context<'_>, cut: &CommittedTruncation) -> Option<BrokerId> {
     let partition = (Some(cut.topic_id), Some(cut.partition));
     cx.admin.quorum.published().with_history(|history| {
-        let events = history.events().rev();
+        let events = history.without_routine().rev();
         let mut events = events.filter(|it| (it.topic_id, it.partition) == partition);
         events.find_map(|event| match event.what {
             EventKind::LeaderChanged {

@@ -8,7 +8,7 @@ use super::finding::{Finding, Subject, report};
 use crate::admin::auth::access::Access;
 
 /// Builds the report that the caller may see.
-pub(super) fn report_for(access: &Access, findings: Vec<Finding>) -> Health {
+pub(crate) fn report_for(access: &Access, findings: Vec<Finding>) -> Health {
     let hides_topics = access.filters(Describe, ResourceType::Topic);
     let allows = |operation, resource: Resource<'_>| access.allows(operation, resource);
     let mut health = report(findings, |it| is_visible(it, hides_topics, allows));

@@ -61,7 +61,7 @@ fn events(
     let since = query.since.map_or(i64::MIN, moment::milliseconds);
     let mut events: Vec<Arc<Event>> = admin.quorum.published().with_history(|history| {
         history
-            .events()
+            .without_routine()
             .skip_while(|event| event.at.0 < since)
             .cloned()
             .collect()

@@ -16,7 +16,8 @@ use crate::mirrors::{MirrorProblem, Source};
 
 /// Has stopped partitions compared with the source. Each has the problem `COMPARING` until it follows
 /// again or, if its log differs, stops with `HISTORIES_DIFFER`. No record is removed. Idempotent.
-#[utoipa::path(post, operation_id = "resumeMirrorPartitions", tag = "mirrors", path = "/api/v1/mirrors/{name}/resume-partitions",
+#[utoipa::path(post, operation_id = "resumeMirrorPartitions", tag = "mirrors",
+    path = "/api/v1/mirrors/{name}/resume-partitions",
     params(("name" = String, Path)), request_body = ResumePartitions,
     responses((status = 200, body = MirrorDetail), (status = 409), (status = 422)))]
 pub(crate) async fn resume(

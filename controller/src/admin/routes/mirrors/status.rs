@@ -156,7 +156,7 @@ impl Status {
             problems.extend(state.map(|state| grew(grown, state)));
         }
         Self {
-            mirror: summary(link, &topics, pass, as_of),
+            mirror: summary(link, &topics, pass, as_of, now),
             local_groups: local_groups(image, link, pass),
             offsets_age_ms,
             topics,
@@ -206,6 +206,7 @@ fn summary(
     topics: &[MirroredTopic],
     pass: &SyncReport,
     offsets_as_of: Option<Timestamp>,
+    now: Timestamp,
 ) -> Mirror {
     let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
     let count = |state| partitions().filter(|it| it.state == state).count();
@@ -232,6 +233,7 @@ fn summary(
         stopped_partitions: count(MirrorState::Stopped),
         lag_records: copying().map(|it| it.lag_records).sum(),
         lag_ms: copying().try_fold(0, |most, it| Some(it.lag_ms?.max(most))),
+        observed_at_ms: Some(now.0),
         source_reached_at_ms: pass.source_reached_at.map(|at| at.0),
         offsets_copied_at_ms: offsets_as_of.map(|at| at.0),
         problems: Vec::new(),

@@ -203,8 +203,10 @@ fn states_problems_and_health() {
         (|it| _ = it.lose_source().switch(Promotion).open(), "promoted Some(0)", "", ""),
         (|it| it.switch(Promotion).open().grow(), "promoted Some(0)", "SOURCE_GREW", "MIRROR_SOURCE_GREW"),
         (|it| it.switch(Failover).open().grow(), "failed_over Some(0)", "SOURCE_HAS_MORE", ""),
-        (|it| it.switch(Promotion).open().grow_elsewhere("late", 0), "promoted Some(0)", "SOURCE_GREW", "MIRROR_SOURCE_GREW"),
-        (|it| it.switch(Promotion).open().grow_elsewhere("pay", 1), "promoted Some(0)", "SOURCE_GREW", "MIRROR_SOURCE_GREW"),
+        (|it| it.switch(Promotion).open().grow_elsewhere("late", 0), "promoted Some(0)",
+            "SOURCE_GREW", "MIRROR_SOURCE_GREW"),
+        (|it| it.switch(Promotion).open().grow_elsewhere("pay", 1), "promoted Some(0)",
+            "SOURCE_GREW", "MIRROR_SOURCE_GREW"),
         (|it| it.switch(Failover).open().grow_elsewhere("late", 0), "failed_over Some(0)", "SOURCE_HAS_MORE", ""),
     ];
     for (row, (change, summary, problems, reasons)) in rows.iter().enumerate() {

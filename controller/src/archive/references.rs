@@ -1,0 +1,135 @@
+//! Finds every object that the metadata or a kept restore point refers to.
+
+use std::collections::HashSet;
+
+use async_stream::try_stream;
+use futures_util::future::try_join_all;
+use futures_util::stream::BoxStream;
+use kuorum_archive::{ArchiveError, ChunkRef, Entry, ErrorKind, Point, Store, manifest_copies};
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::archive::{ObjectRef, TailRange};
+use ring::digest::{SHA256, digest};
+
+/// How many manifests are read at a time.
+const PARALLEL_READS: usize = 16;
+
+/// The hash of a key, which takes a tenth of its memory.
+pub(super) type KeyHash = [u8; 16];
+
+pub(super) fn hash(key: &str) -> KeyHash {
+    let digest = digest(&SHA256, key.as_bytes());
+    *digest.as_ref().first_chunk().expect("it has 32 bytes")
+}
+
+/// An object that is needed.
+pub(super) enum Reference {
+    /// One copy of a head or a page.
+    Manifest(ObjectRef),
+    Chunk(Box<ChunkRef>),
+    /// Only the ranges of a tail have checksums.
+    Tail(TailRange),
+}
+
+impl Reference {
+    pub(super) fn key(&self) -> &str {
+        match self {
+            Self::Manifest(object) => &object.key,
+            Self::Chunk(chunk) => &chunk.object.key,
+            Self::Tail(range) => &range.key,
+        }
+    }
+
+    /// Reads it, and checks its checksums.
+    pub(super) async fn verify(&self, store: &Store) -> Result<(), ArchiveError> {
+        match self {
+            Self::Manifest(object) => store.get(object).await.map(drop),
+            Self::Chunk(chunk) => store.verify_chunk(chunk).await,
+            Self::Tail(range) => store.verify_tail(range).await,
+        }
+    }
+}
+
+/// What an image or a point refers to directly.
+#[derive(Default)]
+struct Roots {
+    manifests: Vec<ObjectRef>,
+    tails: Vec<TailRange>,
+}
+
+impl Roots {
+    fn of_image(image: &MetadataImage) -> Self {
+        let (logs, restores) = (image.remote_logs(), image.pending_restores());
+        Self {
+            manifests: logs.filter_map(|(_, _, it)| it.manifest.clone()).collect(),
+            tails: restores.flat_map(|(_, _, it)| it.tails.clone()).collect(),
+        }
+    }
+
+    #[cfg_attr(feature = "mutations", without(ArchiveCollectsWhatPointsNeed => Self::default()))]
+    fn of_point(point: Point) -> Self {
+        let mut roots = Self::default();
+        for partition in point.topics.into_iter().flat_map(|it| it.partitions) {
+            let manifest = partition.remote.and_then(|it| it.manifest);
+            roots.manifests.extend(manifest);
+            roots.tails.extend(partition.tails);
+        }
+        roots
+    }
+}
+
+/// Yields each object once that `image` or a point under `prefix` needs. Ends with an error if a
+/// point or manifest cannot be read, because what it refers to is then unknown.
+///
+/// A tail whose key passes `wants_ranges` is yielded once for each needed range.
+pub(super) fn all<'a>(
+    store: &'a Store,
+    prefix: &'a str,
+    image: &MetadataImage,
+    wants_ranges: &'a (dyn Fn(&str) -> bool + Sync),
+) -> BoxStream<'a, Result<Reference, ArchiveError>> {
+    let mut roots = Roots::of_image(image);
+    Box::pin(try_stream! {
+        let mut points = store.points(prefix).await?;
+        let mut seen = HashSet::new();
+        loop {
+            for tail in roots.tails {
+                let id = match wants_ranges(&tail.key) {
+                    true => hash(&format!("{} {}", tail.key, tail.position)),
+                    false => hash(&tail.key),
+                };
+                if tail.size > 0 && seen.insert(id) {
+                    yield Reference::Tail(tail);
+                }
+            }
+            roots.manifests.retain(|it| seen.insert(hash(&it.key)));
+            for heads in roots.manifests.chunks(PARALLEL_READS) {
+                let reads = Vec::from_iter(heads.iter().map(|it| store.manifest(it)));
+                let manifests = try_join_all(reads).await?;
+                for (head, manifest) in heads.iter().zip(manifests) {
+                    for copy in manifest_copies(head) {
+                        yield Reference::Manifest(copy);
+                    }
+                    let mut walk = manifest.walk(store);
+                    while let Some(entry) = walk.next().await {
+                        let entry = entry?;
+                        if !seen.insert(hash(&entry.object().key)) {
+                            walk.skip_page();
+                        } else if let Entry::Page(page) = &entry {
+                            for copy in manifest_copies(&page.object) {
+                                yield Reference::Manifest(copy);
+                            }
+                        } else if let Entry::Chunk(chunk) = entry {
+                            yield Reference::Chunk(Box::new(chunk));
+                        }
+                    }
+                }
+            }
+            let Some(point) = points.pop() else { break };
+            roots = match store.point(&point).await {
+                // It has expired since the listing.
+                Err(error) if error.kind == ErrorKind::Missing => Roots::default(),
+                read => Roots::of_point(read?),
+            };
+        }
+    })
+}
