@@ -12,8 +12,10 @@ mod format;
 mod kafka_admin;
 mod kafka_tools;
 mod key_values;
+mod live_journal;
 mod output;
 mod profiles;
+mod restore_progress;
 mod time;
 mod waiting;
 
@@ -28,9 +30,9 @@ use kuorum_client::{ConsumerConfig, ProducerConfig};
 
 use crate::command_config::CommandConfig;
 use crate::commands::{
-    acls, balancer, bench, brokers, cluster, completion, configs, consume, dev, doctor, dump_log,
-    elect_leaders, events, features, groups, mirrors, produce, quorum, quotas, reassignments,
-    salvage, security, status, topics, transactions, users, whoami,
+    acls, archive, balancer, bench, brokers, cluster, completion, configs, consume, dev, doctor,
+    dump_log, elect_leaders, events, features, groups, mirrors, produce, quorum, quotas,
+    reassignments, salvage, security, status, topics, transactions, users, whoami,
 };
 use crate::failure::{Exit, Failure};
 use crate::output::Output;
@@ -191,6 +193,9 @@ enum Command {
     /// Back up, recover and restart the cluster
     #[command(subcommand)]
     Cluster(cluster::Cluster),
+    /// Show the archive, and list, write and verify its restore points
+    #[command(subcommand)]
+    Archive(archive::Archive),
     /// Show and raise feature levels
     #[command(subcommand)]
     Features(features::Features),
@@ -358,6 +363,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Brokers(command) => command.run(&global).await,
         Command::Quorum(command) => Box::pin(command.run(&global)).await,
         Command::Cluster(command) => Box::pin(command.run(&global)).await,
+        Command::Archive(command) => Box::pin(command.run(&global)).await,
         Command::Features(command) => command.run(&global).await,
         Command::ElectLeaders(command) => command.run(&global).await,
         Command::Reassignments(command) => Box::pin(command.run(&global)).await,
@@ -472,6 +478,9 @@ mod tests {
             "topics add-partitions payments --count 6 --dry-run",
             "topics add-partitions payments --partitions 6 --yes",
             "topics delete a b --yes",
+            "topics restore a",
+            "topics restore a --point 1 --as b --keep-existing-as c --allow-missing --yes",
+            "topics restore a -p 0 --from d --from-offset 3 -X acks=all",
             "topics list --bootstrap-server localhost:9092",
             "topics -b localhost:9092 create payments",
             "produce -t payments -k |",

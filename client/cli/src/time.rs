@@ -59,7 +59,8 @@ pub(crate) fn span(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
         1_000..600_000 => format!("{} s", ms / 1_000),
-        _ => format!("{} min", ms / 60_000),
+        600_000..172_800_000 => format!("{} min", ms / 60_000),
+        _ => format!("{} days", ms / 86_400_000),
     }
 }
 
@@ -140,6 +141,7 @@ mod tests {
             (999, "999 ms"),
             (43_210, "43 s"),
             (600_000, "10 min"),
+            (604_800_000, "7 days"),
         ] {
             assert_eq!(span(ms), expected);
         }

@@ -164,11 +164,11 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
 
     // `topics replicate` creates a missing internal topic, but not if another name is misspelled.
     cluster.run("topics create single --partitions 1 --replication-factor 1");
-    let mut lower = cluster.command(
+    let lowered = cluster.run(
         "configs --entity-type brokers --entity-default --alter --add-config \
          transaction.state.log.replication.factor=1,transaction.state.log.num.partitions=1",
     );
-    assert!(lower.output().unwrap().status.success());
+    assert_eq!(lowered["set"][0], "transaction.state.log.num.partitions");
     cluster.fail("topics replicate __transaction_state singel", 2);
     cluster.fail("topics describe __transaction_state", 2);
     for _ in 0..2 {
@@ -238,11 +238,31 @@ fn a_cluster_named_by_a_profile_is_measured_and_examined_while_a_broker_dies() {
     assert!(code == Some(4) && named, "{code:?}: {findings:#?}");
 }
 
+fn a_group_that_the_source_deleted_is_named_and_kept(source: &Cluster, cluster: &Cluster) {
+    cluster.run("mirrors status m --wait");
+    let deleted = source
+        .command("groups delete retired --yes")
+        .output()
+        .unwrap();
+    assert!(deleted.status.success(), "{deleted:?}");
+    let warnings = cluster.run("mirrors verify m")["warnings"].to_string();
+    assert!(
+        warnings.contains("group retired") && !warnings.contains("billing"),
+        "{warnings}"
+    );
+    assert_eq!(
+        cluster.run("groups describe retired")["partitions"][0]["committed"],
+        2
+    );
+}
+
 fn a_group_moves_before_its_topic(source: &Cluster, cluster: &Cluster) {
     source.run("groups reset billing -t t --to-offset 4 --execute");
     let (_, notes) = cluster.fail("mirrors promote m --yes", 2);
     assert!(notes.contains("GROUP_NOT_MIRRORED"), "{notes}");
-    cluster.run("mirrors update m --groups billing");
+    source.run("groups reset retired -t t --to-offset 2 --execute");
+    cluster.run("mirrors update m --groups billing,retired");
+    a_group_that_the_source_deleted_is_named_and_kept(source, cluster);
     let (report, _) = cluster.fail("mirrors promote m --group billing --dry-run", 2);
     assert_eq!(report["acceptable"], json!(["SOURCE_GROUP_COMMITTING"]));
     cluster.run("mirrors promote m --group billing --accept SOURCE_GROUP_COMMITTING --yes");

@@ -156,7 +156,16 @@ impl Configs {
             } else {
                 "changed"
             };
-            return print_line(&format!("{} {done}", entity.shown()));
+            return match global.output {
+                // The values are left out, because they may be passwords.
+                Output::Json => json(&serde_json::json!({
+                    "entity": entity.shown(),
+                    "set": Vec::from_iter(patch.set.keys()),
+                    "unset": patch.unset,
+                    "dry_run": self.dry_run,
+                })),
+                Output::Table => print_line(&format!("{} {done}", entity.shown())),
+            };
         }
         let mut shown = BTreeMap::new();
         for entity in backend.entities(entity).await? {

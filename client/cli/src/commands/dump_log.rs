@@ -40,7 +40,9 @@ pub(crate) struct DumpLog {
 impl DumpLog {
     pub(crate) fn run(self, global: &Global) -> Result<(), Failure> {
         let mut damaged = Vec::new();
-        for path in self.files()? {
+        let files = self.files()?;
+        crate::live_journal::warn(&files);
+        for path in files {
             if global.output == Output::Table {
                 print_line(&format!("{}:", path.display()))?;
             }

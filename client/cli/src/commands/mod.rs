@@ -1,6 +1,7 @@
 //! One module per subcommand. `main.rs` lists the subcommands and dispatches to them.
 
 pub(crate) mod acls;
+pub(crate) mod archive;
 pub(crate) mod balancer;
 pub(crate) mod bench;
 pub(crate) mod brokers;

@@ -76,6 +76,27 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
         "not healthy"
     };
     print_line(&format!("cluster {}: {word}", quorum.cluster_id))?;
+    print_health(health)?;
+    print_line("")?;
+    table(
+        &["CONTROLLER", "ROLE", "ADDRESS", "END", "LAG"],
+        quorum
+            .voters
+            .iter()
+            .chain(&quorum.learners)
+            .map(super::quorum::row),
+    )?;
+    match brokers {
+        Some(brokers) => {
+            print_line("")?;
+            brokers::show(brokers)
+        }
+        None => Ok(()),
+    }
+}
+
+/// Prints each problem and note after an empty line.
+pub(super) fn print_health(health: &Health) -> Result<(), Failure> {
     for reason in &health.reasons {
         print_line("")?;
         print_line(&format!(
@@ -96,22 +117,7 @@ fn show(health: &Health, quorum: &Quorum, brokers: Option<&[Broker]>) -> Result<
             sample(&chosen.sample, chosen.count)
         ))?;
     }
-    print_line("")?;
-    table(
-        &["CONTROLLER", "ROLE", "ADDRESS", "END", "LAG"],
-        quorum
-            .voters
-            .iter()
-            .chain(&quorum.learners)
-            .map(super::quorum::row),
-    )?;
-    match brokers {
-        Some(brokers) => {
-            print_line("")?;
-            brokers::show(brokers)
-        }
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 #[cfg(test)]

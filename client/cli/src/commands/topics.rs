@@ -2,6 +2,7 @@
 //! changes need confirmation or `--yes`.
 
 mod brokers;
+mod from_archive;
 mod replicate;
 mod restore;
 mod verify;
@@ -54,7 +55,7 @@ enum Action {
     AddPartitions(Add),
     /// Check all replicas of a topic for damage now, and compare their records
     Verify(verify::Verify),
-    /// Write the records in a partition's directory, including deleted ones, to a topic
+    /// Bring back a topic from the archive, or with --from the records in a partition's directory
     Restore(restore::Restore),
 }
 
@@ -153,6 +154,9 @@ impl Topics {
             Action::Epochs(command) => command.run(&admin()?, output).await,
             Action::Replicate(command) => command.run(&admin()?, output).await,
             Action::Verify(command) => command.run(&admin()?, global).await,
+            Action::Restore(command) if command.reads_archive() => {
+                Box::pin(command.run(&admin()?, global)).await
+            }
             Action::Restore(command) => Box::pin(command.run(&Admin::new(global)?, global)).await,
         }
     }
@@ -279,19 +283,8 @@ impl List {
         topics.retain(|topic| self.internal || !topic.internal);
         match output {
             Output::Json => json(&topics),
-            Output::Table if topics.is_empty() => {
-                note("there are no topics");
-                Ok(())
-            }
-            Output::Table => table(
-                &[
-                    "TOPIC",
-                    "PARTITIONS",
-                    "REPLICAS",
-                    "LEADERLESS",
-                    "UNDER-REPLICATED",
-                    "UNDER-MIN-ISR",
-                ],
+            Output::Table => topic_table(
+                &["UNDER-MIN-ISR"],
                 topics.into_iter().map(|topic| {
                     vec![
                         topic.name,
@@ -308,6 +301,25 @@ impl List {
             ),
         }
     }
+}
+
+/// Prints a list of topics. `more` names the columns that only the admin API can fill.
+fn topic_table(
+    more: &[&str],
+    rows: impl ExactSizeIterator<Item = Vec<String>>,
+) -> Result<(), Failure> {
+    if rows.len() == 0 {
+        note("there are no topics");
+        return Ok(());
+    }
+    let common = [
+        "TOPIC",
+        "PARTITIONS",
+        "REPLICAS",
+        "LEADERLESS",
+        "UNDER-REPLICATED",
+    ];
+    table(&[&common[..], more].concat(), rows)
 }
 
 impl Describe {

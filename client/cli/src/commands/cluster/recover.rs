@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use kuorum_admin_api::{RecoveryPlan, RecoveryRequest, RecoveryTopic};
+use kuorum_admin_api::{RecoveryPlan, RecoveryRequest, RecoveryTopic, RestoreProgress};
 use reqwest::Method;
 
 use crate::admin::Admin;
@@ -14,7 +14,9 @@ use crate::failure::Failure;
 use crate::output::{
     Output, confirm, fail_on_closed_pipe, json, list, note, or_dash, print_line, table,
 };
-use crate::{Global, time};
+use crate::{Global, restore_progress, time};
+
+const PROGRESS: &str = "/cluster/restore";
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
@@ -25,6 +27,9 @@ pub(crate) struct Recover {
     /// repeated
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     topic_id: Vec<String>,
+    /// Continue even though objects are missing from the archive
+    #[arg(long)]
+    allow_missing: bool,
     /// Only show the plan
     #[arg(long)]
     dry_run: bool,
@@ -38,8 +43,14 @@ impl Recover {
         let mut request = RecoveryRequest {
             topic_ids: self.topic_id,
             without_brokers: self.without_broker,
+            allow_missing: self.allow_missing,
             confirm: None,
         };
+        let earlier: Result<RestoreProgress, _> = Admin::new(global)?.get(PROGRESS).await;
+        if earlier.is_ok() && !self.dry_run {
+            note("a restore from the archive was confirmed earlier; nothing new is started");
+            return report(global, true).await;
+        }
         let plan = send(global, &request).await?;
         if !self.dry_run || !plan.blockers.is_empty() {
             fail_on_closed_pipe();
@@ -66,10 +77,16 @@ impl Recover {
             note("the plan can be carried out; nothing was changed");
             return Ok(());
         }
-        let prompt = "The brokers will serve again, and can never return to their old controllers.";
+        let prompt = match plan.point {
+            Some(_) => "The brokers will load the restore point and serve it.",
+            None => "The brokers will serve again, and can never return to their old controllers.",
+        };
         confirm(prompt, self.yes)?;
         request.confirm = Some(plan.id);
         let finished = send(global, &request).await?;
+        if finished.point.is_some() {
+            return report(global, !is_last).await;
+        }
         note(
             "The cluster is recovered. Check `kuorum status`, set the retention of the topics \
              above, add the other controllers, and take a new backup.",
@@ -81,6 +98,23 @@ impl Recover {
     }
 }
 
+/// Waits for a restore from the archive, and prints where each partition ends.
+async fn report(global: &Global, with_json: bool) -> Result<(), Failure> {
+    fail_on_closed_pipe();
+    let report = restore_progress::wait(global, PROGRESS).await?;
+    match global.output {
+        Output::Table => restore_progress::show(&report.topics)?,
+        Output::Json if with_json => json(&report)?,
+        Output::Json => {}
+    }
+    note(
+        "The cluster is restored. Offsets from each partition's end on are used again, so restart \
+         the clients and correct offsets that they store elsewhere. Check `kuorum status`, set any \
+         retention that was lifted, and add the other controllers.",
+    );
+    restore_progress::check_complete(&report.topics)
+}
+
 async fn send(global: &Global, request: &RecoveryRequest) -> Result<RecoveryPlan, Failure> {
     let admin = Admin::new(global)?;
     admin.send(Method::POST, "/cluster/recovery", request).await
@@ -89,7 +123,9 @@ async fn send(global: &Global, request: &RecoveryRequest) -> Result<RecoveryPlan
 fn show(plan: &RecoveryPlan) -> Result<(), Failure> {
     let as_of = plan.as_of.map(|at| format!(", as of {}", time::text(at)));
     let (source, as_of) = (&plan.source, as_of.unwrap_or_default());
-    print_line(&format!("Recovering from: {source}{as_of}"))?;
+    let point = plan.point.as_ref().map(|id| format!(", point {id}"));
+    let point = point.unwrap_or_default();
+    print_line(&format!("Recovering from: {source}{point}{as_of}"))?;
     table(
         &["BROKER", "LOGS", "STRAYS", "STATE"],
         plan.brokers.iter().map(|broker| {
@@ -115,6 +151,9 @@ fn show(plan: &RecoveryPlan) -> Result<(), Failure> {
         }),
     )?;
     print_line("")?;
+    if plan.point.is_some() {
+        show_placement(plan)?;
+    }
     for line in plan.topics.iter().flat_map(differences) {
         print_line(&line)?;
     }
@@ -122,6 +161,18 @@ fn show(plan: &RecoveryPlan) -> Result<(), Failure> {
         "Leader epochs continue from {}, and producer ids from {}.",
         plan.leader_epoch, plan.next_producer_id
     ))
+}
+
+fn show_placement(plan: &RecoveryPlan) -> Result<(), Failure> {
+    for id in plan.brokers.iter().map(|broker| broker.id) {
+        let partitions = || plan.topics.iter().flat_map(|it| &it.partitions);
+        let replicas = partitions().filter(|it| it.replicas.contains(&id)).count();
+        let led = partitions().filter(|it| it.leader == Some(id)).count();
+        print_line(&format!(
+            "Broker {id} gets {replicas} replica(s), and leads {led}."
+        ))?;
+    }
+    Ok(())
 }
 
 /// Returns one line for each of the recovery plan's notes about `topic` and its partitions, such as

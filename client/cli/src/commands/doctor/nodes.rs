@@ -119,8 +119,8 @@ pub(super) async fn probe(
     Ok(())
 }
 
-/// Returns the addresses at which a controller of this cluster answers. Unless the addresses
-/// `are_named` by the user, one that answers is enough, and it tells which controllers are down.
+/// Returns the addresses at which a controller of this cluster answers. If the user did not name
+/// the addresses, one answer is enough, because that controller reports which others are down.
 async fn controllers(
     http: &Http,
     addresses: Vec<String>,

@@ -26,7 +26,7 @@ pub(crate) struct Status {
     #[arg(long, requires = "name")]
     partitions: bool,
     /// First wait until the mirror has topics, no lag and a first copy of the groups' offsets, for
-    /// --timeout at most. Topics that are new at the source take five seconds to count
+    /// --timeout at most. Includes the mirror's next search for new topics, within five seconds
     #[arg(long, requires = "name")]
     wait: bool,
 }
@@ -38,9 +38,14 @@ impl Status {
         };
         let deadline = Instant::now() + global.timeout();
         let mut detail = read(global, name).await?;
-        while self.wait && is_catching_up(&detail) && Instant::now() < deadline {
+        let started_at_ms = detail.mirror.observed_at_ms;
+        let mut must_wait = self.wait;
+        while must_wait && Instant::now() < deadline {
+            // The response that first reports a listing may still lack the topics that it found.
+            let may_lack_topics = awaits_listing(&detail.mirror, started_at_ms);
             tokio::time::sleep(POLL_INTERVAL).await;
             detail = read(global, name).await?;
+            must_wait = may_lack_topics || is_catching_up(&detail);
         }
         match global.output {
             Output::Json => json(&detail)?,
@@ -52,7 +57,7 @@ impl Status {
                 "missing records show only while the source answers: run `kuorum mirrors verify` before deleting anything there",
             );
         }
-        if self.wait && is_catching_up(&detail) {
+        if must_wait {
             return Err(Failure::unreachable(format!(
                 "mirror {name} has not caught up within {:?}",
                 global.timeout()
@@ -60,6 +65,14 @@ impl Status {
         }
         outcome(&[detail.mirror])
     }
+}
+
+/// Whether the controller has yet to list the source's topics after `since_ms`, a time on its own
+/// clock. Version 0.3.0 does not report its time, and is not waited for.
+fn awaits_listing(mirror: &Mirror, since_ms: Option<i64>) -> bool {
+    mirror.state == MirrorState::Following
+        && mirror.stopped_partitions == 0
+        && mirror.source_reached_at_ms < since_ms
 }
 
 /// Returns whether `--wait` has to wait. A stopped partition ends the wait, because it will never
@@ -334,6 +347,21 @@ mod tests {
             (&[("following", Some(9)), ("stopped", None)], false),
         ] {
             assert_eq!(is_catching_up(&mirror(partitions)), waits, "{partitions:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_listing_after_the_start_of_the_wait_counts() {
+        for (state, reached, started, waits) in [
+            (MirrorState::Following, None, Some(5), true),
+            (MirrorState::Following, Some(4), Some(5), true),
+            (MirrorState::Following, Some(6), Some(5), false),
+            (MirrorState::Following, Some(4), None, false),
+            (MirrorState::FailedOver, Some(4), Some(5), false),
+        ] {
+            let mut mirror = mirror(&[]).mirror;
+            (mirror.state, mirror.source_reached_at_ms) = (state, reached);
+            assert_eq!(awaits_listing(&mirror, started), waits, "{mirror:?}");
         }
     }
 

@@ -48,6 +48,7 @@ struct Report {
     groups: usize,
     acls: usize,
     problems: Vec<MirrorProblem>,
+    warnings: Vec<MirrorProblem>,
 }
 
 impl Verify {
@@ -75,6 +76,7 @@ impl Verify {
             groups: compared.groups,
             acls: compared.acls,
             problems: compared.problems,
+            warnings: compared.warnings,
         };
         match global.output {
             Output::Json => json(&report)?,
@@ -150,6 +152,9 @@ fn show(report: &Report) -> Result<(), Failure> {
     }
     for line in problem_lines(&report.problems) {
         print_line(&visible(&line))?;
+    }
+    for line in problem_lines(&report.warnings) {
+        print_line(&format!("warning: {}", visible(&line)))?;
     }
     print_line(
         "A checksum is the sum of the SHA-256 hashes, cut to 128 bits, of all compared records and \

@@ -25,6 +25,8 @@ const CA_KEY: &str = "ca.key";
 const ADMIN_JAVA: &str = "admin.properties";
 const ADMIN_LIBRDKAFKA: &str = "admin.librdkafka.properties";
 const ADMIN_SCRAM: &str = "admin.scram";
+/// Holds the latest `--install-dir`, for later runs.
+const INSTALL_DIR: &str = "install-dir";
 const KEY_STORE: &str = "node.pem";
 const SETTINGS: &str = "security.properties";
 
@@ -61,7 +63,7 @@ pub(crate) struct Init {
     #[arg(long, default_value = "kuorum-security")]
     dir: PathBuf,
     /// The directory where you will install each node's files. The generated settings use this
-    /// path. Defaults to the node's own directory, nodes/NAME under --dir
+    /// path. Defaults to the one last given for this --dir, or else to nodes/NAME under --dir
     #[arg(long, value_name = "DIR")]
     install_dir: Option<PathBuf>,
     /// Issue new certificates for the nodes in --nodes, which must already be in --dir. The old
@@ -77,6 +79,7 @@ pub(crate) struct Init {
 #[derive(Debug, Default, Serialize)]
 struct Summary {
     directory: PathBuf,
+    install_dir: Option<PathBuf>,
     created_authority: bool,
     added: Vec<String>,
     renewed: Vec<String>,
@@ -92,7 +95,7 @@ impl Security {
         let summary = init.write()?;
         match output {
             Output::Json => json(&summary),
-            Output::Table => init.describe(&summary).lines().try_for_each(print_line),
+            Output::Table => Init::describe(&summary).lines().try_for_each(print_line),
         }
     }
 }
@@ -123,6 +126,7 @@ impl Init {
             true => create_authority_and_administrator(&directory)?,
             false => open_authority(&directory)?,
         };
+        summary.install_dir = remember_install_dir(&directory, install_dir)?;
         for node in &self.nodes {
             let home = home(node);
             let key_store = home.join(KEY_STORE);
@@ -134,7 +138,8 @@ impl Init {
                 summary.unchanged.push(node.name.clone());
             } else {
                 create_directory(&home)?;
-                let settings = templates::node_settings(install_dir.as_ref().unwrap_or(&home));
+                let settings =
+                    templates::node_settings(summary.install_dir.as_ref().unwrap_or(&home));
                 for (name, text) in [(CA_CERTIFICATE, &authority.pem), (SETTINGS, &settings)] {
                     if !home.join(name).exists() {
                         create(&home.join(name), text, PUBLIC)?;
@@ -148,7 +153,7 @@ impl Init {
     }
 
     /// Says what was written, and what to do next.
-    fn describe(&self, summary: &Summary) -> String {
+    fn describe(summary: &Summary) -> String {
         let dir = summary.directory.display();
         let mut lines = Vec::new();
         if summary.created_authority {
@@ -170,7 +175,7 @@ impl Init {
         }
         let mut steps = Vec::new();
         if !summary.added.is_empty() {
-            let target = match &self.install_dir {
+            let target = match &summary.install_dir {
                 Some(target) => target.display().to_string(),
                 None => format!("the same path (or edit the two paths in {SETTINGS})"),
             };
@@ -216,6 +221,28 @@ impl Init {
                 .map(|(number, step)| format!("{number}. {step}")),
         );
         lines.join("\n")
+    }
+}
+
+/// Stores and returns the `given` directory. Without one, returns that of an earlier run.
+fn remember_install_dir(
+    directory: &Path,
+    given: Option<PathBuf>,
+) -> Result<Option<PathBuf>, Failure> {
+    let file = directory.join(INSTALL_DIR);
+    if let Some(given) = given {
+        fs::write(&file, format!("{}\n", given.display())).map_err(failed("write", &file))?;
+        return Ok(Some(given));
+    }
+    if !file.exists() {
+        return Ok(None);
+    }
+    match Path::new(read(&file)?.trim_end_matches(['\r', '\n'])) {
+        stored if stored.is_absolute() => absolute(stored).map(Some),
+        _ => Err(Failure::usage(format!(
+            "{} holds no absolute path; give --install-dir",
+            file.display()
+        ))),
     }
 }
 

@@ -70,6 +70,32 @@ fn a_second_run_adds_and_renews_without_losing_a_file() {
 }
 
 #[test]
+fn the_latest_install_directory_applies_to_nodes_that_are_added_later() {
+    let dir = tempfile::tempdir().unwrap();
+    for (node, given, expected) in [
+        ("a", None, "/nodes/a/node.pem"),
+        ("b", Some("/etc/one"), "=/etc/one/node.pem"),
+        ("c", None, "=/etc/one/node.pem"),
+        ("d", Some("/etc/two"), "=/etc/two/node.pem"),
+        ("e", None, "=/etc/two/node.pem"),
+    ] {
+        let init = Init {
+            nodes: vec![Node::parse(node).unwrap()],
+            dir: dir.path().to_owned(),
+            install_dir: given.map(PathBuf::from),
+            renew: false,
+            days: 1,
+        };
+        init.write().unwrap();
+        let settings = read(&dir.path().join("nodes").join(node).join(SETTINGS)).unwrap();
+        assert!(settings.contains(expected), "{node}: {settings}");
+    }
+    fs::write(dir.path().join(INSTALL_DIR), "").unwrap();
+    let refusal = init(dir.path(), "f", false).unwrap_err();
+    assert!(refusal.message.contains("give --install-dir"));
+}
+
+#[test]
 fn the_salted_credentials_match_the_password_of_the_client_files() {
     let administrator = Administrator::generate();
     let client = administrator.librdkafka(Path::new("/ca.pem"));

@@ -6,12 +6,12 @@ use kuorum_protocol::messages::create_topics::CreatableTopicResult;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{partitions_of, settings, surviving};
+use super::{partitions_of, settings, surviving, topic_table};
 use crate::failure::Failure;
 use crate::kafka_admin::{
     KafkaAdmin, Resource, TopicDescription, config_entry, replication_factor,
 };
-use crate::output::{Output, counted, json, list, note, or_dash, print_line, table};
+use crate::output::{Output, counted, json, list, or_dash, print_line, table};
 
 #[derive(Debug, Serialize)]
 struct Summary {
@@ -78,18 +78,8 @@ pub(super) async fn show_all(
     let topics: Vec<Summary> = topics.filter(|it| internal || !it.internal).collect();
     match output {
         Output::Json => json(&topics),
-        Output::Table if topics.is_empty() => {
-            note("there are no topics");
-            Ok(())
-        }
-        Output::Table => table(
-            &[
-                "TOPIC",
-                "PARTITIONS",
-                "REPLICAS",
-                "LEADERLESS",
-                "UNDER-REPLICATED",
-            ],
+        Output::Table => topic_table(
+            &[],
             topics.into_iter().map(|topic| {
                 vec![
                     topic.name,

@@ -1,5 +1,5 @@
-//! `kuorum topics restore`: produces the records in a partition's directory to a topic. That
-//! includes the segments that `file.delete.delay.ms` has kept.
+//! `kuorum topics restore --from`: produces the records in a partition's directory to a topic.
+//! That includes the segments that `file.delete.delay.ms` has kept.
 //!
 //! Invariant: only committed transactions are restored, and each offset at most once. Nothing is
 //! written unless all batches from `--from-offset` on are valid.
@@ -16,6 +16,7 @@ use kuorum_protocol::record::{BatchView, DecompressLimit, EndMarker, RecordsRead
 use kuorum_protocol::{Offset, ProducerId};
 use serde_json::json;
 
+use super::from_archive::FromArchive;
 use crate::admin::{Admin, percent_encoded};
 use crate::failure::Failure;
 use crate::output::{Output, counted, json, note, print_line};
@@ -28,32 +29,47 @@ const MAX_IN_FLIGHT: usize = 10_000;
 pub(crate) struct Restore {
     #[command(flatten)]
     bootstrap: Bootstrap,
-    /// The topic to write to, which must exist
+    /// The topic to restore. With --from, the topic to write to, which must exist
     name: String,
-    /// The partition to write to
-    #[arg(short, long)]
-    partition: i32,
-    /// A copy of one partition's directory, from any in-sync replica
-    #[arg(long, value_name = "DIRECTORY")]
-    from: PathBuf,
-    /// Leave out the records before this original offset
-    #[arg(long, value_name = "OFFSET", default_value_t = 0)]
+    #[command(flatten)]
+    archive: FromArchive,
+    /// Instead of the archive, read a copy of one partition's directory, from any in-sync replica
+    #[arg(long, value_name = "DIRECTORY", requires = "partition")]
+    from: Option<PathBuf>,
+    /// With --from, the partition to write to
+    #[arg(short, long, requires = "from")]
+    partition: Option<i32>,
+    /// With --from, leave out the records before this original offset
+    #[arg(long, value_name = "OFFSET", default_value_t = 0, requires = "from")]
     from_offset: i64,
-    /// Leave out the records from this original offset on
-    #[arg(long, value_name = "OFFSET")]
+    /// With --from, leave out the records from this original offset on
+    #[arg(long, value_name = "OFFSET", requires = "from")]
     before_offset: Option<i64>,
-    /// A producer setting, by its Kafka name
-    #[arg(short = 'X', long = "property", value_name = "NAME=VALUE")]
+    /// With --from, a producer setting, by its Kafka name
+    #[arg(
+        short = 'X',
+        long = "property",
+        value_name = "NAME=VALUE",
+        requires = "from"
+    )]
     property: Vec<String>,
 }
 
 impl Restore {
+    pub(super) fn reads_archive(&self) -> bool {
+        self.from.is_none()
+    }
+
     pub(super) async fn run(mut self, admin: &Admin, global: &Global) -> Result<(), Failure> {
-        let (topic, partition) = (percent_encoded(&self.name), self.partition);
+        let (Some(from), Some(partition)) = (&self.from, self.partition) else {
+            return self.archive.run(&self.name, global).await;
+        };
+        let topic = percent_encoded(&self.name);
         admin
             .get::<Partition>(&format!("/topics/{topic}/partitions/{partition}"))
             .await?;
-        let files = segments(&self.from)?;
+        let files = segments(from)?;
+        crate::live_journal::warn(&files);
         let (uncommitted, end) = uncommitted(&files, self.from_offset)?;
         // A hard link to the active segment keeps growing, with records of unknown outcome.
         self.before_offset = Some(self.before_offset.map_or(end.0, |it| it.min(end.0)));
@@ -100,7 +116,7 @@ impl Restore {
                     }
                     let record = ProducerRecord {
                         topic: self.name.clone(),
-                        partition: Some(self.partition),
+                        partition: self.partition,
                         key: record.key,
                         value: record.value,
                         headers: record.headers,

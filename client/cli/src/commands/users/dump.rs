@@ -270,7 +270,8 @@ mod tests {
         );
         #[rustfmt::skip]
         let rows = [
-            (format!("{configs}{KEYS},SCRAM-SHA-256={KEYS},producer_byte_rate=1"), Ok("a/b c 256 QQ==, a/b c 512 QQ==")),
+            (format!("{configs}{KEYS},SCRAM-SHA-256={KEYS},producer_byte_rate=1"),
+                Ok("a/b c 256 QQ==, a/b c 512 QQ==")),
             (format!("{configs}iterations=4096"), Err("no keys")),
             (format!("{configs}{}", &KEYS[..30]), Err("incomplete")),
             (format!("get /config/users/a%2Fb\n{znode}"), Ok("a/b 256 QQ==")),

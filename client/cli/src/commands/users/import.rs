@@ -16,7 +16,7 @@ use crate::admin::Admin;
 use crate::failure::Failure;
 use crate::output::{Output, counted, json, list, print_line};
 
-/// So many users fit into the body of a request.
+/// Keeps each request below the admin API's limit on the size of a body.
 const USERS_PER_REQUEST: usize = 500;
 const MAX_LINE_BYTES: u64 = 16 << 20;
 

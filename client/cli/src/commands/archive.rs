@@ -1,0 +1,154 @@
+//! `kuorum archive`: the state of the archive and its restore points.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use kuorum_admin_api::{
+    ArchiveJob, ArchiveSourceState, ArchiveStatus, RestorePoint, VerifyArchive,
+};
+use reqwest::Method;
+
+use super::balancer::size;
+use super::status::print_health;
+use crate::Global;
+use crate::admin::Admin;
+use crate::failure::Failure;
+use crate::output::{Output, counted, json, note, or_dash, print_line, table};
+use crate::time;
+
+const POINTS: &str = "/archive/points";
+const VERIFY: &str = "/archive/verify";
+const COPY: &str = "/archive/copy";
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLLS_PER_NOTE: u64 = 20;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Archive {
+    /// Show the store, the age of the newest restore point, and what fails
+    Status,
+    /// List the restore points, oldest first
+    Points,
+    /// Write a restore point now
+    CreatePoint,
+    /// Read every object of a restore point, and check its checksums and offsets
+    Verify {
+        /// The restore point; by default the newest
+        #[arg(long, value_name = "ID")]
+        point: Option<String>,
+    },
+    /// After a restore, copy the earlier cluster's objects into this cluster's archive
+    CopyInherited,
+}
+
+impl Archive {
+    pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let admin = Admin::new(global)?;
+        match self {
+            Self::Status => {
+                let status: ArchiveStatus = admin.get("/archive").await?;
+                match global.output == Output::Json {
+                    true => json(&status)?,
+                    false => print_status(&status)?,
+                }
+                match status.health.healthy {
+                    true => Ok(()),
+                    false => Err(Failure::partial("the archive is not healthy")),
+                }
+            }
+            Self::Points => {
+                let points: Vec<RestorePoint> = admin.list(POINTS).await?;
+                if global.output == Output::Json {
+                    return json(&points);
+                }
+                let row = |it: RestorePoint| vec![it.id, time::rfc3339(it.taken_at_ms), it.reason];
+                table(
+                    &["POINT", "TAKEN AT", "REASON"],
+                    points.into_iter().map(row),
+                )
+            }
+            Self::CreatePoint => {
+                let point: RestorePoint = admin.post(POINTS).await?;
+                match global.output == Output::Json {
+                    true => json(&point),
+                    false => print_line(&format!("wrote restore point {}", point.id)),
+                }
+            }
+            Self::Verify { point } => {
+                let request = VerifyArchive { point };
+                let job: ArchiveJob = admin.send(Method::POST, VERIFY, &request).await?;
+                let done = format!("restore point {} is intact", or_dash(job.point.as_ref()));
+                report(global, &wait(&admin, VERIFY, job).await?, &done)
+            }
+            Self::CopyInherited => {
+                let job = admin.post(COPY).await?;
+                let done = "all inherited objects are in this cluster's archive";
+                report(global, &wait(&admin, COPY, job).await?, done)
+            }
+        }
+    }
+}
+
+fn print_status(status: &ArchiveStatus) -> Result<(), Failure> {
+    let field = |name: &str, value: String| print_line(&format!("{name:<14}{value}"));
+    if let Some(url) = &status.url {
+        field("url", url.clone())?;
+        field("prefix", or_dash(status.prefix.as_ref()))?;
+        let newest = status.newest_point.as_ref().zip(status.newest_point_age_ms);
+        let newest = newest.map(|(id, age)| format!("{id}, {} old", time::span(age)));
+        field("newest point", or_dash(newest))?;
+        field("interval", time::span(status.interval_ms))?;
+        field("retention", time::span(status.retention_ms))?;
+        field("in chunks", size(status.chunk_bytes))?;
+        let tiered = counted(status.tiered_partitions, "partition", "partitions");
+        field("tiered", tiered)?;
+    } else {
+        print_line("the archive is off: the active controller has no archive.url")?;
+    }
+    for source in &status.sources {
+        let state = match source.state {
+            ArchiveSourceState::Needed => format!("is needed, at {}", source.url),
+            ArchiveSourceState::NeededByPoints => "is needed by older restore points".to_owned(),
+            ArchiveSourceState::Unneeded => "is no longer needed by this cluster".to_owned(),
+        };
+        field("inherited", format!("{} {state}", source.prefix))?;
+    }
+    print_health(&status.health)
+}
+
+/// Waits for the job without a deadline, because it may read terabytes.
+async fn wait(admin: &Admin, path: &str, mut job: ArchiveJob) -> Result<ArchiveJob, Failure> {
+    let mut polls = 0_u64;
+    while !job.finished {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let latest: ArchiveJob = admin.get(path).await?;
+        if latest.id != job.id {
+            let message = "another job has replaced this one, so its result is unknown";
+            return Err(Failure::partial(message));
+        }
+        job = latest;
+        polls += 1;
+        if polls.is_multiple_of(POLLS_PER_NOTE) {
+            note(&format!("{} so far", progress(&job)));
+        }
+    }
+    Ok(job)
+}
+
+fn report(global: &Global, job: &ArchiveJob, done: &str) -> Result<(), Failure> {
+    if global.output == Output::Json {
+        json(job)?;
+    } else if job.problem_count == 0 {
+        print_line(&format!("{done}: {}", progress(job)))?;
+    } else {
+        job.problems.iter().try_for_each(|it| print_line(it))?;
+    }
+    match job.problem_count {
+        0 => Ok(()),
+        count => Err(Failure::partial(counted(count, "problem", "problems"))),
+    }
+}
+
+fn progress(job: &ArchiveJob) -> String {
+    let objects = counted(job.objects, "object", "objects");
+    format!("{objects}, {}", size(job.bytes))
+}
