@@ -4,6 +4,7 @@
 # HOSTS="ip=namespace ip=namespace ip=namespace" makes each node a host of its own, in a network namespace that is there already.
 # SINGLE_NODE=1 makes a new cluster of one node; SET must then lower the replication factors.
 # SECURE=1 makes a new cluster with TLS, passwords and ACLs on every port. It needs curl.
+# ARCHIVE=1 gives the cluster an archive in a directory beside its own, which `clean` leaves.
 # ANNOTATE=1 adds what kill, stop, start, pause and resume did to the cluster's event history.
 set -euo pipefail
 
@@ -27,6 +28,8 @@ enter() { local entry=($HOSTS); [ -z "$HOSTS" ] || echo "ip netns exec ${entry[$
 # Written by `kuorum security init`. A cluster that was made secure stays so.
 security=$CLUSTER_DIR/security
 is_secure() { [ -f "$CLUSTER_DIR/secure" ]; }
+archive=$CLUSTER_DIR-archive
+has_archive() { [ -f "$CLUSTER_DIR/archived" ]; }
 
 die() { printf '%s\n' "$*" >&2; exit 1; }
 # How to call make so that it means this cluster and these programs: what is not as usual must be said each time.
@@ -130,6 +133,7 @@ render() { # role id [file]
         issue_certificate "$n"
         cat "$security/nodes/node-$n/security.properties" >>"$file.tmp"
     fi
+    ! has_archive || printf 'archive.url=file://%s\n' "$archive" >>"$file.tmp"
     if [ -s "$CLUSTER_DIR/set" ]; then
         local word
         for word in $(cat "$CLUSTER_DIR/set"); do
@@ -177,6 +181,13 @@ keep_settings() {
     rm -rf "$trial"
 }
 
+# Whether a process is past setsid and ip. During each exec its command line is empty, as if it had ended.
+is_program() { # role id
+    local pid name
+    pid=$(running "$1" "$2") || return 1
+    { read -rd '' name <"/proc/$pid/cmdline"; } 2>/dev/null && [ "$name" != setsid ] && [ "$name" != ip ]
+}
+
 declare -A logged # how long the log was before a process was started
 start_one() { # role id
     local role=$1 n=$2 dir port
@@ -199,7 +210,7 @@ start_one() { # role id
     disown "$pid" # nobody waits for it, nor tells of its end
     echo "$pid" >"$dir/pid"
     # Until it has become the program, its command line is still this script's.
-    while [ -r "/proc/$pid/cmdline" ] && ! running "$role" "$n" >/dev/null && ! grep -q '^State:[[:space:]]*Z' "/proc/$pid/status" 2>/dev/null; do sleep 0.01; done
+    while [ -r "/proc/$pid/cmdline" ] && ! is_program "$role" "$n" && ! grep -q '^State:[[:space:]]*Z' "/proc/$pid/status" 2>/dev/null; do sleep 0.01; done
 }
 
 did_not_start() { # role id
@@ -221,7 +232,7 @@ forget() {
         await_exit $r "$n" 10 || die "$r $n is still there 10 s after SIGKILL"
     done; done
     ! is_secure || rm -rf "$security"
-    rm -rf "$CLUSTER_DIR"/{broker,controller}-[1-9] "$CLUSTER_DIR"/{port_base,single_node,secure,hosts,cluster_id,set}
+    rm -rf "$CLUSTER_DIR"/{broker,controller}-[1-9] "$CLUSTER_DIR"/{port_base,single_node,secure,archived,hosts,cluster_id,set}
     rmdir "$CLUSTER_DIR" 2>/dev/null || true
 }
 
@@ -336,9 +347,20 @@ tell_what_runs() {
     [ $count = 0 ] || echo "$count process(es) of the cluster in $CLUSTER_DIR run: 'make down$vars' stops them, 'make up$vars' tries again" >&2
 }
 
+add_archive() {
+    local role n
+    while read -r role n; do
+        ! running "$role" "$n" >/dev/null || die "ARCHIVE=1 needs a restart: run 'make down$vars' first"
+    done < <(members)
+    # Restore points contain the users' credentials.
+    (umask 077; mkdir -p "$archive")
+    touch "$CLUSTER_DIR/archived"
+}
+
 up() {
     local n role fresh='' started='' asleep
     [[ "${SECURE:-}" =~ ^[01]?$ ]] || die "SECURE=$SECURE is neither 1 nor 0"
+    [[ "${ARCHIVE:-}" =~ ^[01]?$ ]] || die "ARCHIVE=$ARCHIVE is neither 1 nor 0"
     if [ "${SECURE:-}" = 1 ] || is_secure; then command -v curl >/dev/null || die "a secure local cluster needs curl: install it"; fi
     mkdir -p "$CLUSTER_DIR"
     exec 9<"$CLUSTER_DIR"
@@ -356,6 +378,9 @@ up() {
         [ -z "$HOSTS" ] || printf '%s\n' "$HOSTS" >"$CLUSTER_DIR/hosts"
         head -c 16 /dev/urandom | base64 | tr '+/' '-_' | cut -c1-22 >"$CLUSTER_DIR/cluster_id"
     fi
+    [ "${ARCHIVE:-}" != 0 ] || ! has_archive ||
+        die "the cluster in $CLUSTER_DIR keeps its archive, which may have the only copy of old records"
+    [ "${ARCHIVE:-}" != 1 ] || has_archive || add_archive
     if [ -n "${SET:-}" ]; then keep_settings
     elif [ -n "${SET_CLEARED:-}" ]; then rm -f "$CLUSTER_DIR/set"; fi
     warn_of_ephemeral_ports
@@ -401,7 +426,7 @@ up() {
 
   Kafka clients:  $(bootstrap)
   Admin API:      $(admins)$login
-  Web page:       $(admins | cut -d, -f1)/
+  Web page:       $(admins | cut -d, -f1)/$(! has_archive || printf '\n  Archive:        file://%s' "$archive")
 
 Try next:
 $where$first
@@ -512,6 +537,7 @@ case $command in
           [ ! -f "$CLUSTER_DIR/port_base" ] || echo "The cluster in $CLUSTER_DIR is stopped and keeps its data." ;;
     clean) [ ! -e "$CLUSTER_DIR" ] || [ -f "$CLUSTER_DIR/port_base" ] || [ -z "$(ls -A "$CLUSTER_DIR")" ] || die "$CLUSTER_DIR is not a cluster directory: left alone"
            [ ! -f "$CLUSTER_DIR/port_base" ] || said="The cluster in $CLUSTER_DIR is deleted, with its data."
+           ! has_archive || said+=" Its archive stays in $archive."
            # Whatever `up` started after this would be left behind.
            [ -z "${said:-}" ] || { exec 9<"$CLUSTER_DIR"; flock -n 9 || die "a 'make up' is at work in $CLUSTER_DIR: end it first"; }
            forget; rm -rf "$CLUSTER_DIR"; [ -z "${said:-}" ] || echo "$said" ;;

@@ -480,7 +480,9 @@ tests:
           - exp_labels: {severity: warning, job: kuorum, mirror: old}
             exp_annotations:
               summary: The groups' offsets of mirror old are more than a minute old.
-              description: "`kuorum mirrors status` names the cause. End the source's open transaction, or fail that topic over."
+              description: >-
+                `kuorum mirrors status` names the cause.
+                End the source's open transaction, or fail that topic over.
               runbook: docs/operations.md#when-a-mirror-has-a-problem
 
   - interval: 1m
@@ -527,3 +529,33 @@ tests:
               summary: Mirror old has been paused for an hour.
               description: Resume it before the source deletes records that it lacks.
               runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_archive_problems{job="kuorum",instance="a",code="ARCHIVE_BEHIND"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumArchiveBehind, eval_time: 11m}
+      - alertname: KuorumArchiveBehind
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: kuorum}
+            exp_annotations:
+              summary: The newest restore point is more than three intervals old.
+              description: "A disaster would lose everything since. `kuorum archive status` gives the cause."
+              runbook: docs/operations.md#when-the-archive-has-a-problem
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_archive_problems{job="kuorum",instance="a",code="ARCHIVE_DAMAGED"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumArchiveProblem, eval_time: 14m}
+      - alertname: KuorumArchiveProblem
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, code: ARCHIVE_DAMAGED}
+            exp_annotations:
+              summary: The archive reports ARCHIVE_DAMAGED.
+              description: "`kuorum archive status` names the nodes or objects. Local disks may fill meanwhile."
+              runbook: docs/operations.md#when-the-archive-has-a-problem

@@ -252,7 +252,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The groups' offsets of mirror {{ $labels.mirror }} are more than a minute old.
-          description: "`kuorum mirrors status` names the cause. End the source's open transaction, or fail that topic over."
+          description: >-
+            `kuorum mirrors status` names the cause.
+            End the source's open transaction, or fail that topic over.
           runbook: docs/operations.md#when-a-mirror-has-a-problem
 
       - alert: KuorumMirrorSourceUnreachable
@@ -281,3 +283,21 @@ groups:
           summary: Mirror {{ $labels.mirror }} has been paused for an hour.
           description: Resume it before the source deletes records that it lacks.
           runbook: docs/operations.md#when-a-mirror-has-a-problem
+
+      - alert: KuorumArchiveBehind
+        expr: max by (job) (kuorum_archive_problems{code="ARCHIVE_BEHIND"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The newest restore point is more than three intervals old.
+          description: "A disaster would lose everything since. `kuorum archive status` gives the cause."
+          runbook: docs/operations.md#when-the-archive-has-a-problem
+
+      - alert: KuorumArchiveProblem
+        expr: max by (job, code) (kuorum_archive_problems{code!="ARCHIVE_BEHIND"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The archive reports {{ $labels.code }}.
+          description: "`kuorum archive status` names the nodes or objects. Local disks may fill meanwhile."
+          runbook: docs/operations.md#when-the-archive-has-a-problem

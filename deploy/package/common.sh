@@ -43,4 +43,8 @@ list_dependencies() {
     cargo tree --manifest-path "$checkout/Cargo.toml" --locked --quiet --edges normal --prefix none --format '{p} {l}' \
         -p kuorum-cli -p kuorum-server -p kuorum-broker -p kuorum-controller |
         sed -E '/^kuorum-/d; /^$/d; s/ \((\*|proc-macro)\)//g' | LC_ALL=C sort -u
+    # The Apache License requires passing on a NOTICE file. No other crate has one.
+    local version
+    version=$(sed -n '/^name = "object_store"/{n;s/.*"\(.*\)"/\1/p}' "$checkout/Cargo.lock")
+    sed 's/^/# /' "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"object_store-$version/NOTICE.txt"
 }

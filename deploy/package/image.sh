@@ -36,7 +36,7 @@ chmod 1777 "$root/tmp"
 for program in kuorum kuorum-server; do strip -o "$root/usr/local/bin/$program" "$from/$program"; done
 install -D -m 644 "$checkout/LICENSE" "$root/usr/share/doc/kuorum/LICENSE"
 list_dependencies >"$root/usr/share/doc/kuorum/dependencies.txt"
-# These roots verify the servers of OAuth issuers.
+# These roots verify the servers of OAuth issuers and of the archive.
 install -D -m 644 "$ca_bundle" "$root/etc/ssl/certs/ca-certificates.crt"
 printf 'root:x:0:0::/:/sbin/nologin\nkuorum:x:65532:65532::/tmp:/sbin/nologin\n' >"$root/etc/passwd"
 printf 'root:x:0:\nkuorum:x:65532:\n' >"$root/etc/group"

@@ -21,10 +21,13 @@
 {{- end }}
 
 {{- range $role := list "controller" "broker" }}
-  {{- $policy := (lookup "apps/v1" "StatefulSet" $.Release.Namespace (print $name "-" $role)).spec | default dict | dig "podManagementPolicy" "" }}
+  {{- $existing := lookup "apps/v1" "StatefulSet" $.Release.Namespace (print $name "-" $role) }}
+  {{- $policy := $existing.spec | default dict | dig "podManagementPolicy" "" }}
   {{- if and $policy (ne $policy ($.Values.podManagementPolicy | default "OrderedReady")) }}
-    {{- $command := printf "kubectl delete statefulset -n %s %[2]s-controller %[2]s-broker --cascade=orphan" $.Release.Namespace $name }}
-    {{- fail (printf "Kubernetes cannot change podManagementPolicy from %s in place. Run `%s`, which leaves the pods running, and upgrade again" $policy $command) }}
+    {{- $sets := printf "-n %s %[2]s-controller %[2]s-broker" $.Release.Namespace $name }}
+    {{- $command := printf "kubectl delete statefulset %s --cascade=orphan" $sets }}
+    {{- $cause := printf "Kubernetes cannot change podManagementPolicy from %s in place" $policy }}
+    {{- fail (printf "%s. Run `%s`, which leaves the pods running, and upgrade again" $cause $command) }}
   {{- end }}
 {{- end }}
 

@@ -73,7 +73,13 @@ spec:
       initContainers:
         - name: rack
           {{- include "kuorum.container" (list $ $values.imageTag) | nindent 10 }}
-          command: [kuorum-server, kubernetes, node-label, $(NODE_NAME), {{ quote $.Values.racks.label }}, /etc/kuorum-rack/rack]
+          command:
+            - kuorum-server
+            - kubernetes
+            - node-label
+            - $(NODE_NAME)
+            - {{ quote $.Values.racks.label }}
+            - /etc/kuorum-rack/rack
           env: [{ name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }]
           resources: {{ toJson $values.resources }}
           volumeMounts:
@@ -116,7 +122,9 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { port: http, path: {{ ternary "/readyz?include=in-sync" "/readyz?ordered-start" $isBroker | quote }} }
+            httpGet:
+              port: http
+              path: {{ ternary "/readyz?include=in-sync" "/readyz?ordered-start" $isBroker | quote }}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{ toJson $values.resources }}

@@ -16,11 +16,11 @@ use kuorum_server::node::{Node, NodeFailure};
 use kuorum_server::settings::{Host, Settings, Sources};
 use kuorum_server::{directories, health};
 use kuorum_transport::program::{self, StopSignals};
-use kuorum_transport::{descriptors, logging};
+use kuorum_transport::{allocator, descriptors, logging};
 use tokio::runtime::{Builder, Runtime};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::MiMalloc = allocator::MiMalloc;
 
 /// A Kuorum node: a broker, a controller or both, as process.roles says.
 ///
@@ -119,6 +119,7 @@ impl Config {
 }
 
 fn main() -> ExitCode {
+    allocator::start();
     let cli = Cli::parse();
     program::exit(
         "kuorum-server",
@@ -237,7 +238,7 @@ fn start_logging(settings: &Settings, is_dev: bool) -> Result<Loggers> {
     let filter = if is_dev {
         "warn,openraft=off"
     } else {
-        "info,openraft=off"
+        "info,openraft=off,object_store=off"
     };
     let started = logging::start(filter, format == Some(LogFormat::Json));
     let (levels, set_filter) = started.context("cannot start logging")?;

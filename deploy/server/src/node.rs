@@ -111,7 +111,9 @@ impl Node {
             topics: settings.topics,
         };
         if let Some(config) = settings.controller {
-            let runtime = RoleRuntime::new(Builder::new_multi_thread().enable_all().build())?;
+            let mut builder = Builder::new_multi_thread();
+            builder.on_thread_park(kuorum_transport::allocator::on_park);
+            let runtime = RoleRuntime::new(builder.enable_all().build())?;
             let starting = async { Controller::start(config, Clock::system()).await };
             let role = runtime.handle.block_on(starting)?;
             let (quorum, admin) = (role.rpc_address(), role.admin_address());

@@ -31,7 +31,8 @@ const VOLUMES: [(&str, &str); 11] = [
     ("/kafka/data", "/kafka/data"),
     ("/kafka", "/kafka/data"),
     ("/data", "/data"),
-    // The image's `VOLUME` makes this a mount in every container, which hides `data` of the next.
+    // The image's `VOLUME` is mounted here in every container, and hides the `data` directory of a
+    // volume at the next entry's path.
     (DEFAULT, DEFAULT),
     ("/var/lib/kafka", "/var/lib/kafka/kuorum"),
 ];

@@ -89,7 +89,8 @@ pub(super) fn translate(draft: &mut Draft) {
     drop_group_protocols(draft);
 }
 
-/// Removes the security settings that would be refused, but ask for nothing that is not in force.
+/// Removes unsupported security settings whose values would change nothing, so that they do not
+/// prevent the start.
 fn drop_inert_security(draft: &mut Draft) {
     let lists = [
         "listeners",

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Docker and Podman create the first two paths. Our images have the third, under any engine.
-const CONTAINER_SIGNS: [&str; 3] = ["/.dockerenv", "/run/.containerenv", "/bitnami"];
+const CONTAINER_MARKERS: [&str; 3] = ["/.dockerenv", "/run/.containerenv", "/bitnami"];
 const SYSTEM_PATHS: [&str; 5] = ["/proc", "/sys", "/dev", "/run", "/etc"];
 
 /// The file system of a container.
@@ -28,9 +28,9 @@ impl Container {
             root: root.to_owned(),
             mounts: Vec::new(),
         };
-        CONTAINER_SIGNS
+        CONTAINER_MARKERS
             .iter()
-            .find(|sign| container.path(sign).exists())?;
+            .find(|marker| container.path(marker).exists())?;
         let table = std::fs::read(container.path("/proc/self/mountinfo")).unwrap_or_default();
         let table = String::from_utf8_lossy(&table);
         container.mounts = table

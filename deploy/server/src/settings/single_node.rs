@@ -1,7 +1,7 @@
 //! Decides whether a node with both roles, which is the only controller, runs as a single node. A
 //! single node reaches itself without TLS or a login, and no other node can join it.
 //!
-//! Invariant: settings with which another node could join never make a single node.
+//! Invariant: a node never runs as a single node if its settings would let another node join.
 
 use anyhow::Result;
 use kuorum_metadata::config_def::{ListenerConfig, SingleNode};
@@ -47,8 +47,8 @@ pub(super) fn validate(draft: &mut Draft, has_no_quorum_address: bool) -> Result
     Ok(configs)
 }
 
-/// Whether the listeners for nodes take this node for one. `node.principals` defaults to
-/// `super.users`, which may name only people.
+/// Whether this node could authenticate to its own listeners as a node. `node.principals` defaults
+/// to `super.users`, which may name only people.
 fn accepts_itself(configs: &Configs) -> bool {
     let (Some(broker), Some(controller)) = configs else {
         return true;

@@ -25,9 +25,9 @@ pub(super) fn replace(draft: &mut Draft) -> Result<()> {
     }
     let suggests_others = |(key, value): &(&str, &str)| {
         let counts = ["replication.factor", "min.insync.replicas", "min.isr"];
-        let is_telling =
+        let is_id_or_count =
             ["broker.id", "node.id"].contains(key) || counts.iter().any(|end| key.ends_with(end));
-        is_telling && value.trim().parse::<i64>().is_ok_and(|number| number > 1)
+        is_id_or_count && value.trim().parse::<i64>().is_ok_and(|number| number > 1)
             || *key == "broker.id.command"
     };
     let signs = draft

@@ -1,4 +1,4 @@
-//! What a node makes of the volumes and files in its container, for which a directory stands in.
+//! Tests how a node uses mounted volumes and files. A directory serves as the container's root.
 
 use kuorum_server::settings::{Host, Settings, Sources};
 use tempfile::TempDir;
