@@ -3,6 +3,7 @@
 use std::io;
 
 use kuorum_protocol::Timestamp;
+use kuorum_storage::journal::JOURNAL;
 use kuorum_storage::{Dir, DirFile, Entry, SimDir};
 
 /// Which syncs a disk reports as done without doing them.
@@ -12,7 +13,8 @@ pub enum Lie {
     LogIsSynced,
     /// Syncs of the Raft vote, as if it were granted before being flushed.
     VoteIsSynced,
-    /// Syncs of the brokers' segments, as if records were acknowledged before being flushed.
+    /// Syncs of the brokers' segments and journals, as if records were acknowledged before being
+    /// flushed.
     RecordsAreSynced,
 }
 
@@ -47,7 +49,8 @@ impl Disk {
     fn file(&self, name: &str, inner: <SimDir as Dir>::File) -> DiskFile {
         let skips_syncs = match self.lie {
             None => false,
-            Some(Lie::LogIsSynced | Lie::RecordsAreSynced) => name.ends_with(".log"),
+            Some(Lie::LogIsSynced) => name.ends_with(".log"),
+            Some(Lie::RecordsAreSynced) => name.ends_with(".log") || name == JOURNAL,
             Some(Lie::VoteIsSynced) => name.starts_with("vote"),
         };
         DiskFile { inner, skips_syncs }

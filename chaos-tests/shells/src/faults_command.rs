@@ -4,15 +4,13 @@
     reason = "the verdicts are this program's output"
 )]
 
-use std::fmt;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use kuorum_checks::faults::print_verdict;
 use kuorum_checks::seeds;
 use kuorum_shell_tests::faults::{Matrix, sample};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::format::Writer;
+use kuorum_shell_tests::start_logging;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
@@ -91,20 +89,4 @@ fn switch_off(rule: &str) -> Result<()> {
 #[cfg(not(feature = "mutations"))]
 fn switch_off(rule: &str) -> Result<()> {
     anyhow::bail!("build with the feature `mutations` to take out {rule}")
-}
-
-/// Logs with simulated times, if RUST_LOG is set.
-fn start_logging() {
-    let timer: fn(&mut Writer<'_>) -> fmt::Result = |out| match turmoil::sim_elapsed() {
-        Some(elapsed) => write!(out, "{:7.3}", elapsed.as_secs_f64()),
-        None => Ok(()),
-    };
-    if let Ok(filter) = EnvFilter::try_from_default_env() {
-        tracing_subscriber::fmt()
-            .with_env_filter(filter)
-            .with_timer(timer)
-            .with_ansi(false)
-            .with_target(false)
-            .init();
-    }
 }

@@ -46,6 +46,7 @@ kuorum_checks::tally! {
     snapshots: "images from snapshots",
     records: "records acknowledged",
     lost_sight_of: "records with unknown outcome",
+    with_journal: "power cuts of brokers with a journal",
     elections: "leader epochs",
     balanced: "moves of the balancer",
 }

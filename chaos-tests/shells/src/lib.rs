@@ -9,6 +9,7 @@ pub mod faults;
 mod firewall;
 mod history;
 mod ledger;
+mod logging;
 mod network;
 mod plan;
 mod replicas;
@@ -16,5 +17,6 @@ mod world;
 
 pub use disk::Lie;
 pub use history::Tally;
+pub use logging::start_logging;
 pub use plan::Kind;
 pub use world::{Options, Outcome, run};

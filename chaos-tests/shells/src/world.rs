@@ -584,6 +584,7 @@ impl<'a> World<'a> {
         disk.clear_faults();
         if power {
             disk.crash();
+            self.cluster.history.lock().tally.with_journal += u64::from(broker::has_journal(disk));
         } else {
             disk.kill();
         }

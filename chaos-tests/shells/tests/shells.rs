@@ -43,6 +43,7 @@ fn nothing_is_found_in_brokers() {
     assert!(total.elections > 20 * seeds, "{total}");
     assert!(total.crashes > 6 * seeds, "{total}");
     assert!(total.cuts > 2 * seeds, "{total}");
+    assert!(total.with_journal > seeds, "{total}");
     assert!(total.balanced > 0, "{total}");
 }
 

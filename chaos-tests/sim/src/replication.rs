@@ -29,7 +29,9 @@ use kuorum_metadata::rpc::{AlterPartition, AlterPartitionRequest};
 use kuorum_metadata::{LogState, MetadataImage, PartitionImage};
 use kuorum_partition::Truncation;
 use kuorum_protocol::{BrokerId, LeaderEpoch, Now, Offset, PartitionIndex, TopicId};
-use kuorum_replication::{Durability, Ticket};
+use kuorum_replication::{Durability, Mutation, Ticket};
+use kuorum_storage::SimDir;
+use kuorum_storage::journal::Commit;
 
 use self::broker::Node;
 use self::clients::Clients;
@@ -59,6 +61,7 @@ kuorum_checks::tally! {
     elections: "elections",
     isr_changes: "ISR changes",
     truncations: "truncations",
+    frames: "journal frames",
     faults: "faults",
     restarts: "restarts",
     leaves: "controlled shutdowns",
@@ -108,6 +111,13 @@ pub fn run_with_mirror(seed: u64, options: Options) -> Outcome<Tally> {
 }
 
 fn run_plan(plan: &Plan, options: Options) -> Outcome<Tally> {
+    // Other rules are disabled without the journal, so that a change to it does not alter which
+    // seeds detect them.
+    let may_journal = matches!(options.without, None | Some(Mutation::JournalNotReplayed));
+    let plan = Plan {
+        journal_bytes: plan.journal_bytes.filter(|_| may_journal),
+        ..plan.clone()
+    };
     let trace = Trace::default();
     let play = || World::new(plan.clone(), options, Trace::clone(&trace)).play();
     let outcome = runner::run(plan.seed, options, play);
@@ -138,6 +148,15 @@ enum WorldEvent {
         broker: BrokerId,
         run: u64,
         partition: PartitionNumber,
+    },
+    CommitDue {
+        broker: BrokerId,
+        run: u64,
+    },
+    CommitDone {
+        broker: BrokerId,
+        run: u64,
+        commit: Commit<SimDir>,
     },
     AlterTimeout {
         broker: BrokerId,
@@ -464,6 +483,12 @@ impl World {
             WorldEvent::FlushDone {
                 broker, partition, ..
             } => self.flush_done(broker, partition),
+            WorldEvent::CommitDue { broker, run } => self.commit_due(broker, run),
+            WorldEvent::CommitDone {
+                broker,
+                run,
+                commit,
+            } => self.commit_done(broker, run, commit),
             WorldEvent::AlterTimeout {
                 broker,
                 partition,
@@ -476,6 +501,7 @@ impl World {
                     self.with_partition(broker, partition, |it, now, fx| it.tick(now, fx));
                 }
                 self.repair(broker);
+                self.maintain_journal(broker);
             }
             WorldEvent::Register { broker, run } => self.register(broker, run),
             WorldEvent::Heartbeat { broker, run } => self.heartbeat(broker, run),
@@ -1017,6 +1043,8 @@ fn process_of(happening: &WorldEvent) -> Option<(BrokerId, u64)> {
         WorldEvent::FetchPoll { broker, run }
         | WorldEvent::FetchTimeout { broker, run, .. }
         | WorldEvent::FlushDone { broker, run, .. }
+        | WorldEvent::CommitDue { broker, run }
+        | WorldEvent::CommitDone { broker, run, .. }
         | WorldEvent::AlterTimeout { broker, run, .. }
         | WorldEvent::Tick { broker, run }
         | WorldEvent::Register { broker, run }

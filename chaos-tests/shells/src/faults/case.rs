@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use kuorum_checks::faults::{Damage, matches};
 use kuorum_metadata::config_def::Scope;
+use kuorum_storage::journal::JOURNAL;
 
+use super::archive::cases::{self, ArchiveFault};
 use super::settings::Setting;
 use crate::network::PORT;
 use crate::world::broker::{HTTP_PORT, INTERNAL_PORT};
@@ -75,7 +77,10 @@ pub(super) enum Link {
 
 #[derive(Clone, Debug)]
 pub(super) enum Fault {
+    Archive(ArchiveFault),
     File(FileFault),
+    /// All nodes lose power, and this one starts first, with its journal's newest frames damaged.
+    Journal(Damage),
     /// The whole directory is empty, or an older copy. After a power cut, the node starts first.
     Directory {
         is_empty: bool,
@@ -86,7 +91,8 @@ pub(super) enum Fault {
     FullDisk {
         free_mib: u64,
     },
-    FailedSync,
+    /// A sync fails, of a file whose name has this suffix.
+    FailedSync(&'static str),
     SlowLookups(Duration),
     /// The wall clock steps by this many days, and stays wrong across a restart.
     Clock(i64),
@@ -119,6 +125,9 @@ pub(super) fn generate(found: &BTreeSet<FileFault>) -> Vec<Case> {
         let mut faults = links(role);
         if Role::DISTINCT.contains(&role) {
             faults.extend([files(role, found), disks(), network(role), settings(role)].concat());
+            if role.is_broker() {
+                faults.extend(journal());
+            }
             for (name, days) in [("ahead", 30), ("behind", -30)] {
                 faults.push((format!("clock/{name}"), Fault::Clock(days)));
             }
@@ -129,6 +138,11 @@ pub(super) fn generate(found: &BTreeSet<FileFault>) -> Vec<Case> {
             fault,
         }));
     }
+    cases.extend(cases::all().into_iter().map(|(name, fault)| Case {
+        name: format!("archive/{name}"),
+        role: Role::Leader,
+        fault: Fault::Archive(fault),
+    }));
     cases.sort_by(|a, b| a.name.cmp(&b.name));
     cases
 }
@@ -149,11 +163,24 @@ fn files(role: Role, found: &BTreeSet<FileFault>) -> Vec<(String, Fault)> {
     .collect()
 }
 
+/// The journal gets the cases of any other file too, but only after a power cut is it needed.
+fn journal() -> Vec<(String, Fault)> {
+    let mut faults = vec![(
+        "disk/failed-journal-sync".to_owned(),
+        Fault::FailedSync(JOURNAL),
+    )];
+    for damage in Damage::ALL {
+        let name = format!("file/{JOURNAL}/{}/power-cut", damage.name());
+        faults.push((name, Fault::Journal(damage)));
+    }
+    faults
+}
+
 fn disks() -> Vec<(String, Fault)> {
     let mut faults = vec![
         ("disk/full".to_owned(), Fault::FullDisk { free_mib: 25 }),
         ("disk/enospc".to_owned(), Fault::FullDisk { free_mib: 0 }),
-        ("disk/failed-sync".to_owned(), Fault::FailedSync),
+        ("disk/failed-sync".to_owned(), Fault::FailedSync(".log")),
     ];
     for time in [150, 2_000].map(Duration::from_millis) {
         faults.push((format!("disk/slow/{time:?}"), Fault::SlowDisk(time)));

@@ -111,6 +111,14 @@ impl Cluster {
         self.nodes[&machine].borrow_mut()
     }
 
+    /// The machines that should be running.
+    pub(super) fn members(&self) -> Vec<Machine> {
+        MACHINES
+            .into_iter()
+            .filter(|it| !self.node(*it).is_retired)
+            .collect()
+    }
+
     pub(super) fn data(&self, machine: Machine) -> SimDir {
         self.node(machine).data.clone()
     }
@@ -164,7 +172,7 @@ impl Cluster {
         let active = MACHINES
             .into_iter()
             .filter_map(|machine| match &self.node(machine).process {
-                Some(Process::Controller(quorum, active)) => {
+                Some(Process::Controller(quorum, active, _)) => {
                     Some((active.epoch()?, machine, quorum.image()))
                 }
                 _ => None,
@@ -179,7 +187,7 @@ impl Cluster {
     pub(super) fn applied(&self, machine: Machine) -> Result<(i64, Arc<MetadataImage>)> {
         let node = self.node(machine);
         let image = match &node.process {
-            Some(Process::Controller(quorum, _)) => {
+            Some(Process::Controller(quorum, ..)) => {
                 Some((quorum.published().applied_end() - 1, quorum.image()))
             }
             Some(Process::Broker(services)) => services

@@ -24,6 +24,7 @@ const NEEDS_NEW_DISK: &[&str] = &[
 const NEEDS_RESTART: &[&str] = &[
     "disk/failed-sync/leader",
     "disk/failed-sync/follower",
+    "disk/failed-journal-sync/*",
     "disk/enospc/leader",
     "disk/enospc/follower",
 ];

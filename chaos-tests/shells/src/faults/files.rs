@@ -103,6 +103,25 @@ impl Files {
             })
             .collect()
     }
+
+    /// Plans damage at one of the bytes that were overwritten since `earlier`. A random position in
+    /// a ring would most likely be unused.
+    pub(super) fn plan_in_overwritten(
+        &self,
+        path: &str,
+        damage: Damage,
+        earlier: &Self,
+        random: &Clock,
+    ) -> Option<Edit> {
+        let (before, older) = (self.0.get(path)?, earlier.0.get(path)?);
+        let overwritten = (0..before.len()).filter(|at| before.get(*at) != older.get(*at));
+        let at = overwritten.max_by_key(|_| random.random())?;
+        Some(Edit {
+            path: path.to_owned(),
+            before: before.clone(),
+            after: damage.apply(before, [older].into_iter(), at)?,
+        })
+    }
 }
 
 impl Edit {

@@ -1,6 +1,7 @@
 //! `make faults`: gives one node of a simulated cluster one fault at a time, and checks the promise
 //! of docs/faults.md.
 
+mod archive;
 mod case;
 mod cluster;
 mod exceptions;

@@ -7,9 +7,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use kuorum_archive::{Fault, Memory, Operation};
 use kuorum_broker::api::services::BrokerServices;
 use kuorum_broker::broker::Broker;
 use kuorum_controller::active::Active;
+use kuorum_controller::archive::Archive;
 use kuorum_controller::controller::{Controller, Environment};
 use kuorum_controller::identity;
 use kuorum_controller::quorum::{Quorum, Threads};
@@ -18,6 +20,8 @@ use kuorum_protocol::DirectoryId;
 use kuorum_storage::{AnyDir, Dir, Flusher, Flushes, LogDirs, SimDir};
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::Client;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -34,6 +38,8 @@ const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// A controller's disk is fast for this long after its start, so that it can become active first.
 pub(super) const CONTROLLER_SLOW_AFTER: Duration = Duration::from_secs(5);
 
+type StoreFaults = Arc<dyn Fn(Machine, Operation, &str) -> Fault + Send + Sync>;
+
 pub(super) struct Node {
     machine: Machine,
     /// The log directory, or the metadata directory.
@@ -46,10 +52,17 @@ pub(super) struct Node {
     /// The clock of the latest process, and how far it has been set ahead.
     clock: Option<Clock>,
     clock_skew_ms: i64,
+    /// The object store, from the next start.
+    pub(super) bucket: Option<Memory>,
+    pub(super) store_faults: Arc<Mutex<StoreFaults>>,
+    /// Whether this is a controller of a lost quorum.
+    pub(super) is_retired: bool,
     /// Whether the service manager keeps the process running.
     pub(super) is_enabled: bool,
     pub(super) is_started: bool,
     pub(super) process: Option<Process>,
+    /// The runtime of the latest process. Its clock is valid only there.
+    pub(super) runtime: Option<Handle>,
     /// Begins a graceful shutdown.
     pub(super) stop: CancellationToken,
     /// Asks the simulation to end the process after the current step.
@@ -61,7 +74,7 @@ pub(super) struct Node {
 /// The parts of a running process that the checks inspect.
 pub(super) enum Process {
     Broker(Weak<BrokerServices>),
-    Controller(Quorum, Active),
+    Controller(Quorum, Active, Box<Archive>),
 }
 
 #[derive(Clone, Copy)]
@@ -81,9 +94,15 @@ impl Node {
             lookup_time: Duration::ZERO,
             clock: None,
             clock_skew_ms: 0,
+            bucket: None,
+            store_faults: Arc::new(Mutex::new(Arc::new(|_: Machine, _: Operation, _: &str| {
+                Fault::None
+            }))),
+            is_retired: false,
             is_enabled: false,
             is_started: false,
             process: None,
+            runtime: None,
             stop: CancellationToken::new(),
             exit: None,
             failures: Vec::new(),
@@ -123,7 +142,13 @@ impl Node {
         }
     }
 
-    fn config(&self) -> Result<RawConfig> {
+    fn store(&self) -> Option<Memory> {
+        let (machine, faults) = (self.machine, Arc::clone(&self.store_faults));
+        let bucket = self.bucket.as_ref()?;
+        Some(bucket.with_faults(move |operation, name| faults.lock()(machine, operation, name)))
+    }
+
+    pub(super) fn config(&self) -> Result<RawConfig> {
         let lines = self
             .properties
             .iter()
@@ -146,6 +171,7 @@ pub(super) async fn run(
     }
     let (machine, stop) = (node.borrow().machine, CancellationToken::new());
     node.borrow_mut().is_started = true;
+    node.borrow_mut().runtime = Some(Handle::current());
     clock.move_wall(node.borrow().clock_skew_ms);
     node.borrow_mut().clock = Some(clock.clone());
     node.borrow_mut().stop = stop.clone();
@@ -171,7 +197,8 @@ async fn run_broker(
     let config = BrokerConfig::load(&node.borrow().config()?)?;
     let disk = AnyDir::new(node.borrow().data.clone());
     let (flusher, flushes) = Flusher::borrowed();
-    let environment = environment(&clock, vec![disk.clone()], flusher, network);
+    let mut environment = environment(&clock, vec![disk.clone()], flusher, network);
+    environment.archive = node.borrow().store();
     let serve = async {
         let broker = Broker::start(config, environment).await?;
         node.borrow_mut().process = Some(Process::Broker(Arc::downgrade(broker.services())));
@@ -215,6 +242,7 @@ async fn run_controller(
         http_client: |network: &SimNetwork, timeout, _| {
             Client::with_transport(network.new_pool(timeout))
         },
+        archive: node.borrow().store(),
         threads: Threads::SlowDisk {
             after: CONTROLLER_SLOW_AFTER,
             sync: node.borrow().sync_time,
@@ -222,7 +250,8 @@ async fn run_controller(
     };
     let controller = Controller::start_in(environment, config, clock).await?;
     let (quorum, active) = (controller.quorum().clone(), controller.active().clone());
-    node.borrow_mut().process = Some(Process::Controller(quorum, active));
+    let archive = Box::new(controller.archive().clone());
+    node.borrow_mut().process = Some(Process::Controller(quorum, active, archive));
     if let Some(ended) = stop.run_until_cancelled(controller.failed()).await {
         bail!("{}", ended.what);
     }

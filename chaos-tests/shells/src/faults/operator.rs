@@ -10,7 +10,7 @@ use kuorum_protocol::BrokerId;
 use kuorum_transport::http::client::{Client, read_body};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, MACHINES, eventually};
+use super::cluster::{Cluster, eventually};
 use crate::firewall::Rule;
 use crate::plan::{BROKERS, CONTROLLERS, Machine, controller_host};
 use crate::world::broker::HTTP_PORT;
@@ -34,7 +34,12 @@ impl Operator {
         }
     }
 
-    async fn call(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value> {
         let address = format!("{}:{HTTP_PORT}", self.cluster.active()?.0.host());
         let mut request = self
             .client
@@ -51,6 +56,18 @@ impl Operator {
         tokio::time::timeout(REQUEST_TIMEOUT, exchange)
             .await
             .with_context(|| path.to_owned())?
+    }
+
+    pub(super) async fn get(&self, path: &str) -> Result<Value> {
+        self.call(Method::GET, path, None).await
+    }
+
+    pub(super) async fn set_configs(&self, topic: &str, configs: &Value) -> Result<()> {
+        let (path, body) = (
+            format!("/topics/{topic}/configs"),
+            json!({ "set": configs }),
+        );
+        self.call(Method::PATCH, &path, Some(&body)).await.map(drop)
     }
 
     /// Repeats a request until it succeeds.
@@ -80,6 +97,21 @@ impl Operator {
         )?)
     }
 
+    /// Waits until health has a finding with this code.
+    pub(super) async fn wait_for_finding(&self, code: &str) -> Result<()> {
+        eventually(2 * SETTLE, async || {
+            let health = self.health().await?;
+            let reasons = health.reasons.iter().map(|it| &it.code);
+            let mut codes = reasons.chain(health.notes.iter().map(|it| &it.code));
+            ensure!(
+                codes.any(|it| it == code),
+                "health-names-it: no {code} in {health:?}"
+            );
+            Ok(())
+        })
+        .await
+    }
+
     /// Returns the codes of the findings that name one of `machines`. Fails if there are none.
     pub(super) async fn findings_about(&self, machines: &[Machine]) -> Result<Vec<String>> {
         let health = self.health().await?;
@@ -107,7 +139,7 @@ impl Operator {
     /// Checks that all nodes run with the same metadata, and that all replicas are in sync.
     pub(super) fn check_in_sync(&self) -> Result<()> {
         let (end, image) = self.cluster.applied(self.cluster.active()?.0)?;
-        for machine in MACHINES {
+        for machine in self.cluster.members() {
             let (applied, _) = self.cluster.applied(machine)?;
             ensure!(
                 applied == end,

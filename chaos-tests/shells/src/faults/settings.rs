@@ -25,6 +25,7 @@ const COMMON: &[(&str, &str)] = &[
     ("log.segment.bytes", "1024"),
     ("offsets.topic.segment.bytes", "1024"),
     ("transaction.state.log.segment.bytes", "2048"),
+    ("log.journal.bytes", "262144"),
     ("log.index.interval.bytes", "128"),
     ("metadata.log.max.records.between.snapshots", "20"),
     // Periodic work runs often enough to happen within a case.

@@ -8,11 +8,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use kuorum_checks::faults::Damage;
+use kuorum_storage::journal::JOURNAL;
 use kuorum_storage::{Dir, Space};
 use kuorum_transport::{Dialing, Instant};
 use serde_json::json;
 use tokio::time::{sleep, sleep_until};
 
+use super::archive;
 use super::case::{Case, Fault, FileFault, Link, Role};
 use super::cluster::{CLIENT_HOST, Cluster, MACHINES, eventually};
 use super::exceptions::{self, Remedy};
@@ -46,7 +49,7 @@ const CLEANUP: Duration = Duration::from_secs(3);
 /// What happened in a case that kept the promise. Times are simulated.
 #[derive(Debug, Default)]
 pub struct Report {
-    slowest_write: Duration,
+    slowest_write: Option<Duration>,
     /// The health codes that named the node, and how long after the fault they were seen.
     named: Option<(Vec<String>, Duration)>,
     remedy: Option<Remedy>,
@@ -54,7 +57,9 @@ pub struct Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "slowest write {:.1} s", self.slowest_write.as_secs_f64())?;
+        if let Some(slowest) = self.slowest_write {
+            write!(f, "slowest write {:.1} s", slowest.as_secs_f64())?;
+        }
         if let Some((codes, after)) = &self.named {
             write!(
                 f,
@@ -83,6 +88,12 @@ struct Story<'a> {
 }
 
 pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) -> Result<Report> {
+    if let Fault::Archive(fault) = case.fault {
+        return Ok(Report {
+            slowest_write: Box::pin(archive::cases::run(cluster, fault)).await?,
+            ..Report::default()
+        });
+    }
     if let Fault::Setting { setting, .. } = case.fault {
         for machine in MACHINES {
             cluster
@@ -107,14 +118,16 @@ pub(super) async fn run(cluster: Rc<Cluster>, baseline: &Baseline, case: &Case) 
         report: Report::default(),
     };
     match case.fault {
+        Fault::Archive(_) => unreachable!("these cases have their own cluster"),
         Fault::File(ref fault) => story.damaged_files(fault).await,
+        Fault::Journal(damage) => story.damaged_journal(damage).await,
         Fault::Directory {
             is_empty,
             after_power_cut,
         } => story.wrong_directory(is_empty, after_power_cut).await,
         Fault::SlowDisk(time) => story.slow_disk(time).await,
         Fault::FullDisk { free_mib } => story.full_disk(free_mib).await,
-        Fault::FailedSync => story.failed_sync().await,
+        Fault::FailedSync(suffix) => story.failed_sync(suffix).await,
         Fault::SlowLookups(time) => story.slow_lookups(time).await,
         Fault::Clock(days) => story.wrong_clock(days).await,
         Fault::Link(link) => story.dropped_link(link).await,
@@ -223,6 +236,21 @@ impl Story<'_> {
         bail!("not-applied: the damage would change no such file")
     }
 
+    async fn damaged_journal(&mut self, damage: Damage) -> Result<()> {
+        sleep(CLEANUP).await;
+        let earlier = self.lab.files(self.victim)?;
+        self.lab.workload.progress(2).await?;
+        self.cut_all_power().await;
+        self.lab
+            .files(self.victim)?
+            .plan_in_overwritten(JOURNAL, damage, &earlier, &self.cluster.random)
+            .context("not-applied: nothing was written to a journal")?
+            .apply(&self.cluster.data(self.victim))?;
+        self.start_victim_first().await;
+        self.check_service().await?;
+        self.lead_again().await
+    }
+
     async fn wrong_directory(&mut self, is_empty: bool, after_power_cut: bool) -> Result<()> {
         match after_power_cut {
             true => self.cut_all_power().await,
@@ -307,9 +335,9 @@ impl Story<'_> {
         self.lead_again().await
     }
 
-    async fn failed_sync(&mut self) -> Result<()> {
+    async fn failed_sync(&mut self, suffix: &str) -> Result<()> {
         let disk = self.cluster.data(self.victim);
-        disk.fail_next_sync_of(".log");
+        disk.fail_next_sync_of(suffix);
         self.check_service().await?;
         ensure!(disk.failed_syncs() > 0, "not-applied: no sync failed");
         self.lead_again().await?;
@@ -470,7 +498,7 @@ impl Story<'_> {
             .await?;
         // The first step may have begun before the fault.
         workload.progress(2).await?;
-        self.report.slowest_write = workload.slowest_write.get();
+        self.report.slowest_write = Some(workload.slowest_write.get());
         Ok(())
     }
 

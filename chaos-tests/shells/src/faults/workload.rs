@@ -32,9 +32,9 @@ pub(super) const BALANCES: &str = "balances";
 const TOPICS: [&str; 3] = [PAYMENTS, TRANSFERS, BALANCES];
 
 /// How long a fault may hold up an application.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+pub(super) const MAX_PAUSE: Duration = Duration::from_secs(30);
 const PAYMENT_AGE_MS: i64 = 8 * 24 * 60 * 60 * 1000;
-const POLL: Duration = Duration::from_millis(200);
+pub(super) const POLL: Duration = Duration::from_millis(200);
 const CLIENT_SETTINGS: [(&str, &str); 2] = [
     ("request.timeout.ms", "5000"),
     ("socket.connection.setup.timeout.ms", "1000"),
@@ -320,7 +320,7 @@ impl Workload {
     }
 }
 
-fn producer_config() -> Result<ProducerConfig> {
+pub(super) fn producer_config() -> Result<ProducerConfig> {
     let mut config = ProducerConfig::new(&bootstrap())?;
     for (key, value) in CLIENT_SETTINGS {
         config = config.with(key, value)?;
@@ -328,7 +328,7 @@ fn producer_config() -> Result<ProducerConfig> {
     Ok(config.with("allow.auto.create.topics", "false")?)
 }
 
-fn consumer_config() -> Result<ConsumerConfig> {
+pub(super) fn consumer_config() -> Result<ConsumerConfig> {
     let mut config = ConsumerConfig::new(&bootstrap())?;
     for (key, value) in CLIENT_SETTINGS {
         config = config.with(key, value)?;

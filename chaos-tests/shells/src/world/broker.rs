@@ -12,6 +12,7 @@ use kuorum_broker::loggers::Loggers;
 use kuorum_broker::tls::Certificates;
 use kuorum_metadata::config_def::{BrokerConfig, parse_properties};
 use kuorum_protocol::DirectoryId;
+use kuorum_storage::journal::JOURNAL;
 use kuorum_storage::{AnyDir, Dir, Flusher, Flushes, LogDirs, LogDirsError};
 use kuorum_transport::http::client::Client;
 use kuorum_transport::{Clock, Ended, Supervisor};
@@ -51,6 +52,13 @@ pub(crate) fn format(disk: &Disk, id: i32) -> Result<(), LogDirsError> {
         )?;
     }
     Ok(())
+}
+
+/// Whether one of the log directories on this disk has a journal.
+pub(crate) fn has_journal(disk: &impl Dir) -> bool {
+    DIRECTORIES
+        .iter()
+        .any(|dir| disk.subdirectory(dir).open(JOURNAL).is_ok())
 }
 
 fn directory_id(broker: i32, number: u128) -> DirectoryId {
@@ -111,6 +119,7 @@ pub(crate) fn environment(
     Environment {
         clock: clock.clone(),
         disks,
+        archive: None,
         flusher,
         network: Arc::new(network),
         heartbeat_runtime: ControlRuntime::current(http.clone()),
@@ -134,6 +143,7 @@ fn properties(cluster: &Cluster, id: i32) -> String {
         "node.id={id}\n\
          controller.quorum.voters={}\n\
          log.dirs=/one,/two\n\
+         log.journal.bytes=131072\n\
          audit.log.enable=false\n\
          listeners=CLIENT://0.0.0.0:{CLIENT_PORT},INTERNAL://0.0.0.0:{INTERNAL_PORT}\n\
          advertised.listeners=CLIENT://{host}:{CLIENT_PORT},INTERNAL://{host}:{INTERNAL_PORT}\n\
@@ -142,6 +152,7 @@ fn properties(cluster: &Cluster, id: i32) -> String {
          broker.heartbeat.interval.ms=500\n\
          replica.lag.time.max.ms={}\n\
          replica.high.watermark.checkpoint.interval.ms={}\n\
+         num.replica.fetchers={id}\n\
          controlled.shutdown.timeout.ms=3000\n",
         voters.join(","),
         cluster.plan.replica_lag.as_millis(),

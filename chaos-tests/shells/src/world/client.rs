@@ -12,6 +12,9 @@ use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
+use kuorum_protocol::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use kuorum_protocol::messages::init_producer_id::InitProducerIdRequest;
 use kuorum_protocol::{ProducerId, TopicId};
 use kuorum_transport::{Clock, Instant};
@@ -168,10 +171,34 @@ impl Client {
                     1 => {
                         tokio::spawn(Arc::clone(self).take_identity());
                     }
+                    2 => {
+                        tokio::spawn(Arc::clone(self).resize_fetchers());
+                    }
                     _ => self.burst(producer, &places, &mut number).await,
                 }
             }
         }
+    }
+
+    /// Changes `num.replica.fetchers` on all brokers, which moves replicas between fetchers while
+    /// their requests are in flight.
+    async fn resize_fetchers(self: Arc<Self>) {
+        const BROKER: i8 = 4;
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type: BROKER,
+                resource_name: String::new(),
+                configs: vec![AlterableConfig {
+                    name: "num.replica.fetchers".to_owned(),
+                    value: Some((1 + self.clock.random_below(3)).to_string()),
+                    ..AlterableConfig::default()
+                }],
+            }],
+            validate_only: false,
+        };
+        // Replication must be correct whether or not a fault makes the change fail.
+        let deadline = Instant::now() + ADMIN_TIMEOUT;
+        drop(self.brokers.ask_any(&request, deadline, |_| None).await);
     }
 
     /// Sends a few records without waiting for their acknowledgements.

@@ -90,7 +90,9 @@ fn matches_below_high_watermark(
         .map(|(_, boundary)| *boundary)
         .chain([start, Offset(end.0 - 1)])
         .filter(|offset| *offset >= start && *offset < end);
-    for offset in boundaries {
+    // `isr-join` makes no such exception, so a replica with wrong epochs must not be electable.
+    let unknown = || one.unknown_epochs.iter().chain(&other.unknown_epochs);
+    for offset in boundaries.filter(|offset| !unknown().any(|it| it.contains(offset))) {
         let (left, right) = (one.epoch_at(offset), other.epoch_at(offset));
         if left != right {
             return Err(format!(

@@ -1,6 +1,7 @@
 //! A snapshot of the simulated cluster: the controllers' decisions and the state of every replica.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use kuorum_metadata::image::PartitionImage;
@@ -79,6 +80,8 @@ pub struct ReplicaState {
     pub durable_end: Offset,
     pub high_watermark: Offset,
     pub epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The damaged ranges for which the replica does not claim to know the epochs.
+    pub unknown_epochs: Vec<Range<Offset>>,
     pub leading: Option<Leading>,
     /// Every record from `log_start` on. Only in the final snapshot.
     pub records: Vec<(Offset, Logged)>,
@@ -102,6 +105,7 @@ impl ReplicaState {
         self.durable_end = Offset::ZERO;
         self.high_watermark = Offset::ZERO;
         self.epochs.clear();
+        self.unknown_epochs.clear();
     }
 
     /// The epoch of the record at `offset`.

@@ -131,6 +131,7 @@ impl History {
 fn replica(broker: BrokerId) -> ReplicaState {
     ReplicaState {
         broker,
+        unknown_epochs: Vec::new(),
         alive: true,
         lost: false,
         log_start: Offset(0),

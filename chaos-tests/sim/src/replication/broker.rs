@@ -3,6 +3,7 @@
 
 mod fetcher;
 mod hosted;
+mod journal;
 mod ledger;
 mod membership;
 mod metadata;
@@ -19,6 +20,7 @@ use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_partition::Appended;
 use kuorum_partition::replica_set::{Key, Opened, ReplicaSet};
 use kuorum_protocol::{BrokerEpoch, BrokerId, DirectoryId, ErrorCode, IncarnationId};
+use kuorum_storage::journal::Reclaim;
 use kuorum_storage::{LogDirs, SimDir};
 
 use crate::checkers::{PartitionNumber, ReplicaState};
@@ -73,6 +75,9 @@ pub(super) struct Process {
     /// Replicas that started with an empty log and have not been in sync since.
     began_empty: BTreeSet<PartitionNumber>,
     parked: BTreeMap<Token, Parked>,
+    /// The journal's frames that replicas wait for.
+    awaited_frames: Vec<(u64, PartitionNumber)>,
+    reclaim: Option<Reclaim<SimDir>>,
     next_token: Token,
     next_request: u64,
     leaving: Option<Leaving>,

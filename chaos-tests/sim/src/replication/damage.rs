@@ -50,6 +50,28 @@ impl Peers for Site<'_, '_> {
     }
 }
 
+/// Counts the batches whose leader epoch differs from the one that `log` knows for their offset,
+/// if the segment at `base` held the bytes `changed`.
+fn wrong_epochs(log: &Log<SimDir>, base: Offset, changed: &[u8]) -> io::Result<usize> {
+    let mut count = 0;
+    for segment in log.segments() {
+        let name = format!("{:020}.log", segment.base_offset.0);
+        let stored = log.dir().read_file(&name)?.unwrap_or_default();
+        let bytes = if segment.base_offset == base {
+            changed
+        } else {
+            &stored
+        };
+        // Every position is tried, because earlier damage may have changed a batch's length.
+        count += (0..bytes.len())
+            .filter_map(|at| batches(&bytes[at..]).next()?.ok())
+            .filter(|it| it.crc_is_valid() && it.base_offset() >= log.start_offset())
+            .filter(|it| log.leader_epochs().epoch_at(it.base_offset()) != Some(it.leader_epoch()))
+            .count();
+    }
+    Ok(count)
+}
+
 impl World {
     /// Damages committed records of which another replica has a sound copy.
     pub(super) fn damage(&mut self, victim: BrokerId) {
@@ -110,6 +132,13 @@ impl World {
             1 if !is_recent => file.set_len(position).map(|()| "is cut short"),
             _ => {
                 let byte = file.read_up_to(1, position)?[0] ^ (1 << self.random.below(8));
+                let mut flipped = file.read_up_to(file.len()? as usize, 0)?;
+                flipped[position as usize] = byte;
+                // No checksum covers a batch's epoch. Above the checkpoint, recovery infers it from
+                // the neighbouring batches, which works for only one wrong epoch.
+                if is_recent && wrong_epochs(hosted.lock().partition.log(), base, &flipped)? > 1 {
+                    return Ok(None);
+                }
                 file.write_at(&[byte], position)
                     .map(|()| "has a flipped bit")
             }

@@ -18,6 +18,8 @@ pub struct Plan {
     pub replication_factor: usize,
     pub durability: Durability,
     pub segment_bytes: u64,
+    /// `log.journal.bytes`, if the brokers have journals.
+    pub journal_bytes: Option<u64>,
     pub replica_lag_time_max: Duration,
     pub session_timeout: Duration,
     /// `leader.election.replica.wait.ms`.
@@ -221,6 +223,11 @@ impl Plan {
             replication_factor,
             durability,
             segment_bytes: pick(random, &[1 << 11, 1 << 13, 1 << 20]),
+            journal_bytes: match seed % 5 {
+                2 => Some(32 << 10),
+                3 => Some(512 << 10),
+                _ => None,
+            },
             replica_lag_time_max: Duration::from_millis(pick(random, &[600, 1_500, 3_000])),
             session_timeout: Duration::from_millis(pick(random, &[900, 1_800])),
             replica_wait: Duration::from_millis(500),
@@ -353,6 +360,7 @@ impl Plan {
             replication_factor: 3,
             durability: Durability::Flushed,
             segment_bytes: 1 << 13,
+            journal_bytes: None,
             replica_lag_time_max: Duration::from_secs(30),
             session_timeout: Duration::from_secs(9),
             replica_wait: Duration::from_millis(500),
@@ -424,6 +432,9 @@ impl fmt::Display for Plan {
             self.faults,
             self.network
         )?;
+        if let Some(bytes) = self.journal_bytes {
+            write!(f, ", journals of {bytes} bytes")?;
+        }
         if let Some(mirror) = self.mirror {
             write!(f, ", {mirror:?}")?;
         }

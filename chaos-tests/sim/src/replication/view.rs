@@ -107,6 +107,7 @@ fn living(broker: BrokerId, hosted: &Replica, durability: Durability) -> Replica
             .iter()
             .map(|entry| (entry.epoch, entry.start))
             .collect(),
+        unknown_epochs: log.unknown_epochs().to_vec(),
         leading: hosted.partition.leader().map(|leader| Leading {
             leader_epoch: leader.leader_epoch(),
             maximal: leader.isr().maximal(),

@@ -361,6 +361,20 @@ const TOLD: &[Mutation] = &[
 /// Rules that the runs with damaged segments must notice.
 const OF_REPAIRS: [Mutation; 2] = [Mutation::DamageIsNotRepaired, Mutation::ReadsGoUnchecked];
 
+/// Rules that the `mutation_` tests of the storage crate must notice.
+const OF_JOURNAL: &[Mutation] = &[
+    Mutation::JournalFramesUnordered,
+    Mutation::JournalSkipsGaps,
+    Mutation::JournalReclaimsUnsynced,
+    Mutation::JournalKeepsReleased,
+    Mutation::JournalTakesUnnamed,
+    Mutation::JournalOverwritesLive,
+    Mutation::JournalLossUntold,
+    Mutation::JournalTrustsCache,
+    Mutation::JournalUnmarked,
+    Mutation::JournalNotReplayed,
+];
+
 fn without(rule: Mutation) -> Options {
     Options {
         without: Some(rule),
@@ -393,6 +407,12 @@ fn every_rule_of_repairs_is_missed() {
         let is_noticed = |seed| run_with_damage(seed, without(rule)).violation.is_some();
         assert!((1..=100).any(is_noticed), "{rule:?}");
     }
+}
+
+#[test]
+fn the_replay_of_the_journal_is_missed() {
+    let options = without(Mutation::JournalNotReplayed);
+    assert!((1..=200).any(|seed| run(seed, options).violation.is_some()));
 }
 
 #[test]
@@ -449,6 +469,12 @@ fn an_order_of_events_misses_a_rule() {
     assert_eq!(found.checker, "commits-stay", "{found}");
 }
 
+/// The `mutation_` tests of `kuorum-archive` catch these.
+const OF_ARCHIVE_FORMATS: [Mutation; 2] = [
+    Mutation::ArchiveUploadsUnchecked,
+    Mutation::ArchiveDownloadsUnchecked,
+];
+
 #[test]
 fn every_rule_has_a_row() {
     let rows: BTreeSet<String> = ROWS
@@ -459,6 +485,8 @@ fn every_rule_has_a_row() {
         .chain(OF_TRANSACTIONS)
         .map(|(rule, ..)| *rule)
         .chain(OF_REPAIRS)
+        .chain(OF_ARCHIVE_FORMATS)
+        .chain(OF_JOURNAL.iter().copied())
         .chain(SPARE.iter().copied())
         .chain(TOLD.iter().copied())
         .chain(MUTATIONS_OF_REAL_PROCESSES.iter().copied())

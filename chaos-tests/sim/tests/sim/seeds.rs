@@ -10,7 +10,8 @@ const SEEDS: std::ops::RangeInclusive<u64> = 33..=58;
 #[test]
 fn nothing_is_found() {
     let mut total = Tally::default();
-    for seed in SEEDS {
+    // Few runs tell a consumer of a truncation, and seed 31 does.
+    for seed in SEEDS.chain([31]) {
         let outcome = run(seed, Options::default());
         total += outcome.tally;
         if let Some(violation) = outcome.violation {
@@ -23,6 +24,7 @@ fn nothing_is_found() {
     // Check that the runs exercised the cluster. The bounds are far below the averages, because any
     // change to a rule changes what each seed does.
     assert!(total.acked > 1_000, "{total}");
+    assert!(total.frames > 1_000, "{total}");
     assert!(total.elections > 50, "{total}");
     assert!(total.truncations > 5, "{total}");
     assert!(total.isr_changes > 100, "{total}");
@@ -53,7 +55,8 @@ fn nothing_is_found_with_the_balancer() {
 #[test]
 fn nothing_is_found_with_damaged_segments() {
     let mut total = Tally::default();
-    for seed in 1..=12 {
+    // In seeds 1644 and 1902, adjacent damaged batches hide the start of a leader epoch.
+    for seed in (1..=12).chain([1644, 1902]) {
         let outcome = run_with_damage(seed, Options::default());
         total += outcome.tally;
         if let Some(violation) = outcome.violation {

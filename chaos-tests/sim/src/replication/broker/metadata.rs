@@ -7,6 +7,7 @@ use kuorum_metadata::rpc::AssignDirectoriesRequest;
 use kuorum_metadata::{MetadataDelta, MetadataImage};
 use kuorum_protocol::BrokerId;
 use kuorum_replication::mutation::{self, Mutation};
+use kuorum_storage::Dir;
 
 use super::hosted::EffectQueue;
 use super::{Node, Process};
@@ -93,13 +94,19 @@ impl World {
     pub(in crate::replication) fn probe_lost_metadata(&mut self) {
         let brokers: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for broker in brokers {
-            let deleted = self.with_replicas(broker, |process, hands| {
-                let left = process
+            let disk = self.node(broker).disk.clone();
+            // A deleted log has this suffix until its files are removed, which may be much later.
+            let count = || {
+                let entries = disk.list().unwrap_or_default().into_iter();
+                entries.filter(|it| it.name.ends_with("-delete")).count()
+            };
+            let before = count();
+            self.with_replicas(broker, |process, hands| {
+                process
                     .replicas
-                    .apply(hands, &MetadataImage::default(), None);
-                left.deleted.len()
+                    .apply(hands, &MetadataImage::default(), None)
             });
-            if let Some(deleted @ 1..) = deleted {
+            if let deleted @ 1.. = count().saturating_sub(before) {
                 self.not_healed(format!(
                     "broker {broker} deleted {deleted} log(s) of topics that nobody deleted"
                 ));

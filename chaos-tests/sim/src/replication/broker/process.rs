@@ -23,6 +23,10 @@ impl World {
                 process.replicas.complete_deletions(hands, directory, false);
             }
             process.replicas.checkpoint(hands);
+            // Short enough that a run has checkpoints both with and without snapshots.
+            process
+                .replicas
+                .snapshot_producers(hands, Duration::from_secs(3));
         });
     }
 
@@ -72,6 +76,8 @@ impl World {
             opened,
             began_empty: BTreeSet::new(),
             parked: BTreeMap::new(),
+            awaited_frames: Vec::new(),
+            reclaim: None,
             next_token: 0,
             next_request: 0,
             leaving: None,
@@ -108,6 +114,10 @@ impl World {
     fn compare_with_remains(&mut self, broker: BrokerId) {
         for (number, key) in self.partitions.clone().into_iter().enumerate() {
             let node = self.node(broker);
+            let hosted = node.replica(key);
+            if hosted.is_some_and(|it| !it.lock().partition.log().unknown_epochs().is_empty()) {
+                node.lost.insert(number);
+            }
             let lost = node.lost.contains(&number);
             let found = node.replica(key).map(|hosted| {
                 let view = hosted.lock().partition.log_view();

@@ -1,6 +1,7 @@
 //! Carries out the effects that a replica returns.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use kuorum_partition::{Effects, Partition, ProduceError};
 use kuorum_protocol::{BrokerEpoch, BrokerId, ErrorCode, LeaderEpoch, Now};
@@ -238,6 +239,9 @@ impl World {
         if fx.log_dirty || fx.write_behind {
             self.begin_flush(broker, number, run);
         }
+        if let Some(frame) = fx.journal_frame {
+            self.await_frame(broker, number, frame);
+        }
         if fx.fetcher_ready {
             self.fetch_now(broker, number);
         }
@@ -260,12 +264,7 @@ impl World {
         if replica.flush.is_none() {
             return;
         }
-        let slow = self.rough && self.random.below(100) == 0;
-        let delay = if slow {
-            self.between(20_000, 700_000)
-        } else {
-            self.between(200, 4_000)
-        };
+        let delay = self.sync_time();
         self.plan_in(
             delay,
             WorldEvent::FlushDone {
@@ -274,6 +273,15 @@ impl World {
                 partition: number,
             },
         );
+    }
+
+    pub(super) fn sync_time(&mut self) -> Duration {
+        let slow = self.rough && self.random.below(100) == 0;
+        if slow {
+            self.between(20_000, 700_000)
+        } else {
+            self.between(200, 4_000)
+        }
     }
 
     pub(super) fn produce_ended(

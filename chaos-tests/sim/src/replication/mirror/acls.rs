@@ -307,7 +307,7 @@ impl Sites {
 
 #[cfg(test)]
 mod tests {
-    /// The story alone is cheap enough for many more seeds than its world: set `SEEDS`.
+    /// Without the rest of the simulation, this is cheap enough for many more seeds: set `SEEDS`.
     #[test]
     fn acls_follow_their_owner() {
         let seeds = std::env::var("SEEDS").map_or(100, |it| it.parse().unwrap());

@@ -54,7 +54,7 @@ pub(super) struct Groups {
     replicated: usize,
 }
 
-/// What is true of one group.
+/// The expected state of one group, against which the coordinator is checked.
 #[derive(Debug, Default)]
 struct Team {
     has_stopped: bool,
@@ -338,10 +338,10 @@ impl World {
             .seen
             .values()
             .all(|(_, at)| groups.now.wall.0 - at.0 > 60_000);
-        let is_still = team.has_stopped || is_idle;
+        let is_inactive = team.has_stopped || is_idle;
         if !team.is_switched && !is_blocked && self.copy_final_offsets(ends, Some(name)) {
             let what = || format!("{name} is promoted while it commits at the source");
-            self.report(0, ensure(is_still, "groups-move-whole", what));
+            self.report(0, ensure(is_inactive, "groups-move-whole", what));
             self.switch_group(name, Some(SwitchKind::Promotion));
         }
     }

@@ -1,0 +1,20 @@
+//! The archive in a whole cluster, on an object store in memory.
+
+pub(super) mod cases;
+mod lab;
+#[cfg(test)]
+mod load_tests;
+mod mixed;
+#[cfg(test)]
+#[cfg(feature = "mutations")]
+mod mutations;
+#[cfg(test)]
+mod points_tests;
+#[cfg(test)]
+mod read_tests;
+#[cfg(test)]
+mod restore_tests;
+#[cfg(test)]
+mod upkeep_tests;
+#[cfg(test)]
+mod upload_tests;
