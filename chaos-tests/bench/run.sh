@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # The table of `make bench`: criterion for the hot paths, then a real cluster, each figure beside what this machine can do at most.
 # Last come consumer groups, transactions, security, the client and the web page, with limits: to miss one is an error. BENCH_PEER names a program that starts another cluster to compare with.
-# PEER=kafka makes that Apache Kafka, and adds the table of peer/comparison.py with our arguments, and those of peer/mirroring.py.
+# PEER=kafka makes that Apache Kafka, and adds the tables of peer/mirroring.py.
+# peer/comparison.py gets our arguments. Without PEER it runs only the cells that have targets.
 # The driver is peer/load.c, built with Debian's librdkafka-dev (installed if this runs as root).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -38,6 +39,7 @@ CLUSTER_DIR="$work/node" "$target/release/bench" node || missed=1
 "$target/release/bench" balancer || missed=1
 CLUSTER_DIR="$work/compaction" "$target/release/bench" compaction || missed=1
 chaos-tests/bench/peer/scrub.py --bin "$target/release" || missed=1
+chaos-tests/bench/peer/archive.py --bin "$target/release" || missed=1
 CLUSTER_DIR="$work/groups" "$target/release/bench" groups || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench" transactions || missed=1
 "$target/release/bench" security --folder "$work/security" || missed=1
@@ -48,6 +50,7 @@ else
     echo "bench: Chromium is not installed: the rows of the web page are left out" >&2
     missed=1
 fi
-[ -z "${PEER:-}" ] || chaos-tests/bench/peer/comparison.py --bin "$target/release" "$@" || missed=1
+[ -n "${PEER:-}" ] || set -- --clusters kuorum --cells targets --durability flushed "$@"
+chaos-tests/bench/peer/comparison.py --bin "$target/release" "$@" || missed=1
 [ -z "${PEER:-}" ] || chaos-tests/bench/peer/mirroring.py --bin "$target/release" || missed=1
 exit $missed

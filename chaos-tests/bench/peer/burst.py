@@ -33,12 +33,14 @@ def varint(number: int) -> bytes:
     return bytes([*encoded, rest])
 
 
-def batch(count: int) -> bytes:
-    """A record batch with that many values of 1 kB, without keys or a producer id."""
+def batch(count: int, producer: tuple[int, ...] = ()) -> bytes:
+    """A record batch with that many values of 1 kB, without keys. Given a producer's id and
+    epoch, it is the first batch of that producer's transaction."""
     tail = varint(-1) + varint(len(VALUE)) + VALUE + varint(0)
     records = (bytes(2) + varint(delta) + tail for delta in range(count))
     now = int(time.time() * 1000)
-    checked = struct.pack(">hiqqqhii", 0, count - 1, now, now, -1, -1, -1, count)
+    attributes, sender = (0x10, (*producer, 0)) if producer else (0, (-1, -1, -1))
+    checked = struct.pack(">hiqqqhii", attributes, count - 1, now, now, *sender, count)
     checked += b"".join(varint(len(record)) + record for record in records)
     return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
 

@@ -23,7 +23,7 @@ class Series:
 @dataclass(frozen=True)
 class Panel:
     title: str
-    # None takes the measurements of all cells.
+    # None takes the measurements of all cells that Kafka ran.
     cell: str | None
     figure: str
     unit: str
@@ -37,9 +37,9 @@ SERIES = (
     Series("Kuorum, fsync", "flushed", "kuorum", "flushed"),
 )
 PANELS = (
-    Panel("Writing 1 KiB records", "write-1k", "mb_s", "MB/s", True),
+    Panel("Keyed writes per CPU-second", "latency", "records_per_cpu", "records", True),
+    Panel("Bulk writes of 1 KiB records", "write-1k", "mb_s", "MB/s", True),
     Panel("Reading", "read", "mb_s", "MB/s", True),
-    Panel("1 KiB writes per CPU-second", "write-1k", "mb_per_cpu", "MB", True),
     Panel("Memory of the six servers", None, "memory_mb", "MB", False),
 )
 
@@ -61,13 +61,15 @@ text { font: 13px system-ui, "DejaVu Sans", sans-serif; fill: #1f2328 }
 def medians(rows: Sequence[Row], panel: Panel) -> dict[Series, float]:
     """Returns the panel's median for each series that was measured."""
     found = {}
+    on_kafka = {row["cell"] for row in rows if row["cluster"] == KAFKA.cluster}
+    cells = {panel.cell} if panel.cell else on_kafka
     for series in SERIES:
         sample = [
             row[panel.figure]
             for row in rows
             if panel.figure in row
             and (row["cluster"], row.get("durability")) == (series.cluster, series.durability)
-            and panel.cell in (None, row["cell"])
+            and row["cell"] in cells
         ]
         if sample:
             found[series] = median(sample)
@@ -106,6 +108,9 @@ def draw(rows: Sequence[Row]) -> str | None:
     width = 2 * PANEL_WIDTH + MARGIN
     height = HEADER + (len(panels) + 1) // 2 * PANEL_HEIGHT
     title = "Kuorum beside Apache Kafka"
+    drawn = {panel.cell for panel, _ in panels}
+    if any(row.get("warm") is False for row in rows if row["cell"] in drawn):
+        title += ", which was not fully warm"
     note = (
         "Three brokers, three replicas, acks=all. Only fsync, Kuorum's default, waits for the "
         "disks. Each panel has its own scale."

@@ -3,9 +3,9 @@
 
 import argparse
 import contextlib
-import itertools
 import json
 import resource
+import shutil
 import time
 from pathlib import Path
 
@@ -14,20 +14,32 @@ import load
 import machine
 import program
 import report
-from cells import CELLS, PARTITIONS, SECURED, Meter, Transactions, Write, warm_up_loads
-from cluster import Kafka, Kuorum
-from program import count, positive, say
+import targets
+import warmup
+from cells import CELLS, PARTITIONS, SECURED, Meter, warmed_by
+from cluster import KeptKafka, Kuorum, PausedKafka
+from program import FAILURES, Failure, count, positive, say
 from security import Credentials
 
+CONTENDERS = ("kuorum", "before", "kafka")
+KEYED = [name for name in CELLS if name.startswith("keyed-")]
+# `highest-rate` was a cell in 0.3.0, and now selects the cells that replace it.
+GROUPS = {"keyed": KEYED, "targets": targets.CELLS, "highest-rate": KEYED}
+TRIAL_S = 20
 
-def some_of(known):
+
+def some_of(known, groups=None):
+    groups = groups or {}
+
     def names(text):
-        for name in text.split(","):
+        asked = [name for word in text.split(",") for name in groups.get(word, [word])]
+        for name in asked:
             if name not in known:
                 raise argparse.ArgumentTypeError(f"{name!r} is none of {', '.join(known)}")
-        return [name for name in known if name in text.split(",")]
+        return [name for name in known if name in asked]
 
-    return {"type": names, "default": ",".join(known), "help": "some of the default"}
+    return {"type": names, "default": ",".join(known),
+            "help": ", or ".join(["some of the default", *groups])}
 
 
 def parse():
@@ -35,16 +47,21 @@ def parse():
     add = parser.add_argument
     add("--clusters", **some_of(["kuorum", "kafka"]))
     add("--before", type=program.programs, help="older Kuorum programs, as one more contender")
-    add("--cells", **some_of([*CELLS, "limits"]))
+    add("--cells", **some_of([*CELLS, "limits"], GROUPS))
     add("--durability", **some_of(Kuorum.durabilities))
-    add("--rounds", type=positive(int), default=3, help="measurements of each cell")
-    add("--seconds", type=positive(float), default=3, help="of one measurement")
-    add("--mb", type=positive(int), default=400, help="a burst ends early after so many")
-    add("--warm", type=count, default=150, help="seconds of load before each Kafka is measured")
+    add("--rounds", type=count, default=3, help="trials of each cell; 0 only warms and reports")
+    add("--seconds", type=positive(float), default=TRIAL_S, help="of one trial")
+    add("--mb", type=positive(int), default=400, help="a burst moves to a new topic after so many")
+    add("--warm", type=count, default=3600, help="the most seconds that each Kafka is warmed")
+    add("--keep-kafka", type=Path, metavar="DIRECTORY",
+        help="use the unsecured Kafka there, or start one, and leave it paused for the next run")
     add("--idle-partitions", type=count, default=0, help="beside the load, three replicas each")
     add("--drain", action="store_true", help="count CPU until all is on the disk")
     add("--out", type=Path, default=program.WORK / "peer.jsonl", help="a line per measurement")
+    add("--append", action="store_true", help="keep the lines of --out, and report them too")
     options = parser.parse_args()
+    if options.keep_kafka and options.idle_partitions:
+        parser.error("--idle-partitions would stay in the Kafka of --keep-kafka")
     # A broker takes half as many replicas as it may open files, those under load included.
     room = resource.getrlimit(resource.RLIMIT_NOFILE)[1] // 2 - PARTITIONS
     if options.idle_partitions > room:
@@ -53,107 +70,151 @@ def parse():
     return options
 
 
-def contenders(options, scratch, secured):
-    if "kuorum" in options.clusters:
-        yield Kuorum("kuorum", scratch, options.port, options.bin, options.set, secured)
-    if options.before:
-        yield Kuorum("before", scratch, options.port + 100, options.before, secured=secured)
-    if "kafka" in options.clusters:
-        credentials = Credentials(options.bin, scratch / "kafka-security") if secured else None
-        yield Kafka(scratch, options.port + 200, credentials)
-
-
-def prepare(cluster, cells, options):
-    meter = Meter(cluster, [])
-    if any(isinstance(CELLS[name], Transactions) for name in cells):
-        # This creates __transaction_state, whose partitions are then there in every round.
-        CELLS["txn-1"].run(meter, "page.cache", 0.1, options.mb)
-    if isinstance(cluster, Kafka):
-        say(f"warming kafka for {options.warm} s")
-        end = time.monotonic() + options.warm
-        for cell in itertools.cycle(warm_up_loads(cells)):
-            if time.monotonic() >= end:
-                break
-            cell.run(meter, "page.cache", options.seconds, options.mb)
-    for made in range(0, options.idle_partitions, 1000):
-        partitions = min(1000, options.idle_partitions - made)
-        durability = "flushed" if "flushed" in cluster.durabilities else "page.cache"
+def add_idle_partitions(cluster, total):
+    durability = "flushed" if "flushed" in cluster.durabilities else "page.cache"
+    for made in range(0, total, 1000):
         # An empty burst writes one record to each partition, so every replica has its files.
-        load.Topic(cluster, partitions, durability).burst(100, 0, 0, {})
-    CELLS["write-1k"].run(meter, "page.cache", min(1, options.seconds), options.mb)
+        load.Topic(cluster, min(1000, total - made), durability).burst(100, 0, 0, {})
 
 
-def one_round(clusters, cells, options, scratch):
-    for name, cluster in itertools.product(cells, clusters):
-        possible = [one for one in CELLS[name].durabilities if one in cluster.durabilities]
-        meter = Meter(cluster, [other for other in clusters if other is not cluster], options.drain)
-        for durability in options.durability if len(possible) > 1 else possible:
-            machine.flush(scratch)
-            if isinstance(CELLS[name], Write):
-                machine.warm_memory(options.mb)
-            row = CELLS[name].run(meter, durability, options.seconds, options.mb)
-            yield {"cluster": cluster.name, "cell": name, "durability": durability} | row
+@contextlib.contextmanager
+def new_kuorum(name, cell, options, scratch):
+    """Kuorum starts quickly and needs no warm-up, so each trial has a cluster of its own."""
+    how = {"kuorum": (options.port, options.bin, options.set),
+           "before": (options.port + 100, options.before, "")}[name]
+    with Kuorum(name, scratch, *how, cell in SECURED, bool(CELLS[cell].disk)) as cluster:
+        try:
+            cluster.start_journals()
+            add_idle_partitions(cluster, options.idle_partitions)
+            yield cluster
+            cluster.discard()
+        except FAILURES:
+            kept = program.WORK / f"failed-{name}-{cell}"
+            kept.mkdir(exist_ok=True)
+            for log in cluster.directory.glob("*/log"):
+                shutil.copy(log, kept / f"{log.parent.name}.log")
+            say(f"the servers' logs are in {kept}")
+            raise
+
+
+def new_kafka(secured, options, scratch):
+    if options.keep_kafka and not secured:
+        return KeptKafka(options.keep_kafka.resolve(), options.port + 200)
+    credentials = Credentials(options.bin, scratch / "kafka-security") if secured else None
+    return PausedKafka(scratch, options.port + 200, credentials)
+
+
+def trial(turn, cell, durability, options):
+    """Returns the figures, an error, or both if only the cleaning up failed."""
+    row = {"trial_s": options.seconds}
+    try:
+        with turn as cluster:
+            machine.flush(cluster.directory)
+            meter = Meter(cluster, options.drain)
+            row |= CELLS[cell].run(meter, durability, options.seconds, options.mb)
+    except FAILURES as problem:
+        row["error"] = str(problem)
+    return row
 
 
 def limits(options, scratch):
     for names, measure in ((report.LIMITS, machine.limit),
                            (report.SMALL_LIMITS, machine.small_write_limit)):
         for name in names:
-            yield {"cluster": "machine", "cell": name} | measure(options.bin, scratch, name)
+            try:
+                row = measure(options.bin, scratch, name)
+            except FAILURES as problem:
+                row = {"error": str(problem)}
+            yield {"cluster": "machine", "cell": name} | row
 
 
-def sittings(options, scratch):
-    """The clusters that run at the same time, with their cells."""
-    for secured in (False, True):
-        cells = [name for name in options.cells if name in CELLS and (name in SECURED) == secured]
-        clusters = list(contenders(options, scratch, secured))
-        # With many partitions a cluster that waits for its turn is too busy to stand by.
-        groups = [[cluster] for cluster in clusters] if options.idle_partitions else [clusters]
-        if cells or (not secured and "limits" in options.cells):
-            yield from ((group, cells) for group in groups)
+def sitting(secured, options, scratch, note):
+    """Runs all rounds of the secured cells, or of the others."""
+    cells = [name for name in options.cells if name in CELLS and (name in SECURED) == secured]
+    names = [name for name in CONTENDERS
+             if name in options.clusters or (name == "before" and options.before)]
+    loads = list(dict.fromkeys(warmed_by(cell) for cell in cells if not CELLS[cell].disk))
+    warmth = {}
 
+    def on_kafka(cell):
+        return trial(kafka.turn(), cell, "page.cache", options)
 
-def sitting(clusters, cells, options, scratch, note):
+    def trials(name, cell):
+        possible = CELLS[cell].durabilities
+        if name != "kafka":
+            for durability in options.durability if len(possible) > 1 else possible:
+                turn = new_kuorum(name, cell, options, scratch)
+                yield {"durability": durability} | trial(turn, cell, durability, options)
+        elif warmed_by(cell) in warmth:
+            yield {"durability": "page.cache"} | warmth[warmed_by(cell)] | on_kafka(cell)
+
     with contextlib.ExitStack() as running:
-        for cluster in clusters:
-            say(f"starting {cluster.name}{', secured' if cluster.credentials else ''}")
-            prepare(running.enter_context(cluster), cells, options)
+        if "kafka" in names and loads:
+            say(f"preparing kafka{', secured' if secured else ''}")
+            try:
+                kafka = running.enter_context(new_kafka(secured, options, scratch))
+                add_idle_partitions(kafka, options.idle_partitions)
+                kafka.pause()
+                warmth = warmup.warm(kafka.directory, loads, options.warm, on_kafka)
+            except FAILURES as problem:
+                running.close()
+                note({"cluster": "kafka", "cell": "start", "error": str(problem)})
         for number in range(options.rounds):
-            first = number % len(clusters)
-            rows = one_round(clusters[first:] + clusters[:first], cells, options, scratch)
-            if "limits" in options.cells and not clusters[0].credentials:
-                rows = itertools.chain(rows, limits(options, scratch))
-            for row in rows:
-                note({"round": number + 1, "at": time.time()} | row)
+            first = number % len(names)
+            for cell in cells:
+                for name in names[first:] + names[:first]:
+                    for row in trials(name, cell):
+                        note({"round": number + 1, "cluster": name, "cell": cell} | row)
+            if "limits" in options.cells and not secured:
+                for row in limits(options, scratch):
+                    note({"round": number + 1} | row)
+
+
+def print_report(rows, chart_path):
+    """Returns the regressions."""
+    print(f"\n{'; '.join(dict.fromkeys(report.values(rows, 'setting')))}. Median (least–most).")
+    if short := {row["cell"] for row in rows if row.get("trial_s", TRIAL_S) < TRIAL_S}:
+        print(f"Trials under {TRIAL_S} s, which may miss checkpoints: {', '.join(sorted(short))}.")
+    names = [name for name in CONTENDERS if name in report.values(rows, "cluster")]
+    report.print_comparison(rows, names or ["kuorum"])
+    if picture := chart.draw(rows):
+        chart_path.write_text(picture, encoding="utf-8")
+        say(f"chart: {chart_path}")
+    return targets.check(rows)
 
 
 def main(options, scratch):
     load.build()
-    names = [cluster.name for cluster in contenders(options, scratch, secured=False)]
     setting = f"{machine.description(scratch)}, {options.idle_partitions:,} idle partitions"
-    rows = []
+    rows, problems = [], []
     # An unusable path fails now, but earlier results stay until there is a new one.
     options.out.open("a").close()
+    if options.append:
+        try:
+            rows = [json.loads(line) for line in options.out.read_text().splitlines() if line]
+        except ValueError as problem:
+            raise Failure(f"{options.out} has a line that is not JSON: {problem}") from None
 
     def note(row):
-        rows.append(row)
+        rows.append(row | {"at": time.time(), "setting": setting})
         with options.out.open("a" if len(rows) > 1 else "w") as out:
-            print(json.dumps(row | {"setting": setting}), file=out)
-        what = [str(row.get(key, "")) for key in ("round", "cluster", "cell", "durability")]
+            print(json.dumps(rows[-1]), file=out)
+        what = [str(row[key]) for key in ("round", "cluster", "cell", "durability") if key in row]
         figures = [f"{key}={report.number(row[key])}" for key in report.FIGURES if key in row]
+        if row.get("saturated"):
+            figures.append("SATURATED")
+        if "error" in row:
+            figures.append(f"FAILED: {row['error']}")
+            problems.append(f"{' '.join(what)}: {row['error']}")
         say(" ".join([time.strftime("%T"), *what, *figures]))
 
     try:
-        for clusters, cells in sittings(options, scratch):
-            sitting(clusters, cells, options, scratch, note)
+        for secured in (False, True):
+            sitting(secured, options, scratch, note)
     finally:
         if rows:
-            print(f"\n{setting}. Median (least–most), rounds: {rows[-1]['round']}.")
-            report.print_comparison(rows, names)
-            if picture := chart.draw(rows):
-                options.out.with_suffix(".svg").write_text(picture, encoding="utf-8")
-                say(f"chart: {options.out.with_suffix('.svg')}")
-    return []
+            problems += print_report(rows, options.out.with_suffix(".svg"))
+    return problems
 
 
 if __name__ == "__main__":

@@ -183,9 +183,13 @@ XML
     done
     for node in "${NODES[@]}"; do format "$node" "$id" "${voters:1}" & jobs+=($!); done
     for job in "${jobs[@]}"; do wait "$job"; done
-    for node in "${NODES[@]}"; do start "$node"; done
-    # Controllers first: without them a broker fails too, and its log does not say why.
-    for node in $(printf '%s\n' "${NODES[@]}" | sort -rn); do await_serving "$node"; done
+    # Controllers first: on few cores, brokers that start with them can time out.
+    if ! is_combined; then
+        for node in "${CONTROLLERS[@]}"; do start "$node"; done
+        for node in "${CONTROLLERS[@]}"; do await_serving "$node"; done
+    fi
+    for node in "${NODES[@]}"; do if is_broker "$node"; then start "$node"; fi; done
+    for node in "${NODES[@]}"; do await_serving "$node"; done
     trap - EXIT
     echo "Kafka $VERSION is up: $(address 1)$(is_single || echo ",$(address 2),$(address 3)")"
 }

@@ -8,7 +8,7 @@
  *     burst   -s BYTES -d SECONDS -n RECORDS            as fast as it goes, into an empty topic
  *     stream  -s BYTES -d SECONDS -r RATE -g GAP_MS     at a fixed rate; SIGTERM ends it early
  *             [-k KEYS]                                 gives each record one of so many keys
- *             [-q MS]                                   ends as soon as p99 is sure to exceed this
+ *             [-q RECORDS]                              in flight at most; ends on time even if behind
  *             [-e]                                      prints the slowest write of each second
  *     commit  -s BYTES -d SECONDS -n RECORDS -t COUNT   so many producers commit transactions
  *     read    -d SECONDS                                the whole topic, again and again
@@ -22,6 +22,7 @@
 #include <librdkafka/rdkafka.h>
 #include <math.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -30,21 +31,24 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { PATIENCE_S = 60, POOL_BYTES = 8 << 20, CONFIGS_MAX = 16, BUCKETS = 4096 };
+enum { PATIENCE_S = 60, DRAIN_S = 5, POOL_BYTES = 8 << 20, CONFIGS_MAX = 16, BUCKETS = 4096 };
 /* Latencies are counted in buckets that widen by this factor: hours take no more memory. */
 static const double BUCKET_STEP = 1.005;
+/* A stream's rate counts acknowledgements in this last share of its time, so that it does not
+ * depend on the latency. */
+static const double STEADY_SHARE = 0.75;
 
 static struct {
     const char *topic, *principal;
     char *configs[CONFIGS_MAX];
     int partitions, producers, config_count, prints_progress, prints_slowest, waits;
-    long size, records, keys;
-    double seconds, rate, gap_ms, p99_max_ms;
+    long size, records, keys, in_flight;
+    double seconds, rate, gap_ms;
 } asked;
 
 static struct {
     atomic_long records, failed;
-    long bytes, late, latencies[BUCKETS];
+    long bytes, steady_acks, latencies[BUCKETS];
     double start, last_ack, gap_max, latency_max;
 } seen;
 
@@ -54,6 +58,7 @@ static struct { double at, latency; } slowest;
 static rd_kafka_t *client;
 static rd_kafka_topic_t *topic;
 static atomic_int stopped;
+static sem_t window;
 static char why[512];
 
 static double seconds_of(clockid_t clock) {
@@ -196,8 +201,8 @@ static void time_ack(long record) {
     double at = now(), gap = at - seen.last_ack, latency = at - due(record);
     count_latency(latency);
     if (asked.prints_slowest) keep_slowest(latency);
-    if (asked.p99_max_ms && latency * 1e3 > asked.p99_max_ms) seen.late++;
-    if (seen.late > asked.rate * asked.seconds / 100) stopped = 1;
+    double left = seen.start + asked.seconds - at;
+    if (left > 0 && left < STEADY_SHARE * asked.seconds) seen.steady_acks++;
     seen.gap_max = fmax(seen.gap_max, gap);
     seen.last_ack = at;
     if (gap * 1e3 > asked.gap_ms)
@@ -217,6 +222,7 @@ static void print_latencies(void) {
 
 static void delivered(rd_kafka_t *from, const rd_kafka_message_t *message, void *opaque) {
     (void)from, (void)opaque;
+    if (seen.start && asked.in_flight) sem_post(&window);
     if (!seen.start) {
         check("first write", message->err);
     } else if (message->err) {
@@ -263,9 +269,10 @@ static char *begin_writing(void) {
     return (char *)pool;
 }
 
-/* Its deadline is the client's message.timeout.ms. */
+/* Without -q, its deadline is the client's message.timeout.ms. */
 static void await_acks(long sent) {
-    while (seen.records + seen.failed < sent) usleep(500);
+    double end = asked.in_flight ? now() + DRAIN_S : INFINITY;
+    while (seen.records + seen.failed < sent && now() < end) usleep(500);
 }
 
 /* Leaves the JSON object open for what a verb has to add. */
@@ -290,18 +297,24 @@ static void stop(int number) { stopped = number; }
 
 static void stream(void) {
     signal(SIGTERM, stop);
+    sem_init(&window, 0, asked.in_flight);
     char *pool = begin_writing();
     long sent = 0;
     for (; sent < asked.rate * asked.seconds && !stopped; sent++) {
+        if (asked.in_flight && (sem_wait(&window) || now() > seen.start + asked.seconds)) break;
         double early = due(sent) - now();
         /* Waking for each of 70,000 records a second would take much of a core. */
         if (early > 0) usleep(asked.rate > 2000 ? 1000 : early * 1e6);
         send_record(RD_KAFKA_PARTITION_UA, pool + sent * asked.size % POOL_BYTES, sent);
     }
     await_acks(sent);
+    /* A late acknowledgement must not print its gap into this line. */
+    flockfile(stdout);
     print_slowest();
     print_totals();
+    printf(", \"unanswered\": %ld", sent - seen.records - seen.failed);
     print_latencies();
+    printf(", \"records_s\": %.1f", seen.steady_acks / (STEADY_SHARE * asked.seconds));
     printf(", \"gap_max_ms\": %.3f}\n", seen.gap_max * 1e3);
 }
 
@@ -440,7 +453,7 @@ static rd_kafka_conf_t *parse(int argc, char **argv) {
         case 'r': asked.rate = atof(optarg); break;
         case 'g': asked.gap_ms = atof(optarg); break;
         case 'k': asked.keys = atol(optarg); break;
-        case 'q': asked.p99_max_ms = atof(optarg); break;
+        case 'q': asked.in_flight = atol(optarg); break;
         case 't': asked.producers = atoi(optarg); break;
         case 'u': asked.principal = optarg; break;
         case 'X': set(conf, optarg, split(optarg)); break;

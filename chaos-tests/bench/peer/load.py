@@ -42,6 +42,15 @@ def flags(flag, settings):
     return [f"{flag}{key}={value}" for key, value in settings.items()]
 
 
+def delete(cluster, topic):
+    output(PROGRAM, "delete", cluster.bootstrap, topic, 0, *flags("-X", CLIENT | cluster.login))
+    deadline = time.monotonic() + 60
+    while cluster.has_files_of(topic):
+        if time.monotonic() > deadline:
+            raise Failure(f"{cluster.name} keeps the files of a deleted topic")
+        time.sleep(0.02)
+
+
 class Topic:
     """A new topic with three replicas. As a context it is deleted after a block that succeeds."""
 
@@ -49,7 +58,8 @@ class Topic:
 
     def __init__(self, cluster, partitions, durability, configs=None):
         self.cluster, self.partitions = cluster, partitions
-        self.name = f"{TOPIC_PREFIX}{next(self.numbers)}"
+        # A cluster may outlive this run.
+        self.name = f"{TOPIC_PREFIX}{os.getpid()}x{next(self.numbers)}"
         configs = {"min.insync.replicas": 2} | cluster.durabilities[durability] | (configs or {})
         output(*self.command("create", {}, *flags("-C", configs)))
 
@@ -57,14 +67,8 @@ class Topic:
         return self
 
     def __exit__(self, problem, *_):
-        if problem:
-            return
-        output(*self.command("delete", {}))
-        deadline = time.monotonic() + 60
-        while self.cluster.has_files_of(self.name):
-            if time.monotonic() > deadline:
-                raise Failure(f"{self.cluster.name} keeps the files of a deleted topic")
-            time.sleep(0.02)
+        if not problem:
+            delete(self.cluster, self.name)
 
     def copy_on(self, cluster, prefix=""):
         """The topic that a mirror of this one creates on `cluster`."""
@@ -101,6 +105,11 @@ class Topic:
         client = PRODUCER | {"linger.ms": linger_ms} | (client or {})
         return background(self.command("stream", client, *options), seconds, paused)
 
+    def keyed(self, rate, seconds, in_flight, client=ONE_PER_REQUEST):
+        """Without a rate, each acknowledgement releases the next record. The load is paused."""
+        options = ["-k", 1_000_000, "-q", in_flight]
+        return self.stream(rate or 1e9, seconds, client=client, options=options, paused=True)
+
     def transactions(self, producers, seconds):
         """Ten records of 100 bytes in each. The load is paused."""
         options = ["-s", 100, "-n", 10, "-t", producers, "-d", seconds]
@@ -131,9 +140,12 @@ class Stream:
     def stop(self):
         self.process.terminate()
 
-    def result(self):
+    def begin(self):
         self.process.send_signal(signal.SIGCONT)
-        if self.process.wait(self.seconds + 300):
+
+    def result(self, patience_s=300):
+        self.begin()
+        if self.process.wait(self.seconds + patience_s):
             raise Failure(f"the load ended with {self.process.returncode}")
         self.lines.seek(0)
         *notes, totals = map(json.loads, self.lines)

@@ -6,9 +6,11 @@ import time
 from statistics import median
 
 import bare
+import churn
 import load
 import machine
 import program
+import stalls
 import tail
 from cluster import Kuorum
 from load import GAP_MS, RECORD_BYTES, Topic
@@ -25,7 +27,7 @@ MEMORY_JUDGED_FROM_S = 110
 def parse():
     parser = program.parser(__doc__, port=23300)
     add = parser.add_argument
-    add("--minutes", type=positive(float), default=10, help="of load")
+    add("--minutes", type=positive(float), help="of load; if not given, 10, or 60 with --churn")
     add("--percent", type=positive(float), default=60, help="of what the disk takes")
     add("--mb-s", type=positive(float), help="this rate, and the disk is not measured")
     add("--disk-gb", type=positive(float), default=15, help="what all replicas may hold")
@@ -34,7 +36,14 @@ def parse():
     instead("--tail", action="store_true",
             help=f"small flushed writes during retention and compaction, beside --mb-s of other "
                  f"topics ({tail.OTHERS_MB_S} if not given)")
-    return parser.parse_args()
+    instead("--stalls", action="store_true",
+            help=f"does memory return after stalls? At --mb-s ({stalls.MB_S} if not given)")
+    instead("--churn", nargs="*", choices=list(churn.PER_MINUTE),
+            help="short-lived clients on a combined node: of these kinds, or of all")
+    add("--speed", type=positive(float), default=1, help="multiplies the rates of --churn")
+    options = parser.parse_args()
+    options.minutes = options.minutes or (10 if options.churn is None else 60)
+    return options
 
 
 def share_of_disk(options, scratch):
@@ -71,10 +80,10 @@ def growth(memory):
             yield f"broker {broker} grew from {early:.0f} to {late:.0f} MB"
 
 
-def problems(results, memory, mb_s, stalls):
+def problems(results, memory, mb_s, of_disk):
     for name, result in results.items():
-        if len(result["gaps"]) > 2 * stalls + 4:
-            yield f"{name}: {len(result['gaps'])} gaps over {GAP_MS} ms; the disk had {stalls}"
+        if len(result["gaps"]) > 2 * of_disk + 4:
+            yield f"{name}: {len(result['gaps'])} gaps over {GAP_MS} ms; the disk had {of_disk}"
         if result["failed"]:
             yield f"{name}: {result['failed']} records were not acknowledged"
     if results["page.cache"]["mb"] < 0.95 * mb_s * results["page.cache"]["seconds"]:
@@ -111,7 +120,11 @@ def without_cluster(mb_s, seconds, options, scratch):
 
 
 def main(options, scratch):
+    if options.churn is not None:
+        return churn.run(options, scratch)
     load.build()
+    if options.stalls:
+        return stalls.run(options, scratch)
     if options.tail:
         return tail.run(options, scratch)
     mb_s = options.mb_s or share_of_disk(options, scratch)

@@ -111,6 +111,13 @@ def flush(directory):
     output("sync", "--file-system", directory)
 
 
+def evict(directory):
+    """Drops the files below a directory from the page cache, as far as they are on the disk."""
+    for path in filter(Path.is_file, directory.rglob("*")):
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def description(directory):
     system = output("df", "--output=fstype", directory).split()[-1]
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 1e9

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -19,6 +20,9 @@ PORT_MAX = 65535 - 300
 
 class Failure(Exception):
     """The measurement cannot go on."""
+
+
+FAILURES = (Failure, OSError, subprocess.TimeoutExpired)
 
 
 def positive(kind):
@@ -63,12 +67,23 @@ def say(text):
     print(text, file=sys.stderr, flush=True)
 
 
-def output(*command, timeout=300):
+def output(*command, timeout=300, env=None):
     words = [str(word) for word in command]
-    done = subprocess.run(words, text=True, capture_output=True, timeout=timeout)
+    done = subprocess.run(words, text=True, capture_output=True, timeout=timeout, env=env)
     if done.returncode:
         raise Failure(f"{' '.join(words[:2])}: exit {done.returncode}: {done.stderr.strip()}")
     return done.stdout
+
+
+def await_line(log, text):
+    """Returns the first line of a growing file that contains the text."""
+    deadline = time.monotonic() + 60
+    while time.monotonic() < deadline:
+        for line in log.read_text(errors="replace").splitlines():
+            if text in line:
+                return line
+        time.sleep(0.1)
+    raise Failure(f"{log} does not say {text!r}")
 
 
 @contextlib.contextmanager
@@ -96,7 +111,7 @@ def run(main, options):
         options.data.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix="run-", dir=options.data) as scratch:
             problems = main(options, Path(scratch).resolve())
-    except (Failure, OSError, subprocess.TimeoutExpired) as problem:
+    except FAILURES as problem:
         problems = [problem]
     except KeyboardInterrupt:
         problems = ["interrupted"]

@@ -2,8 +2,6 @@
 """The latency of small flushed writes with the scrub running and paused, in turn."""
 
 import argparse
-import contextlib
-import http.client
 import json
 import time
 from pathlib import Path
@@ -12,7 +10,7 @@ from statistics import median
 import load
 import machine
 import program
-from cluster import Kuorum
+from cluster import Kuorum, request
 from load import RECORD_BYTES, Topic
 from program import Failure, positive
 from report import print_table, ratio, spread
@@ -32,16 +30,6 @@ def parse() -> argparse.Namespace:
     add("--seconds", type=positive(float), default=4, help="of one measurement")
     add("--mb", type=positive(int), default=400, help="the size of the log to scrub")
     return parser.parse_args()
-
-
-def request(port: int, method: str, path: str, body: str | None = None) -> str:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=30)) as server:
-        server.request(method, path, body, {"Content-Type": "application/json"})
-        response = server.getresponse()
-        text = response.read().decode()
-    if response.status != http.client.OK:
-        raise Failure(f"{method} {path}: {response.status} {text}")
-    return text
 
 
 def scrubbed_mb(cluster: Kuorum) -> float:

@@ -1,0 +1,122 @@
+"""Short-lived groups, transactional ids and topics on a combined node. Fails if it grows."""
+
+import contextlib
+import socket
+import struct
+import subprocess
+import time
+from argparse import Namespace
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from statistics import median
+
+import machine
+from program import Failure, child, say
+from report import print_table
+from short_lived import JOBS, SHARED, Client, Refused
+
+PER_MINUTE = {"groups": 150, "transactions": 135, "topics": 30}
+# Clients that run at once, so that a slow node does not lower the rate.
+CLIENTS = 16
+SETTINGS = (
+    "offsets.retention.minutes=1 offsets.retention.check.interval.ms=10000 "
+    "transactional.id.expiration.ms=60000 producer.id.expiration.ms=60000 "
+    "transaction.remove.expired.transaction.cleanup.interval.ms=10000 "
+    # The defaults of a real cluster, which a development node lowers.
+    "offsets.topic.num.partitions=50 transaction.state.log.num.partitions=50")
+# Only anonymous memory is judged. The rest is mostly the program's code, which hides growth.
+JUDGED = "anonymous, MB"
+Sample = dict[str, float]
+
+
+@contextlib.contextmanager
+def node(options: Namespace, scratch: Path) -> Iterator[int]:
+    """Yields the node's process id."""
+    # Otherwise another run's node could answer in the place of this one.
+    socket.create_server(("127.0.0.1", options.port)).close()
+    command = [options.bin / "kuorum-server", "dev", "--port", options.port, "--data",
+               scratch / "data", *(f"--set={one}" for one in f"{SETTINGS} {options.set}".split())]
+    log, deadline = scratch / "node.log", time.monotonic() + 120
+    with log.open("w") as file, child(command, stdout=file, stderr=subprocess.STDOUT) as process:
+        while True:
+            with contextlib.suppress(ConnectionRefusedError):
+                with contextlib.closing(Client(options.port, SHARED)) as client:
+                    client.create_topic()
+                break
+            if process.poll() is not None or time.monotonic() > deadline:
+                raise Failure(f"the node did not start: {log.read_text()}")
+            time.sleep(0.2)
+        yield process.pid
+
+
+def churn(options: Namespace, pid: int, rates: dict[str, float]) -> list[Sample]:
+    """Starts the clients as they become due, and samples the node once a second."""
+    samples: list[Sample] = []
+    started: Counter[str] = Counter()
+    done: dict[str, list[int]] = {kind: [] for kind in rates}
+
+    def work(kind: str, number: int) -> None:
+        try:
+            with contextlib.closing(Client(options.port, f"churn-{kind}-{number}")) as client:
+                JOBS[kind](client, number)
+            done[kind].append(number)
+        except (Refused, OSError, struct.error) as problem:
+            say(f"{kind} {number}: {problem}")
+
+    pool, start = ThreadPoolExecutor(CLIENTS), time.monotonic()
+    try:
+        while (minutes := (time.monotonic() - start) / 60) < options.minutes:
+            for kind, rate in rates.items():
+                while started[kind] < rate * minutes:
+                    pool.submit(work, kind, started[kind])
+                    started[kind] += 1
+            while len(samples) < minutes * 60:
+                samples.append(measure(pid) | {kind: len(done[kind]) for kind in rates})
+                if len(samples) % 60 == 0:
+                    figures = "; ".join(f"{name} {n:.5g}" for name, n in samples[-1].items())
+                    say(f"minute {len(samples) // 60}: {figures}")
+            time.sleep(0.2)
+    except KeyboardInterrupt:
+        pass
+    finally:
+        pool.shutdown(cancel_futures=True)
+    return samples
+
+
+def measure(pid: int) -> Sample:
+    return {JUDGED: machine.memory_mb(pid, "RssAnon") + machine.memory_mb(pid, "VmSwap"),
+            "resident, MB": machine.memory_mb(pid),
+            "threads": len(list(Path(f"/proc/{pid}/task").iterdir())),
+            "open files": len(list(Path(f"/proc/{pid}/fd").iterdir()))}
+
+
+def summary(samples: list[Sample]) -> Sample:
+    """The clients that finished per minute, and the medians of the other figures."""
+    first, last = samples[0], samples[-1]
+    return {name: (last[name] - first[name]) * 60 / (len(samples) - 1) if name in JOBS
+            else median(sample[name] for sample in samples) for name in first}
+
+
+def run(options: Namespace, scratch: Path) -> list[str]:
+    rates = {kind: PER_MINUTE[kind] * options.speed for kind in options.churn or PER_MINUTE}
+    with node(options, scratch) as pid:
+        print(f"{machine.description(scratch)}: the node is process {pid}.", flush=True)
+        samples = churn(options, pid, rates)
+    length = len(samples) // 4
+    if length < 2:
+        return ["the run was too short to judge memory"]
+    quarters = [summary(samples[n * length:(n + 1) * length]) for n in range(4)]
+    print_table(f"Medians, and clients per minute, over {len(samples) / 60:.0f} minutes",
+                ["quarter", *quarters[0]],
+                [[n, *(f"{figure:.1f}" for figure in quarter.values())]
+                 for n, quarter in enumerate(quarters, 1)])
+    early, late = quarters[1][JUDGED], quarters[3][JUDGED]
+    print(f"\nAnonymous memory, last quarter against the second: {late / early - 1:+.1%}.")
+    held = summary(samples[length:])
+    problems = [f"only {held[kind]:.0f} of {rate:.0f} {kind} a minute finished"
+                for kind, rate in rates.items() if held[kind] < 0.95 * rate]
+    if late > 1.1 * early:
+        problems.append(f"the node grew from {early:.1f} to {late:.1f} MB")
+    return problems
