@@ -31,6 +31,11 @@ modules() { # folder list
     fill "$work/$1" "$here/node/$2" packages "$work/$1" "$here/node/$2"
     cp "$here/node/conformance.js" "$work/$1/"
 }
+conda_packages() { # folder list purpose
+    need micromamba "$3"
+    packages() { rmdir "$1" && micromamba create -q -y -p "$1" -c conda-forge -f "$2"; }
+    fill "$work/$1" "$here/$2" packages "$work/$1" "$here/$2"
+}
 go_program() { # name list
     need go franz-go
     (cd "$here/go" && go build -modfile="$2" -o "$work/$1" .) || exit 1
@@ -54,9 +59,9 @@ for client in "$@"; do
         kafka-[0-9].[0-9] | debezium) jars "$client-jars" "$client.xml" ;;
         mysql)
             [ -z "${MYSQL_DIR:-}" ] || continue
-            need micromamba "Debezium's database, unless MYSQL_DIR names an installation of MySQL"
-            packages() { rmdir "$1" && micromamba create -q -y -p "$1" -c conda-forge -f "$2"; }
-            fill "$work/mysql" "$here/migration/mysql.txt" packages "$work/mysql" "$here/migration/mysql.txt" ;;
+            conda_packages mysql migration/mysql.txt "Debezium's database, unless MYSQL_DIR names an installation of MySQL" ;;
+        archive) need curl "requests to the S3 server"; "$here/install.sh" matrix garage || exit 1 ;;
+        garage) conda_packages garage archive/garage.txt "the S3 server" ;;
         rust) ;; # `make build` makes it
         franz-go) go_program franz-go go.mod ;;
         older-franz-go) go_program older-franz-go older.mod ;;

@@ -9,6 +9,7 @@
 # `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
 # `migration` moves from Apache Kafka through mirrors; it too runs only when it is chosen.
+# `archive` tiers topics to a real S3 server, and makes it fail; it too runs only when it is chosen.
 # `CLIENT:LOGIN` runs a story on a secure cluster, with one of the logins of security/setup.py. `logins` and
 # `security-tools` try every login, and wrong ones; the latter also manages users, ACLs and quotas.
 # What kills a broker, adds one or changes settings is done to a cluster of this script's own only.
@@ -61,7 +62,7 @@ if [ -n "${DEV:-}" ]; then
 fi
 if [ -n "${KUORUM_BOOTSTRAP:-}" ]; then
     running=given
-    clients=$(tr ' ' '\n' <<<"$clients" | grep -vE ':|^(truncation|compaction|admin-api|mirror|migration)$')
+    clients=$(tr ' ' '\n' <<<"$clients" | grep -vE ':|^(truncation|compaction|admin-api|mirror|migration|archive)$')
 else
     running='' issuer=''
     trap 'cluster clean; [ -z "$issuer" ] || kill "$issuer"' EXIT
@@ -121,6 +122,7 @@ for story in $clients; do
         streams) WORK=$work java -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp "$work/programs-jars/*" "$here/java/Streams.java" ;;
         mirror) WORK=$work "$here/mirror/mirror.sh" ;;
         migration) WORK=$work PYTHONPATH="$here/python:$here/matrix" "$work/python/bin/python" -B "$here/migration/migration.py" ;;
+        archive) WORK=$work PYTHONPATH="$here/python:$here/matrix" "$work/python/bin/python" -B "$here/archive/archive.py" ;;
         compaction) (cd "$here/python" && JAVA_READER="$here/java/FromTheBeginning.java" "$work/python/bin/python" -B compaction.py) ;;
         truncation) (cd "$here/python" && JAVA_READER="$here/java/Truncation.java" "$work/python/bin/python" -B truncation.py) ;;
         matrix) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/matrix/matrix.py" ;;

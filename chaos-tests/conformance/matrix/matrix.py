@@ -105,9 +105,13 @@ def committed_offset(group: str, topic: str) -> int:
         consumer.close()
 
 
+def group_of(reader: Reader, mode: str, topic: Topic, isolation: str) -> str:
+    return f"{topic.name}-{reader.client.name}-{mode}-{isolation}"
+
+
 def run_cell(reader: Reader, mode: str, topic: Topic, isolation: str = "read_committed") -> None:
     """One consumer reads part of the topic. The next must resume from the offset it committed."""
-    group = f"{topic.name}-{reader.client.name}-{mode}-{isolation}"
+    group = group_of(reader, mode, topic, isolation)
     hides_aborted = reader.client.hides_aborted and isolation == "read_committed"
     expected = topic.committed if hides_aborted else topic.written
     start = 0

@@ -5,7 +5,7 @@ import json
 import os
 import sys
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer
 
 FROM, TO, GROUP, ID = sys.argv[1:]
 BOOTSTRAP = {"bootstrap.servers": os.environ["KUORUM_BOOTSTRAP"]}
@@ -25,11 +25,26 @@ def book(producer, consumer, transfers):
     producer.commit_transaction(PATIENCE)
 
 
+def committed(consumer, partitions):
+    """Where the last committed transaction ended. Waits for open ones that hold offsets."""
+    positions = consumer.committed(partitions, PATIENCE)
+    for at in positions:
+        if at.error is not None:
+            raise KafkaException(at.error)
+        if at.offset < 0:
+            at.offset = OFFSET_BEGINNING
+    return positions
+
+
+def assign(consumer, partitions):
+    """Left to fetch the offsets itself, librdkafka applies auto.offset.reset if a rebalance comes
+    while it retries after UNSTABLE_OFFSET_COMMIT. It does so with Apache Kafka too."""
+    consumer.assign(committed(consumer, partitions))
+
+
 def go_back(consumer):
-    """To where the last committed transaction has ended."""
-    for at in consumer.committed(consumer.assignment(), PATIENCE):
-        offset = at.offset if at.offset >= 0 else OFFSET_BEGINNING
-        consumer.seek(TopicPartition(at.topic, at.partition, offset))
+    for at in committed(consumer, consumer.assignment()):
+        consumer.seek(at)
 
 
 def work():
@@ -47,7 +62,7 @@ def work():
     )
     transfers = []
     # What it has read of partitions that are another's now is the other one's to book.
-    consumer.subscribe([FROM], on_revoke=lambda *_: transfers.clear())
+    consumer.subscribe([FROM], on_assign=assign, on_revoke=lambda *_: transfers.clear())
     while True:
         message = consumer.poll(0 if transfers else 0.2)
         if message is not None and message.error() is None:

@@ -165,7 +165,7 @@ def list_offsets(s: Script) -> None:
         {
             "PartitionIndex": partition,
             "CurrentLeaderEpoch": s.usually(s.pick(-1, 0), 1),
-            "Timestamp": s.usually(s.pick(-1, -1, -2, -3, time, time), 0, -4, -5, -9),
+            "Timestamp": s.usually(s.pick(-1, -1, -2, -3, time, time), 0, -4, -5, -6, -9),
         }
         for partition in s.usually(s.partitions(), [0, 0])
     ]

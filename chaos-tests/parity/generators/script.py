@@ -12,7 +12,7 @@ T = TypeVar("T")
 # The versions that the scenarios are written for. A newly served version is added here, and its
 # new fields to the scenario that sends it.
 VERSIONS = {
-    "Produce": (3, 13), "Fetch": (4, 18), "ListOffsets": (1, 10), "Metadata": (0, 13),
+    "Produce": (3, 13), "Fetch": (4, 18), "ListOffsets": (1, 11), "Metadata": (0, 13),
     "OffsetCommit": (2, 10), "OffsetFetch": (1, 10), "FindCoordinator": (0, 6),
     "JoinGroup": (0, 9), "Heartbeat": (0, 4), "LeaveGroup": (0, 5), "SyncGroup": (0, 5),
     "DescribeGroups": (0, 6), "ListGroups": (0, 5), "SaslHandshake": (0, 1),
