@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use crate::credentials::Credentials;
 
 const CALL: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
 
 /// Asks the controllers of one cluster.
@@ -120,32 +121,7 @@ impl Admin {
                 .collect::<BTreeMap<_, _>>(),
             dry_run: false,
         };
-        let body = serde_json::to_vec(&topic)?;
-        let mut problem = String::new();
-        for controller in self.controllers() {
-            let url = format!("{controller}/api/v1/topics");
-            let call = self
-                .request(Method::POST, &url)
-                .header("content-type", "application/json");
-            match call.body(body.clone()).send().await {
-                Ok(answer) if answer.status().is_success() => {
-                    return self
-                        .wait_until(
-                            Duration::from_secs(30),
-                            &format!("{name} is led"),
-                            async || {
-                                let all = self.partitions(name).await?;
-                                Ok(all.len() == partitions as usize
-                                    && all.iter().all(|partition| partition.leader.is_some()))
-                            },
-                        )
-                        .await;
-                }
-                Ok(answer) => problem = answer.text().await.unwrap_or_default(),
-                Err(unreachable) => problem = unreachable.to_string(),
-            }
-        }
-        bail!("could not create {name}: {problem}")
+        self.create(&topic).await
     }
 
     /// Every partition of a topic.
@@ -268,21 +244,12 @@ impl Admin {
         Ok(serde_json::from_slice(&answer)?)
     }
 
-    /// What is on the move. The active controller may just have been killed: its successor is
-    /// waited for.
+    /// The reassignments in progress.
     ///
     /// # Errors
-    /// When no controller answers for ten seconds.
+    /// When no controller answers.
     pub async fn reassignments(&self) -> Result<ReassignmentPage> {
-        let until = Instant::now() + Duration::from_secs(10);
-        loop {
-            match self.get("/api/v1/reassignments").await {
-                Err(_) if Instant::now() < until => {
-                    tokio::time::sleep(BETWEEN_LOOKS).await;
-                }
-                answer => return answer,
-            }
-        }
+        self.get("/api/v1/reassignments").await
     }
 
     /// Takes a move back.
@@ -405,47 +372,46 @@ impl Admin {
         self.send(Method::PATCH, &path, body).await.map(drop)
     }
 
-    /// The body of the first answer that is good.
+    /// Returns the body of the first successful response. A fault may just have hit the active
+    /// controller, so the request is retried while every reachable controller reports an election.
     async fn send(&self, method: Method, path: &str, body: Option<Vec<u8>>) -> Result<Vec<u8>> {
-        let mut problem = String::from("there are no controllers");
-        for controller in self.controllers() {
-            let url = format!("{controller}{path}");
-            let mut call = self.request(method.clone(), &url);
-            if let Some(body) = &body {
-                call = call
-                    .header("content-type", "application/json")
-                    .body(body.clone());
-            }
-            match call.send().await {
-                Ok(answer) if answer.status().is_success() => {
-                    return Ok(answer.bytes().await?.to_vec());
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
+        loop {
+            let (mut refusals, mut unreachable) = (Vec::new(), Vec::new());
+            for controller in self.controllers() {
+                let mut call = self.request(method.clone(), &format!("{controller}{path}"));
+                if let Some(body) = &body {
+                    call = call
+                        .header("content-type", "application/json")
+                        .body(body.clone());
                 }
-                Ok(answer) => problem = answer.text().await.unwrap_or_default(),
-                Err(unreachable) => problem = unreachable.to_string(),
+                match call.send().await {
+                    Ok(response) if response.status().is_success() => {
+                        return Ok(response.bytes().await?.to_vec());
+                    }
+                    Ok(response) => refusals.push(response.text().await.unwrap_or_default()),
+                    Err(error) => unreachable.push(error.to_string()),
+                }
             }
+            let is_election =
+                !refusals.is_empty() && refusals.iter().all(|it| it.contains("NOT_CONTROLLER"));
+            if !is_election || Instant::now() >= deadline {
+                bail!(
+                    "{method} {path}: {}",
+                    [refusals, unreachable].concat().join("; ")
+                );
+            }
+            tokio::time::sleep(BETWEEN_LOOKS).await;
         }
-        bail!("{method} {path}: {problem}")
     }
 
-    /// Asks for something; every controller in turn until one answers.
+    /// Gets a resource from the first controller that serves it.
     ///
     /// # Errors
     /// When none does.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        let mut problem = String::from("there are no controllers");
-        for controller in self.controllers() {
-            let url = format!("{controller}{path}");
-            match self.request(Method::GET, &url).send().await {
-                Ok(answer) if answer.status().is_success() => {
-                    let body = answer.bytes().await?;
-                    return serde_json::from_slice(&body).with_context(|| {
-                        format!("{path} answered {}", String::from_utf8_lossy(&body))
-                    });
-                }
-                Ok(answer) => problem = answer.text().await.unwrap_or_default(),
-                Err(unreachable) => problem = unreachable.to_string(),
-            }
-        }
-        bail!("no controller answers {path}: {problem}")
+        let body = self.send(Method::GET, path, None).await?;
+        serde_json::from_slice(&body)
+            .with_context(|| format!("{path} answered {}", String::from_utf8_lossy(&body)))
     }
 }

@@ -17,6 +17,7 @@ pub struct LocalCluster {
     port_base: u16,
     binaries: PathBuf,
     delete_on_drop: bool,
+    is_single_node: bool,
     hosts: String,
     open_files: Option<u32>,
     /// If `None`, the variable `SECURE` and the existing cluster decide.
@@ -114,6 +115,7 @@ impl LocalCluster {
             port_base,
             binaries: binaries.into(),
             delete_on_drop: false,
+            is_single_node: false,
             hosts: String::new(),
             open_files: None,
             secure: None,
@@ -139,6 +141,13 @@ impl LocalCluster {
     #[must_use]
     pub fn secure(mut self, secure: bool) -> Self {
         self.secure = Some(secure);
+        self
+    }
+
+    /// The same, with only one broker and one controller.
+    #[must_use]
+    pub fn single_node(mut self) -> Self {
+        self.is_single_node = true;
         self
     }
 
@@ -455,6 +464,9 @@ impl LocalCluster {
             .env("SET", set)
             .env("HOSTS", &self.hosts)
             .stdin(Stdio::null());
+        if self.is_single_node {
+            command.env("SINGLE_NODE", "1");
+        }
         if let Some(secure) = self.secure {
             command.env("SECURE", u8::from(secure).to_string());
         }

@@ -8,7 +8,9 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Parser;
 
-use crate::commands::{chaos, conformance, demo, faults, handover, kill_a_broker, many_replicas};
+use crate::commands::{
+    chaos, conformance, demo, faults, handover, kill_a_broker, many_replicas, power_cut,
+};
 
 /// Tests and demonstrations with real Kuorum processes.
 #[derive(Debug, Parser)]
@@ -29,6 +31,8 @@ enum Command {
     KillABroker(kill_a_broker::Arguments),
     /// Runs more replicas than a broker has file descriptors.
     ManyReplicas(many_replicas::Arguments),
+    /// Imitates power cuts on ext4 and XFS images. Needs root and xfsprogs.
+    PowerCut(power_cut::Arguments),
 }
 
 fn main() -> Result<ExitCode> {
@@ -42,5 +46,6 @@ fn main() -> Result<ExitCode> {
         Command::ManyReplicas(arguments) => {
             many_replicas::run(&arguments).map(|()| ExitCode::SUCCESS)
         }
+        Command::PowerCut(arguments) => power_cut::run(&arguments),
     }
 }

@@ -27,6 +27,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
+from zlib import crc32
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -117,6 +118,9 @@ class Cluster:
                 connection.request(method, path)
                 statuses.add(connection.getresponse().status)
         return statuses
+
+    def data(self, broker: str) -> Path:
+        return Path(self.env["CLUSTER_DIR"], f"broker-{broker}", "data")
 
     def level(self) -> int:
         features = self.ask("features", "list")["features"]
@@ -361,6 +365,8 @@ def rolling(cluster: Cluster, before: Path, setup: str, settings: str) -> None:
 
         upgrade_and_roll_back(cluster, before, stage)
         upgrade_and_finalize(cluster, before, stage)
+        refuse_a_live_journal(cluster, before)
+        workload.stage(f"{setup}: the older release refuses a live journal")
         load.check()
 
 
@@ -379,6 +385,9 @@ def upgrade_and_roll_back(cluster: Cluster, before: Path, stage: Callable[[str],
     cluster.ask("topics", "create", "up-wide-before", "--partitions", "200")
     stage("upgraded")
     expect("kuorum.version after the upgrade", cluster.level(), level)
+    # Below level 4 there is no journal, so even a killed broker can roll back.
+    cluster.script(after, "kill", "broker", "1")
+    expect("a journal before level 4", (cluster.data("1") / "journal").exists(), False)
     cluster.roll(before, "broker", "1")
     stage("one broker rolled back")
     cluster.roll(before, "broker", "23")
@@ -405,6 +414,36 @@ def upgrade_and_finalize(cluster: Cluster, before: Path, stage: Callable[[str], 
     expect("kuorum.version after raising it", cluster.level(), NEWEST_LEVEL)
     cluster.ask("topics", "create", "up-wide-after", "--partitions", "200")
     stage("feature levels raised")
+
+
+def fingerprints(directory: Path) -> set[tuple[Path, int, int]]:
+    """The path, modification time and checksum of everything in a directory."""
+    return {
+        (path, path.stat().st_mtime_ns, crc32(path.read_bytes()) if path.is_file() else 0)
+        for path in directory.rglob("*")
+    }
+
+
+def refuse_a_live_journal(cluster: Cluster, before: Path) -> None:
+    """The older release cannot replay a journal, so it must not open the logs."""
+    after, data = cluster.programs, cluster.data("1")
+
+    def has_version(version: int) -> bool:
+        return f"version={version}" in (data / "meta.properties").read_text().splitlines()
+
+    wait_for("a journal without a restart", lambda: has_version(2))
+    cluster.script(after, "kill", "broker", "1")
+    files = fingerprints(data)
+    config = data.with_name("broker.properties")
+    command = [str(before / "kuorum-broker"), "run", "--config", str(config)]
+    done = subprocess.run(command, text=True, capture_output=True, timeout=TIMEOUT, check=False)
+    is_refused = done.returncode == 1 and "meta.properties has version 2" in done.stderr
+    expect(f"the older release refuses: {done.stderr}", is_refused, True)
+    expect("files that it changed", fingerprints(data) ^ files, set())
+    cluster.roll(after, "broker", "1")
+    cluster.script(after, "stop", "broker", "1")
+    expect("meta.properties has version 1 after a clean stop", has_version(1), True)
+    cluster.roll(after, "broker", "1")
 
 
 def check_acknowledged(cluster: Cluster, expected: dict[str, Any]) -> None:

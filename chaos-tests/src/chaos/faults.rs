@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use kuorum_storage::META_PROPERTIES;
+use kuorum_storage::journal::JOURNAL;
 
 use super::network::{FIRST_SITE, Network, SECOND_SITE};
 use crate::cluster::{LocalCluster, Process, Ready};
@@ -38,8 +40,32 @@ pub struct PowerCut {
 /// What takes the room of a disk that is full.
 const FILLER: &str = "filler";
 
+/// Whether the journal of a log directory has been started.
+///
+/// # Errors
+/// If the directory is not formatted.
+pub fn has_journal(data: &Path) -> Result<bool> {
+    Ok(fs::read_to_string(data.join(META_PROPERTIES))?.contains("version=2"))
+}
+
+/// Makes the log directory of a broker that is not running look as if it never had a journal.
+///
+/// # Errors
+/// If its files cannot be changed.
+pub fn discard_journal(data: &Path) -> Result<()> {
+    if data.join(JOURNAL).exists() {
+        fs::remove_file(data.join(JOURNAL))?;
+    }
+    let meta = data.join(META_PROPERTIES);
+    let lines = fs::read_to_string(&meta)?;
+    Ok(fs::write(meta, lines.replace("version=2", "version=1"))?)
+}
+
 /// Runs a program of the system.
-fn run(program: &str, words: &[&str]) -> Result<()> {
+///
+/// # Errors
+/// If it is missing or fails.
+pub fn run(program: &str, words: &[&str]) -> Result<()> {
     let done = Command::new(program).args(words).output();
     let done = done.with_context(|| format!("{program} is needed"))?;
     let said = String::from_utf8_lossy(&done.stderr);
@@ -52,7 +78,11 @@ fn run(program: &str, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn text(path: &Path) -> Result<&str> {
+/// Returns a path as an argument for [`run`].
+///
+/// # Errors
+/// If it is not UTF-8.
+pub fn text(path: &Path) -> Result<&str> {
     path.to_str().context("a path that is text")
 }
 
@@ -391,6 +421,16 @@ impl Faults {
         let temporary = file.with_extension("tmp");
         fs::write(&temporary, lines)?;
         Ok(fs::rename(temporary, file)?)
+    }
+
+    /// Applies `effect` to every sync that can make a topic's records durable: those of its own
+    /// files, and the journal's.
+    ///
+    /// # Errors
+    /// As [`Self::disk`].
+    pub fn syncs(&self, process: Process, topic: &str, effect: &str) -> Result<()> {
+        let lines = format!("sync {topic} {effect}\nsync data/{JOURNAL} {effect}\n");
+        self.disk(process, &lines)
     }
 
     /// From now on the wall clock of a process is off by so much.

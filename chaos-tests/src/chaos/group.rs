@@ -42,6 +42,7 @@ pub struct Reader {
 struct Order {
     stands_still: AtomicBool,
     leaves: AtomicBool,
+    delays_commit: AtomicBool,
 }
 
 impl Reader {
@@ -62,6 +63,7 @@ impl Reader {
             subscription,
             patience,
             coordinator: None,
+            delayed: None,
             asked: 0,
             order: Arc::clone(&order),
             history,
@@ -79,6 +81,11 @@ impl Reader {
         self.order
             .stands_still
             .store(stands_still, Ordering::Relaxed);
+    }
+
+    /// Makes a copy of its next commit arrive late, after a commit on a new connection.
+    pub fn delay_commit(&self) {
+        self.order.delays_commit.store(true, Ordering::Relaxed);
     }
 
     /// Dies without a word.
@@ -104,6 +111,8 @@ struct Reading {
     member: Member,
     patience: Duration,
     coordinator: Option<(i32, Connection)>,
+    /// A commit that is yet to arrive on a connection that the member has given up.
+    delayed: Option<(Connection, MemberRequest)>,
     /// How often a coordinator was looked for.
     asked: usize,
     order: Arc<Order>,
@@ -154,11 +163,23 @@ impl Reading {
             if assigned {
                 self.assign(&mut consumer);
             }
+            if !failed && matches!(ask, MemberRequest::Commit(..)) {
+                self.after_commit(ask).await;
+            }
             if failed {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
         Ok(())
+    }
+
+    async fn after_commit(&mut self, commit: MemberRequest) {
+        if let Some((connection, old)) = self.delayed.take() {
+            // The group's log shows whether the coordinator accepted it.
+            drop(wire::ask(&connection, &self.subscription, &old, self.patience).await);
+        } else if self.order.delays_commit.swap(false, Ordering::Relaxed) {
+            self.delayed = self.coordinator.take().map(|(_, it)| (it, commit));
+        }
     }
 
     fn assign(&self, consumer: &mut Consumer) {

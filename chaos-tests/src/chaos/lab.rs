@@ -129,6 +129,13 @@ impl Lab {
             true if !options.secure => "admin.allow.unauthenticated=true",
             _ => "",
         };
+        let archive = std::path::absolute(directory.join("bucket"))?;
+        if set.contains("{archive}") {
+            std::fs::create_dir_all(&archive)?;
+        }
+        let set = set.replace("{archive}", &format!("file://{}", archive.display()));
+        // A small journal wraps many times within a scenario.
+        let set = format!("log.journal.bytes=4194304 {set}");
         // Scenarios look up a leader and then act on it, so leadership must not move by itself.
         let set = format!("log.format=json leader.return.delay.ms=3600000 {allow} {set}");
         tokio::task::block_in_place(|| cluster.up(&set))?;
@@ -546,6 +553,13 @@ impl Lab {
                 let name = home.file_name().context("a home has a name")?;
                 let target = folder.join(format!("{}.log", name.to_string_lossy()));
                 std::fs::copy(home.join("log"), target)?;
+            }
+        }
+        // Stock clients log beside the nodes' directories.
+        for entry in std::fs::read_dir(self.faults.cluster.directory())? {
+            let entry = entry?;
+            if entry.path().extension().is_some_and(|it| it == "log") {
+                std::fs::copy(entry.path(), folder.join(entry.file_name()))?;
             }
         }
         match self.second_site.get() {

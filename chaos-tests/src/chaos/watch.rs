@@ -239,7 +239,11 @@ pub fn read_replicas(
     Ok(())
 }
 
-fn batches_in(folder: &Path) -> Result<Vec<Batch>> {
+/// Reads the batches in the segments of one log.
+///
+/// # Errors
+/// If a file cannot be read.
+pub fn batches_in(folder: &Path) -> Result<Vec<Batch>> {
     let mut segments: Vec<_> = std::fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
         .collect::<std::io::Result<_>>()?;

@@ -7,3 +7,4 @@ pub mod faults;
 pub mod handover;
 pub mod kill_a_broker;
 pub mod many_replicas;
+pub mod power_cut;

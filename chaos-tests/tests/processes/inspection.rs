@@ -25,7 +25,7 @@ const RUNBOOK: &str = include_str!("../../../docs/operations.md");
 /// that it has the metrics of certificates, and secrets in its settings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_admin_api_shows_what_a_cluster_holds_and_what_happened_to_it() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let (folder, archive) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let cluster = LocalCluster::at(
         folder.path().join("cluster"),
         14_292,
@@ -33,10 +33,11 @@ async fn the_admin_api_shows_what_a_cluster_holds_and_what_happened_to_it() -> R
     );
     let cluster = cluster.secure(true).for_test();
     // Like settings that were copied from Kafka, these do not mention the brokers' HTTP port.
-    cluster.up(
-        "broker.session.timeout.ms=9000 metrics.authentication=false \
+    cluster.up(&format!(
+        "broker.session.timeout.ms=9000 metrics.authentication=false archive.url=file://{} \
          listener.security.protocol.map=CLIENT:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL,ADMIN:SASL_SSL",
-    )?;
+        archive.path().display()
+    ))?;
     let admin = cluster.admin_client()?;
     let producer = Producer::new(cluster.clients()?.producer()?)?;
     admin.create_topic("orders", 3, &[]).await?;
@@ -228,6 +229,7 @@ async fn settings_sizes_and_clients_are_listed(admin: &Admin) -> Result<()> {
 async fn every_monitored_metric_exists(cluster: &LocalCluster, admin: &Admin) -> Result<()> {
     // The metrics of groups and of errors appear only once there is one.
     let brokers = Arc::new(Brokers::new(cluster.clients()?));
+    assert!(brokers.create("not a name", 1).await.is_err());
     TransactionalProducer::begin(brokers, Some("group"), "ledger", 1)
         .await?
         .add_offsets("billing")
@@ -243,9 +245,10 @@ async fn every_monitored_metric_exists(cluster: &LocalCluster, admin: &Admin) ->
     };
     admin.wait_until(SETTLE, "the group lags", lags).await?;
 
-    let mut pages = admin
-        .text(&format!("{}/metrics", admin.controllers()[0]))
-        .await?;
+    let mut pages = String::new();
+    for controller in admin.controllers() {
+        pages += &admin.text(&format!("{controller}/metrics")).await?;
+    }
     for broker in admin.brokers().await? {
         for path in ["/metrics", "/metrics/partitions"] {
             pages += &admin.text(&(admin.url(&broker.http) + path)).await?;

@@ -5,5 +5,6 @@ mod files;
 mod inspection;
 mod ordered;
 mod reassignment;
+mod restore;
 mod roll;
 mod salvage;

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use super::{CHAOS_BUILD, Lab, Mutation, NOTHING, QUICK, Scenario};
 use crate::admin::http_client;
+use crate::chaos::faults::{discard_journal, has_journal};
 use crate::chaos::lab::every_process;
 use crate::chaos::sandbox;
 use crate::chaos::watch::{log_lines, wall_clock};
@@ -31,7 +32,7 @@ pub(super) const POWER_LOSS: Scenario = Scenario {
     name: "power-loss",
     story: "The power of all six processes goes at once under a stream of acks=all writes: what was not synced is lost, kept or torn, by seed. Three times, started again in three orders; then twice when the leader's disk is by far the slowest, and twice when a follower's is, and the slow one comes back before the others.",
     guards: "an acknowledged record is on the disks of every member of the ISR; a torn tail is cut, in any order of restart",
-    without: "a leader or follower that counts what it has not flushed acknowledges what this takes away (acked-is-read); one that keeps a torn tail writes on behind it, and nobody comes past it",
+    without: "a leader or follower that counts what it has not flushed acknowledges what this takes away (acked-is-read); one that keeps a torn tail leaves invalid bytes in its segments",
     fails_without: &[
         Mutation::FollowerReportsUnflushed,
         Mutation::LeaderCountsUnflushed,
@@ -54,11 +55,12 @@ async fn power_loss(lab: &Lab) -> Result<()> {
     // Disks that take their time have more to lose: leaders that are slower than their followers,
     // and the other way round.
     for (broker, delay) in [(1, 150), (2, 60), (3, 20)] {
-        let order = format!("sync bank-transfers delay={delay}\n");
-        lab.faults.disk(Process::Broker(broker), &order)?;
+        let effect = format!("delay={delay}");
+        lab.faults.syncs(Process::Broker(broker), TOPIC, &effect)?;
     }
     let stream = lab.write(Stream::endless("transfers", TOPIC, RATE));
     for round in 0..3_u64 {
+        journals_run(lab).await?;
         // After a cut, the writes that it held up are acknowledged at once, with the disks at rest.
         let held_up = stream
             .progress
@@ -72,8 +74,10 @@ async fn power_loss(lab: &Lab) -> Result<()> {
             lab.faults.start(process)?;
         }
         lab.whole().await?;
+        no_torn_tail_stays(lab)?;
     }
     for (round, leads) in (3..).zip([true, true, false, false]) {
+        journals_run(lab).await?;
         let (slow, led) = one_is_slow(lab, &stream, leads).await?;
         no_power(lab, round)?;
         let (first, others): (Vec<Process>, Vec<Process>) =
@@ -87,6 +91,7 @@ async fn power_loss(lab: &Lab) -> Result<()> {
         .await?;
         lab.faults.start_all(&others)?;
         lab.whole().await?;
+        no_torn_tail_stays(lab)?;
     }
     lab.flow(&stream, RATE).await?;
     stream.stop().await
@@ -108,8 +113,8 @@ async fn one_is_slow(lab: &Lab, stream: &Writing, leads: bool) -> Result<(i32, P
         let slow = if leads { leader } else { leader % 3 + 1 };
         for broker in 1..=3 {
             let delay = if broker == slow { 300 } else { 1 };
-            let order = format!("sync bank-transfers delay={delay}\n");
-            lab.faults.disk(Process::Broker(broker), &order)?;
+            let effect = format!("delay={delay}");
+            lab.faults.syncs(Process::Broker(broker), TOPIC, &effect)?;
         }
         lab.flow(stream, RATE).await?;
         let now = lab.admin.partition(TOPIC, 0).await?;
@@ -118,6 +123,35 @@ async fn one_is_slow(lab: &Lab, stream: &Writing, leads: bool) -> Result<(i32, P
         }
     }
     bail!("nobody goes on leading all three")
+}
+
+/// Waits until every broker uses its journal. After a start, it first syncs segments directly.
+async fn journals_run(lab: &Lab) -> Result<()> {
+    for broker in 1..=3 {
+        let data = lab.faults.cluster.broker_data(broker);
+        lab.until("the journal is started", async || has_journal(&data))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Checks that closed segments hold only valid batches. Readers do not notice a torn tail if its
+/// segment is rolled before the next append.
+fn no_torn_tail_stays(lab: &Lab) -> Result<()> {
+    for broker in 1..=3 {
+        for partition in 0..PARTITIONS {
+            for log in segments(lab, broker, partition)?.iter().rev().skip(1) {
+                let bytes = fs::read(log)?;
+                let valid = last_batch(&bytes).map_or(0, |it| it.at.end);
+                ensure!(
+                    bytes[valid..].iter().all(|byte| *byte == 0),
+                    "a torn tail stays at byte {valid} of {}",
+                    log.display()
+                );
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The power of all six processes goes.
@@ -134,7 +168,7 @@ fn no_power(lab: &Lab, round: u64) -> Result<()> {
 
 pub(super) const TORN_TAIL_AND_BIT_FLIPS: Scenario = Scenario {
     name: "torn-tail-and-bit-flips",
-    story: "Of killed followers' logs one gets half a batch more at its end, one loses its last bytes, and one has a bit flipped in the middle of what was flushed, and its checkpoint gone. Then the last of them has to lead. In the end all brokers die, and a damaged one comes back alone.",
+    story: "Of killed followers' logs one gets half a batch more at its end, one loses its last bytes, and one has a bit flipped in the middle of what was flushed, and its checkpoint gone: first with their journals, and again without. Then the last of them has to lead. In the end all brokers die, and a damaged one comes back alone.",
     guards: "a torn end is cut; damage below the flushed end is found before it is served, and mended from the leader",
     without: "a broker that keeps a torn end writes on behind it, and serves nothing from there on; one that takes damage for a torn end forgets what it had acknowledged",
     fails_without: &[Mutation::DamageGoesUntold, Mutation::TornTailStays],
@@ -150,17 +184,23 @@ async fn torn_tail_and_bit_flips(lab: &Lab) -> Result<()> {
     lab.flow(&stream, 2 * RATE).await?;
     lab.whole().await?;
     let mut last = 0;
-    for damage in [
+    let damages = [
         "half a batch at its end",
         "its last bytes gone",
         "a bit flipped in the middle",
-    ] {
+    ];
+    let rounds = [true, false].map(|keeps_journal| damages.map(|damage| (damage, keeps_journal)));
+    for (damage, keeps_journal) in rounds.concat() {
         let leader = lab.leader(TOPIC).await?;
         let follower = (1..=3)
             .find(|id| *id != leader && *id != last)
             .context("there are three")?;
         last = follower;
         lab.faults.kill(Process::Broker(follower))?;
+        if !keeps_journal {
+            // Otherwise replay restores the damaged bytes before recovery can find them.
+            discard_journal(&lab.faults.cluster.broker_data(follower))?;
+        }
         let log = segment(lab, follower)?;
         let mut bytes = fs::read(&log)?;
         // Behind the last batch lies room that was reserved for more.
@@ -260,6 +300,11 @@ async fn alone_at_first(lab: &Lab, how: &str, harm: impl Fn(i32) -> Result<()>) 
         );
         sleep(TOLD / 20).await;
     }
+    // A replica that seems intact also waits, but only for a while, to be compared with another.
+    lab.partition_until(TOPIC, "it is no longer eligible to lead", |one| {
+        !one.isr.contains(&alone) && !one.elr.contains(&alone)
+    })
+    .await?;
     lab.step(format!(
         "all three were killed; broker {alone} came back first, {how}, and did not lead"
     ));
@@ -327,14 +372,20 @@ fn last_batch(segment: &[u8]) -> Result<LastBatch> {
 
 /// The newest segment of partition 0 on a broker.
 fn segment(lab: &Lab, broker: i32) -> Result<PathBuf> {
+    let newest = segments(lab, broker, 0)?.pop();
+    newest.context("a partition has a segment")
+}
+
+/// A replica's segments, oldest first.
+fn segments(lab: &Lab, broker: i32, partition: i32) -> Result<Vec<PathBuf>> {
     let home = lab.faults.cluster.homes(Process::Broker(broker)).remove(0);
-    let folder = home.join("data").join(format!("{TOPIC}-0"));
+    let folder = home.join("data").join(format!("{TOPIC}-{partition}"));
     let mut logs: Vec<PathBuf> = fs::read_dir(&folder)?
         .map(|entry| Ok(entry?.path()))
         .collect::<std::io::Result<_>>()?;
     logs.retain(|path| path.extension().is_some_and(|ending| ending == "log"));
     logs.sort();
-    logs.pop().context("a partition has a segment")
+    Ok(logs)
 }
 
 pub(super) const WIPED_FOLLOWER: Scenario = Scenario {
@@ -394,7 +445,7 @@ async fn failing_disks(lab: &Lab) -> Result<()> {
     lab.flow(&stream, RATE).await?;
     let leader = lab.leader(TOPIC).await?;
     let slow = Process::Broker(leader);
-    lab.faults.disk(slow, "sync bank-transfers delay=300\n")?;
+    lab.faults.syncs(slow, TOPIC, "delay=300")?;
     lab.flow(&stream, RATE).await?;
     lab.faults.disk(slow, "")?;
     lab.step(format!(
@@ -416,7 +467,23 @@ async fn failing_disks(lab: &Lab) -> Result<()> {
 
     let leader = lab.leader(TOPIC).await?;
     let broken = Process::Broker(leader);
-    lab.faults.disk(broken, "sync bank-transfers eio\n")?;
+    lab.faults.syncs(broken, TOPIC, "eio")?;
+    // A repeated sync also fails sooner or later, so a new leader alone proves nothing.
+    let limit = stream.progress.sent() + 2 * RATE;
+    let mut acknowledged = 0;
+    lab.until("the broken leader is replaced", async || {
+        let so_far = stream.progress.acknowledged();
+        let leads = lab.admin.partition(TOPIC, 0).await?.leader == Some(leader);
+        if leads {
+            acknowledged = so_far;
+        }
+        Ok(!leads || acknowledged > limit)
+    })
+    .await?;
+    ensure!(
+        acknowledged <= limit,
+        "broker {leader} went on acknowledging writes after a failed sync"
+    );
     let next = lab.another_leader(TOPIC, leader).await?;
     lab.flow(&stream, RATE).await?;
     lab.step(format!(
@@ -447,6 +514,7 @@ async fn full_for_real(lab: &Lab, stream: &Writing) -> Result<()> {
     })
     .await?;
     lab.flow(stream, RATE).await?;
+    journals_run(lab).await?;
 
     let filled = wall_clock();
     lab.faults.fill(preferred)?;

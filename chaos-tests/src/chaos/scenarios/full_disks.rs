@@ -22,7 +22,7 @@ pub(super) const FULL_DISKS: Scenario = Scenario {
     checkers: &["acked-is-read", "duplicate"],
     // Small disks can be mounted wherever hosts can be created.
     needs: HOSTS,
-    set: "",
+    set: "log.journal.bytes=1048576",
     run: |lab| Box::pin(full_disks(lab)),
 };
 

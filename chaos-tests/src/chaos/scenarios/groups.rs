@@ -78,6 +78,8 @@ async fn three_consumers(lab: &Lab) -> Result<()> {
     let mut round = 0;
     while round == 0 || began.elapsed() < length {
         round += 1;
+        group.readers.iter().for_each(Reader::delay_commit);
+        group.goes_on().await?;
         group.a_consumer_stands_still(round).await?;
         group.the_coordinator_naps().await?;
         group.the_coordinator_is_cut_off().await?;

@@ -37,8 +37,8 @@ async fn kill_the_leader(lab: &Lab) -> Result<()> {
         if cfg!(feature = "chaos") {
             for broker in 1..=3 {
                 let delay = if broker == leader { 0 } else { 60 };
-                let order = format!("sync bank-transfers delay={delay}\n");
-                lab.faults.disk(Process::Broker(broker), &order)?;
+                let effect = format!("delay={delay}");
+                lab.faults.syncs(Process::Broker(broker), TOPIC, &effect)?;
             }
             lab.flow(&stream, RATE / 2).await?;
         }

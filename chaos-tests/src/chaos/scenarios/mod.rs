@@ -13,6 +13,7 @@ use kuorum_mutations::Mutation;
 
 use super::lab::Lab;
 
+mod archive;
 mod controllers;
 mod disks;
 mod full_disks;
@@ -45,7 +46,8 @@ pub struct Scenario {
     /// refuses (`checkers/tests.rs`).
     pub checkers: &'static [&'static str],
     pub needs: Needs,
-    /// What the processes are configured with beside the defaults.
+    /// What the processes are configured with beside the defaults. `{archive}` stands for the URL of
+    /// an empty directory.
     pub set: &'static str,
     pub run: for<'a> fn(&'a Lab) -> Story<'a>,
 }
@@ -116,6 +118,7 @@ pub const ALL: &[Scenario] = &[
     recovery::FROM_A_BACKUP,
     recovery::FROM_A_SURVIVOR,
     recovery::FROM_THE_BROKERS,
+    archive::ALL_DISKS_LOST,
     groups::THREE_CONSUMERS,
     transactions::CONSUME_TRANSFORM_PRODUCE,
     transactions::ANSWERED_AND_DEAD,
@@ -131,7 +134,7 @@ const IN_EVERY_SAMPLE: [&str; 5] = [
     security::OPEN_TO_SECURE.name,
     second_site::SITE_FAILOVER.name,
 ];
-const SAMPLE_SIZE: usize = 9;
+const SAMPLE_SIZE: usize = 7;
 
 /// The scenarios of `make chaos-smoke`: a fixed few, and others that `seed` selects.
 #[must_use]
@@ -162,7 +165,7 @@ mod tests {
     #[test]
     fn samples_share_the_fixed_scenarios_and_together_cover_all() {
         let mut seen = BTreeSet::new();
-        for seed in 0..100 {
+        for seed in 0..200 {
             let names: Vec<&str> = sample(seed).iter().map(|it| it.name).collect();
             assert!(names.starts_with(&IN_EVERY_SAMPLE), "{seed}: {names:?}");
             seen.extend(names);

@@ -233,7 +233,7 @@ async fn leader_epochs(lab: &Lab) -> Result<BTreeMap<String, i32>> {
 }
 
 /// Renames every controller's directory to `aside`, and formats a new one.
-fn format_controllers(lab: &Lab, aside: &str) -> Result<()> {
+pub(super) fn format_controllers(lab: &Lab, aside: &str) -> Result<()> {
     let cluster = &lab.faults.cluster;
     let cluster_id = std::fs::read_to_string(cluster.directory().join("cluster_id"))?;
     let mut format = vec![format!("--cluster-id={}", cluster_id.trim())];
@@ -249,7 +249,7 @@ fn format_controllers(lab: &Lab, aside: &str) -> Result<()> {
     Ok(())
 }
 
-fn home(lab: &Lab, controller: i32) -> PathBuf {
+pub(super) fn home(lab: &Lab, controller: i32) -> PathBuf {
     lab.faults.homes(Process::Controller(controller)).remove(0)
 }
 
@@ -285,7 +285,7 @@ fn found_a_quorum(lab: &Lab, source: Source, backup: &Path) -> Result<()> {
 }
 
 /// Runs a subcommand of `kuorum-controller`, and returns what it prints.
-fn controller(home: &Path, verb: &str, arguments: &[String]) -> Result<String> {
+pub(super) fn controller(home: &Path, verb: &str, arguments: &[String]) -> Result<String> {
     let mut command = Command::new(LocalCluster::built_binaries()?.join("kuorum-controller"));
     let config = home.join("controller.properties");
     command.args([verb, "--config"]).arg(config).args(arguments);
@@ -298,24 +298,8 @@ fn controller(home: &Path, verb: &str, arguments: &[String]) -> Result<String> {
 /// Starts the brokers and confirms the recovery, before which no log may be renamed or deleted.
 async fn recover(lab: &Lab, source: Source) -> Result<()> {
     let logs = log_directories(lab)?;
-    let present = async |count| {
-        lab.until("the brokers report their logs", async || {
-            let plan = lab
-                .admin
-                .post("/api/v1/cluster/recovery", &json!({}))
-                .await?;
-            let plan: RecoveryPlan = serde_json::from_value(plan)?;
-            Ok(plan
-                .brokers
-                .iter()
-                .filter(|it| it.missing.is_none())
-                .count()
-                == count)
-        })
-        .await
-    };
     lab.faults.start_all(&[2, 3].map(Process::Broker))?;
-    present(2).await?;
+    brokers_report(lab, 2).await?;
     if source != Source::Brokers {
         let refused = lab.kuorum(&["cluster", "recover", "--yes"]).err();
         let refused = refused.context("the recovery went on without broker 1")?;
@@ -325,7 +309,7 @@ async fn recover(lab: &Lab, source: Source) -> Result<()> {
         );
     }
     lab.faults.start(Process::Broker(1))?;
-    present(3).await?;
+    brokers_report(lab, 3).await?;
     lab.step(lab.kuorum(&["cluster", "recover", "--dry-run"])?);
     ensure!(
         log_directories(lab)? == logs,
@@ -336,7 +320,25 @@ async fn recover(lab: &Lab, source: Source) -> Result<()> {
     Ok(())
 }
 
-fn add_controllers(lab: &Lab) -> Result<()> {
+/// Waits until the recovery's plan has `count` brokers.
+pub(super) async fn brokers_report(lab: &Lab, count: usize) -> Result<()> {
+    lab.until("the brokers report their logs", async || {
+        let plan = lab
+            .admin
+            .post("/api/v1/cluster/recovery", &json!({}))
+            .await?;
+        let plan: RecoveryPlan = serde_json::from_value(plan)?;
+        Ok(plan
+            .brokers
+            .iter()
+            .filter(|it| it.missing.is_none())
+            .count()
+            == count)
+    })
+    .await
+}
+
+pub(super) fn add_controllers(lab: &Lab) -> Result<()> {
     for id in [2, 3] {
         let config = std::fs::read_to_string(home(lab, id).join("controller.properties"))?;
         let mut lines = config.lines();

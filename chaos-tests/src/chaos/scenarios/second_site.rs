@@ -331,10 +331,10 @@ struct Contents {
 }
 
 #[derive(PartialEq, Eq)]
-struct Record {
+pub(super) struct Record {
     timestamp: i64,
     key: Option<Bytes>,
-    value: Bytes,
+    pub(super) value: Bytes,
 }
 
 impl Contents {
@@ -347,7 +347,11 @@ impl Contents {
 }
 
 /// Reads up to the high watermark, so that a transaction that stays open is an error.
-async fn read(site: &Lab, one: &TopicPartition, isolation: &str) -> Result<BTreeMap<i64, Record>> {
+pub(super) async fn read(
+    site: &Lab,
+    one: &TopicPartition,
+    isolation: &str,
+) -> Result<BTreeMap<i64, Record>> {
     let config = site.bootstrap().consumer()?;
     let uncommitted = Consumer::new(config.clone());
     let ends = uncommitted.offsets(std::slice::from_ref(one), StartAt::End, SETTLE);
