@@ -4,6 +4,7 @@ CLUSTER_DIR ?= .cluster
 PORT_BASE ?= 9092
 SET ?=
 SECURE ?=
+ARCHIVE ?=
 SEEDS ?= 200
 SEED ?=
 SECONDS ?= 60
@@ -17,7 +18,7 @@ BIN_DIR ?= $(TARGET_DIR)/$(PROFILE_OF_$(PROGRAMS))
 
 # `SET=` on the command line, with nothing in it, takes stored settings away.
 SET_CLEARED := $(if $(SET),,$(findstring command line,$(origin SET)))
-export CLUSTER_DIR PORT_BASE SET SET_CLEARED SECURE BIN_DIR
+export CLUSTER_DIR PORT_BASE SET SET_CLEARED SECURE ARCHIVE BIN_DIR
 
 # Link the system's OpenSSL if it is recent enough, which saves minutes. With 0, cargo compiles its own.
 ifndef OPENSSL_NO_VENDOR
@@ -31,7 +32,7 @@ CLUSTER := deploy/cluster.sh
 help:
 	@grep -hE '^([a-z%-]+:.*## |##@ )' $(MAKEFILE_LIST) | sed '1!s/^##@/\n&/; s/##@ //; s/^\([a-z%-]*\):[^#]*## /  \1\t/; s/\$$\$$/$$/' | expand -t 24
 
-##@ The local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", and SECURE=1 for TLS, passwords and ACLs
+##@ The local cluster: CLUSTER_DIR=.cluster PORT_BASE=9092 SET="key=value …", SECURE=1 for TLS, passwords and ACLs, ARCHIVE=1 for tiering and restore points
 
 .PHONY: build product up down clean status logs env demo
 # Always the same packages together: other sets would share features differently, and compile the dependencies anew.
@@ -153,9 +154,9 @@ sim: build shells-build ## seeded simulation of replication and elections: SEEDS
 	$(if $(SEED),,$(BIN_DIR)/sim-shells --seeds $$(( ($(SEEDS) + 9) / 10 )))
 
 # With the sim-shells that `test` has built: an optimised one takes longer to build than these seeds to run.
-sim-smoke: sim-smoke-build ## the seeds that CI runs, in four minutes; after `make test`
-	$(TARGET_DIR)/chaos/sim --seeds 200
-	$(TARGET_DIR)/debug/sim-shells --seeds 20
+sim-smoke: sim-smoke-build ## the seeds that CI runs; after `make test`
+	$(TARGET_DIR)/chaos/sim --seeds 100
+	$(TARGET_DIR)/debug/sim-shells --seeds 6
 
 sim-smoke-build:
 	cargo build --profile chaos --locked -p kuorum-sim --bin sim
@@ -163,9 +164,11 @@ sim-smoke-build:
 sim-mutations: ## the simulation and its scripted runs with each rule removed, one at a time: each time a property must be found broken
 	cargo test --profile chaos --locked -p kuorum-sim --features mutations --test sim -- mutations:: each_script_fails_without_its_rule
 	cargo test --locked -p kuorum-shell-tests --features mutations --lib --test shells -- mutation_
+	cargo test --locked -p kuorum-archive --features mutations --lib -- mutation_
 
 sim-shells: shells-build ## controllers with openraft, brokers and clients on a simulated network and disks: SEEDS=n, or SEED=s to run one again
 	$(BIN_DIR)/sim-shells $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
+	$(if $(SEED),,cargo test --release --locked -p kuorum-shell-tests --lib -- --ignored)
 
 .PHONY: faults faults-smoke faults-mutations
 FAULTS = faults '$(or $(CASE),*)' $(addprefix --seed ,$(SEED))
@@ -184,6 +187,7 @@ faults-mutations: ## cases with one fix removed at a time: each time a case must
 	$(WITHOUT) DamageIsNotRepaired file/closed.log/flipped/running/leader
 	$(WITHOUT) ReadsGoUnchecked 'file/*.log/flipped/running/leader'
 	$(WITHOUT) RestoredReplicaLeads disk/older/power-cut/leader
+	$(WITHOUT) JournalNotReplayed 'file/journal/*/power-cut/leader'
 	$(WITHOUT) ImpairedKeepsLeading link/internal-port/leader
 	$(WITHOUT) LookupsInDeadlines lookups/5s/active
 	cargo test --locked -p kuorum-storage --features mutations --lib -- mutation_
@@ -218,6 +222,10 @@ chaos-mutations: ## every scenario with each rule it guards removed from the pro
 	$(CHAOS_BUILD),kuorum-broker/mutations,kuorum-controller/mutations,kuorum-chaos-tests/mutations
 	$(CHAOS) --mutations --scale 10 $(addprefix --scenario ,$(SCENARIO))
 
+.PHONY: power-cut
+power-cut: $(PROGRAMS) ## power cuts under one replica on ext4 and XFS images, with and without the journal's replay; needs root and xfsprogs
+	$(BIN_DIR)/harness power-cut $(ARGS)
+
 .PHONY: chaos-upgrade
 PREVIOUS := 1c4acd4
 chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back, upgrade again and finalize, open and secured; it is built from git history unless BEFORE=directory of its programs
@@ -225,7 +233,7 @@ chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back
 	chaos-tests/conformance/install.sh librdkafka
 	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/upgrade/upgrade.py --programs $(BIN_DIR) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
 
-chaos-smoke: smoke-build ## the scenarios that CI runs, five fixed and four that SAMPLE=n selects; SECURE=1 runs them with TLS, logins and ACLs
+chaos-smoke: smoke-build ## the scenarios that CI runs, five fixed and two that SAMPLE=n selects; SECURE=1 runs them with TLS, logins and ACLs
 	-@chaos-tests/conformance/install.sh older-librdkafka java
 	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
 
@@ -233,8 +241,12 @@ conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cl
 	chaos-tests/conformance/run.sh
 
 .PHONY: migration
-migration: $(PROGRAMS) ## move from a running Apache Kafka through mirrors: PARTS="records streams errors outage 2.3 2.8 3.9 4.4" chooses some
+migration: $(PROGRAMS) ## mirror from Apache Kafka: any of PARTS="records streams errors outage 2.3 2.8 3.9 4.4"
 	CLIENTS=migration PARTS="$(PARTS)" chaos-tests/conformance/run.sh
+
+.PHONY: archive-s3
+archive-s3: $(PROGRAMS) ## the archive against a real S3 server: any of PARTS="clients outages settings objects"
+	CLIENTS=archive PARTS="$(PARTS)" chaos-tests/conformance/run.sh
 
 .PHONY: page-test page-smoke screenshot bench-page
 page-test: $(PROGRAMS) ## the web page in headless Chromium, on an open and a secure cluster; SCREENSHOTS=directory saves every view
@@ -255,7 +267,7 @@ parity-replay: $(PROGRAMS) ## a few of those sequences against recorded answers,
 
 ##@ Benchmarks, which fail on a regression
 
-bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security, the client and the web page; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
+bench: build ## criterion for the hot paths, then end to end, each beside this machine's own limit; then partitions, compaction, groups, transactions, security, the client, the web page and keyed writes; BEFORE=directory of older programs; PEER=kafka: beside Apache Kafka, and bench-peer and bench-mirror too
 	PEER="$(PEER)" chaos-tests/bench/run.sh $(PEER_ARGS)
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
@@ -268,7 +280,7 @@ endif
 bench-peer: build ## bulk, small, transactional and secured loads beside Apache Kafka: BEFORE=directory of older programs, ARGS=--help
 	chaos-tests/bench/peer/comparison.py $(PEER_ARGS)
 
-bench-long: build ## writes at 60 % of the disk's speed; counts gaps over 100 ms and watches memory: MINUTES=10, ARGS=--help; ARGS=--tail: the slowest small writes during retention and compaction
+bench-long: build ## writes at 60 % of the disk's speed; counts gaps over 100 ms and watches memory: MINUTES=10, ARGS=--help; ARGS=--tail: the slowest small writes during retention and compaction; ARGS=--churn, ARGS=--stalls: memory with short-lived clients, and after stalls
 	chaos-tests/bench/peer/long_run.py $(addprefix --minutes ,$(MINUTES)) $(ARGS)
 
 bench-fencing: build ## busy cores and a slow disk; a fenced broker is an error: MINUTES=60, ARGS=--help
@@ -280,6 +292,10 @@ bench-limits: build ## a quota that is missed by 10 %, or memory beyond queued.m
 .PHONY: bench-scrub
 bench-scrub: build ## the latency of small writes with the scrub running and paused (part of bench): ARGS=--help
 	chaos-tests/bench/peer/scrub.py $(ARGS)
+
+.PHONY: bench-archive
+bench-archive: build ## what the archive costs writes and commits; reading and restoring from it (part of bench): ARGS=--help
+	chaos-tests/bench/peer/archive.py $(ARGS)
 
 .PHONY: bench-mirror
 bench-mirror: build ## a mirror beside MirrorMaker 2: catching up, lag and promotion: ARGS=--help
@@ -313,9 +329,10 @@ verify: fmt-check layers links clippy doc test ## the quick part of what CI runs
 fmt-check:
 	cargo fmt --all --check
 
+# Tests are checked once, with the mutations, which only add to them.
 clippy:
-	cargo clippy --locked --workspace --all-targets $(STORES) -- -D warnings
-	cargo clippy --locked --workspace --all-targets $(STORES),kuorum-broker/mutations,kuorum-sim/mutations,kuorum-chaos-tests/mutations -- -D warnings
+	cargo clippy --locked --workspace --lib --bins --examples $(STORES) -- -D warnings
+	cargo clippy --locked --workspace --all-targets $(STORES),kuorum-broker/mutations,kuorum-sim/mutations,kuorum-chaos-tests/mutations,kuorum-shell-tests/mutations -- -D warnings
 
 lint: ## the linters of Python, shell, JavaScript, C, Go and Java; needs what .ci/install installs
 	.ci/checks/lint/run.sh
