@@ -38,8 +38,12 @@ fn conformance<D: Dir>(root: &D) {
         assert_eq!(&bytes[..read], there, "uncached, from {at}");
     }
     file.set_len(4).unwrap();
-    file.allocate(6).unwrap();
-    file.allocate(2).unwrap();
+    for len in [6, 2] {
+        // The disk that the tests run on may be nearly full, and then nothing is preallocated.
+        if let Err(error) = file.allocate(len) {
+            assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        }
+    }
     assert_eq!(
         dir.read_file("f").unwrap().unwrap(),
         b"\0\0\0h",
