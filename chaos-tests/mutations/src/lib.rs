@@ -304,6 +304,32 @@ pub enum Mutation {
     MirrorIgnoresStandaloneCommits,
     /// A promotion does not check that a partition has all of the source.
     MirrorPromotesUnchecked,
+    /// An acknowledgement is confirmed before its state write is committed.
+    ShareConfirmsBeforeWrite,
+    /// The share coordinator accepts writes from an older leader epoch.
+    ShareLeadersUnfenced,
+    /// A late state write overwrites a newer one of the same leader epoch.
+    ShareLateWritesCount,
+    /// The share coordinator accepts writes from before an offset reset.
+    ShareStateEpochIgnored,
+    /// A record is finished although its dead letter could not be written.
+    ShareDropsFailedLetters,
+    /// After a failover, offsets between stored ranges count as finished (KAFKA-18494).
+    ShareSkipsStoredGaps,
+    /// The state of truncated records applies to the records that replace them.
+    ShareIgnoresTruncation,
+    /// An ordered group delivers a record while an earlier one of its key is unfinished.
+    ShareIgnoresKeyOrder,
+    /// An ordered group delivers records before their acquisition is committed.
+    ShareDeliversBeforeWrite,
+    /// A new leader ignores the stored locks of an ordered group.
+    ShareForgetsHolders,
+    /// A held record gives up its key when it is removed from the log.
+    ShareRemovalFreesKey,
+    /// A share-partition reads on, however many records are unfinished.
+    ShareWindowUnbounded,
+    /// A share-partition with nothing to deliver reads its unfinished records again (pulsar#21656).
+    ShareRereadsWhileWaiting,
 }
 
 impl Mutation {
@@ -451,6 +477,19 @@ impl Mutation {
         Self::MirrorKeepsRehearsal,
         Self::MirrorIgnoresStandaloneCommits,
         Self::MirrorPromotesUnchecked,
+        Self::ShareConfirmsBeforeWrite,
+        Self::ShareLeadersUnfenced,
+        Self::ShareLateWritesCount,
+        Self::ShareStateEpochIgnored,
+        Self::ShareDropsFailedLetters,
+        Self::ShareSkipsStoredGaps,
+        Self::ShareIgnoresTruncation,
+        Self::ShareIgnoresKeyOrder,
+        Self::ShareDeliversBeforeWrite,
+        Self::ShareForgetsHolders,
+        Self::ShareRemovalFreesKey,
+        Self::ShareWindowUnbounded,
+        Self::ShareRereadsWhileWaiting,
     ];
 
     /// The rule of this name.
