@@ -17,11 +17,17 @@ impl Active {
     /// is based on, or `None` if this controller is not active.
     pub(crate) fn standings(&self, usage: Option<&Usage>) -> Option<(MetadataImage, Standings)> {
         let has_majority = self.inner.quorum.has_recent_majority();
+        let committed = self.inner.quorum.image();
         let mut state = self.inner.state.lock();
         let (state, now) = (state.as_mut()?, self.now().monotonic);
         let (image, standings) = (&state.projected, &mut state.standings);
-        if !has_majority {
+        // A broker cannot be unfenced before its fencing has committed, so that time does not count.
+        let is_fencing = (committed.brokers())
+            .any(|it| it.is_active() && image.broker(it.id).is_some_and(|it| !it.is_active()));
+        if !has_majority || is_fencing {
             standings.skip_to(now);
+        }
+        if !has_majority {
             return None;
         }
         standings.observe(image, &state.heartbeats, now);
