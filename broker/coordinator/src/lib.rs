@@ -19,6 +19,7 @@ pub mod overview;
 pub mod records;
 pub mod settings;
 pub mod shard;
+pub mod share;
 pub mod step;
 pub mod subscription;
 #[cfg(test)]

@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
+use kuorum_coordinator::share::settings::{OffsetReset, OnFailure, Ordering, ShareSettings};
 use kuorum_coordinator::{ConsumerSettings, GroupConfigs, GroupOverrides};
-use kuorum_metadata::config_def::group::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
+use kuorum_metadata::config_def::ShareConfig;
+use kuorum_metadata::config_def::group::{self as keys, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use kuorum_metadata::control::command::Outcome;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::record::ConfigResource;
@@ -20,6 +22,51 @@ pub fn stored(image: &MetadataImage, group: &str) -> GroupOverrides {
         set(&mut overrides, name, Some(value));
     }
     overrides
+}
+
+/// Returns the settings that are in force for a share group.
+pub fn share_settings(config: &ShareConfig, image: &MetadataImage, group: &str) -> ShareSettings {
+    let values = image.configs_of(&ConfigResource::Group(group.to_owned()));
+    let text = |name: &str| values?.get(name).map(String::as_str);
+    let number = |name: &str| text(name)?.parse::<u32>().ok();
+    let bounded = |name: &str| config.bounds[name].apply(number(name));
+    let millis = |count: u32| Duration::from_millis(count.into());
+    let defaults = ShareSettings::default();
+    let (ordering, backoff) = match text(keys::ORDERING) {
+        Some("key") => (Ordering::Key, Duration::from_secs(1)),
+        _ => (Ordering::None, defaults.retry_backoff),
+    };
+    ShareSettings {
+        session_timeout: millis(bounded("share.session.timeout.ms")),
+        heartbeat_interval: millis(bounded("share.heartbeat.interval.ms")),
+        max_size: config.max_size,
+        lock_duration: millis(bounded("share.record.lock.duration.ms")),
+        delivery_limit: i16::try_from(bounded("share.delivery.count.limit")).unwrap_or(i16::MAX),
+        max_record_locks: bounded("share.partition.max.record.locks") as usize,
+        renew_enabled: text("share.renew.acknowledge.enable") != Some("false"),
+        offset_reset: match text(keys::OFFSET_RESET) {
+            None | Some("latest") => OffsetReset::Latest,
+            // Older releases stored malformed durations too. Those must not skip records.
+            Some(other) => {
+                keys::reset_duration(other).map_or(OffsetReset::Earliest, OffsetReset::ByDuration)
+            }
+        },
+        read_committed: text("share.isolation.level") == Some("read_committed"),
+        retry_backoff: number("share.retry.backoff.ms").map_or(backoff, millis),
+        retry_backoff_max: number("share.retry.backoff.max.ms")
+            .map_or(defaults.retry_backoff_max, millis),
+        ordering,
+        on_failure: match text("share.ordering.on.failure") {
+            Some("skip") => OnFailure::Skip,
+            _ => OnFailure::Block,
+        },
+        window_records: number("share.ordering.window.records")
+            .map_or(defaults.window_records, |it| it as usize),
+        dead_letter_topic: text(keys::DEAD_LETTER_TOPIC)
+            .filter(|it| !it.is_empty())
+            .map(str::to_owned),
+        dead_letter_copy: text(keys::DEAD_LETTER_COPY) == Some("true"),
+    }
 }
 
 /// Checks a group's configs, with `changes` applied, against the limits in this broker's config

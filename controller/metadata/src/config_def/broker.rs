@@ -14,6 +14,7 @@ use super::key::{INT_MAX, LONG_MAX, int, long};
 use super::listeners::{self, ListenerConfig, Role};
 use super::node::{LogFormat, require_controllers};
 use super::security::SecurityConfig;
+use super::share::ShareConfig;
 use super::table::settings;
 use super::values::Values;
 use crate::record::Listener;
@@ -205,6 +206,7 @@ settings! {
         bootstrap_servers: Vec<ListenAddress> = values.get("controller.quorum.bootstrap.servers");
         log_format: LogFormat = values.get("log.format");
         archive: ArchiveConfig = ArchiveConfig::read(values);
+        share: ShareConfig = ShareConfig::read(values);
         heartbeat_interval: Duration = values.get("broker.heartbeat.interval.ms");
         /// This broker's estimate of the longest time that the controller waits for a heartbeat
         /// before fencing it. It is only an estimate, because the controller takes the real timeout
@@ -266,6 +268,10 @@ impl BrokerConfig {
             self.group_min_session_timeout <= self.group_max_session_timeout,
             &[min, max],
             format!("{min} must not be greater than {max}"),
+        );
+        values.require_below(
+            "group.share.heartbeat.interval.ms",
+            "group.share.session.timeout.ms",
         );
         for suffix in ["session.timeout.ms", "heartbeat.interval.ms"] {
             let [name, min, max] =

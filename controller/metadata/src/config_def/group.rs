@@ -3,11 +3,12 @@
 //! Limits that depend on a broker's config file are checked by that broker, not here.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use super::error::ConfigError;
-use super::key::{ConfigKey, KeyDefault, Kind, Scope, is, range};
+use super::key::{ConfigKey, KeyDefault, Kind, Scope, int, is, range};
 use super::keys::{file_key, nearest};
-use super::unused::{ASSIGNED_AT_ONCE, SHARE_GROUPS, STREAMS_GROUPS};
+use super::unused::{ASSIGNED_AT_ONCE, STREAMS_GROUPS};
 
 /// Overrides `group.consumer.session.timeout.ms`.
 pub const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
@@ -15,8 +16,10 @@ pub const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 /// group.
 pub const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 
-const OFFSET_RESET: &str = "share.auto.offset.reset";
-const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const OFFSET_RESET: &str = "share.auto.offset.reset";
+pub const ORDERING: &str = "share.ordering";
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 
 fn key(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> ConfigKey {
     ConfigKey::new(name, Scope::Group, kind, KeyDefault::Is(default), doc)
@@ -51,18 +54,37 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
         "How often KIP-848 members send heartbeats. Must be between \
          `group.consumer.min.heartbeat.interval.ms` and `group.consumer.max.heartbeat.interval.ms`."),
     inherited!("consumer.assignment.interval.ms", range(0, 15_000), ASSIGNED_AT_ONCE),
-    key("errors.deadletterqueue.copy.record.enable", Kind::Boolean, "false", SHARE_GROUPS),
-    key(DEAD_LETTER_TOPIC, Kind::Text, "", SHARE_GROUPS),
-    inherited!("share.assignment.interval.ms", range(0, 15_000), SHARE_GROUPS),
-    key(OFFSET_RESET, Kind::Text, "latest", SHARE_GROUPS),
-    inherited!("share.delivery.count.limit", range(2, 10), "5", SHARE_GROUPS),
-    inherited!("share.heartbeat.interval.ms", range(5000, 15_000), "5000", SHARE_GROUPS),
+    key(DEAD_LETTER_COPY, Kind::Boolean, "false",
+        "Whether a dead letter has the key and value of its record, and not only headers that point to it. \
+         Turning it on needs Read on the group and on its topics."),
+    key(DEAD_LETTER_TOPIC, Kind::Text, "",
+        "The topic that gets a dead letter for each record that a share group gives up. Setting it needs Write on \
+         that topic."),
+    inherited!("share.assignment.interval.ms", range(0, 15_000), ASSIGNED_AT_ONCE),
+    key(OFFSET_RESET, Kind::Text, "latest",
+        "Where a share group starts in a topic that it has not read: `earliest`, `latest`, or an age such as \
+         `by_duration:P1DT12H`."),
+    inherited!("share.delivery.count.limit", int(2), "How often a record is delivered before it has failed."),
+    inherited!("share.heartbeat.interval.ms", int(1), "How often the members of a share group send heartbeats."),
     key("share.isolation.level", Kind::Choice(&["read_committed", "read_uncommitted"]), "read_uncommitted",
-        SHARE_GROUPS),
-    inherited!("share.partition.max.record.locks", range(100, 4000), "2000", SHARE_GROUPS),
-    inherited!("share.record.lock.duration.ms", range(15_000, 60_000), "30000", SHARE_GROUPS),
-    key("share.renew.acknowledge.enable", Kind::Boolean, "true", SHARE_GROUPS),
-    inherited!("share.session.timeout.ms", range(45_000, 60_000), "45000", SHARE_GROUPS),
+        "With `read_committed`, a share group gets no records of open or aborted transactions."),
+    key(ORDERING, Kind::Choice(&["none", "key"]), "none",
+        "With `key`, only the oldest unfinished record of each key is delivered. It can change only while the \
+         group has no members. Kuorum only."),
+    key("share.ordering.on.failure", Kind::Choice(&["block", "skip"]), "block",
+        "Whether a record that is rejected or reaches the delivery limit blocks its key, or is skipped. Kuorum only."),
+    key("share.ordering.window.records", range(1, 20_000), "20000",
+        "How many unfinished records of a partition an ordered group chooses from. Kuorum only."),
+    inherited!("share.partition.max.record.locks", int(100), "How many records of a partition may be in flight."),
+    inherited!("share.record.lock.duration.ms", int(1000),
+        "How long a member may hold a record before it is delivered again."),
+    key("share.renew.acknowledge.enable", Kind::Boolean, "true", "Whether members may renew their locks."),
+    key("share.retry.backoff.max.ms", int(0), "60000", "The longest delay of a released record. Kuorum only."),
+    key("share.retry.backoff.ms", int(-1), "-1",
+        "The delay before a released record is delivered again. It doubles with each delivery. -1 means none, or \
+         1000 with `share.ordering=key`. Kuorum only."),
+    inherited!("share.session.timeout.ms", int(1),
+        "How long a member of a share group may send no heartbeat before it is removed."),
     inherited!("streams.assignment.interval.ms", range(0, 15_000), STREAMS_GROUPS),
     key("streams.assignor.name", Kind::Choice(&["sticky"]), "sticky", STREAMS_GROUPS)
         .synonyms(const { &[is("group.streams.assignors")] }),
@@ -78,7 +100,7 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
 #[rustfmt::skip]
 pub static INTERNAL_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     inherited!("consumer.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
-    inherited!("share.assignor.offload.enable", Kind::Boolean, SHARE_GROUPS),
+    inherited!("share.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
     inherited!("streams.acceptable.recovery.lag", Kind::Long { min: 0 }, "10000", STREAMS_GROUPS),
     inherited!("streams.assignor.offload.enable", Kind::Boolean, STREAMS_GROUPS),
     inherited!("streams.num.warmup.replicas", range(0, 20), "2", STREAMS_GROUPS),
@@ -101,11 +123,40 @@ pub fn did_you_mean(name: &str) -> Option<&'static str> {
 
 /// Checks the extra rules for a group config value, beyond the type and range of its key.
 pub(crate) fn check(name: &str, value: &str) -> Result<(), ConfigError> {
-    let is_strategy = matches!(value, "earliest" | "latest") || value.starts_with("by_duration:P");
+    let is_strategy = matches!(value, "earliest" | "latest") || reset_duration(value).is_some();
     let rule = match name {
         OFFSET_RESET if !is_strategy => "be earliest, latest or by_duration:PnDTnHnMnS",
         DEAD_LETTER_TOPIC if value.starts_with("__") => "not start with __",
         _ => return Ok(()),
     };
     Err(ConfigError::new(name, format!("{name} must {rule}")))
+}
+
+/// Parses the value `by_duration:PnDTnHnMn.nS` of [`OFFSET_RESET`]. Like Java's `Duration`, it
+/// takes either case and a sign on each number. The total must not be negative.
+pub fn reset_duration(value: &str) -> Option<Duration> {
+    let text = value.strip_prefix("by_duration:")?.to_ascii_uppercase();
+    let text = text.strip_prefix('+').unwrap_or(&text).strip_prefix('P')?;
+    let (mut date, mut time) = text.split_once('T').unwrap_or((text, ""));
+    let seconds = take_number(&mut date, 'D')? * 86_400.0
+        + take_number(&mut time, 'H')? * 3600.0
+        + take_number(&mut time, 'M')? * 60.0
+        + take_number(&mut time, 'S')?;
+    let is_complete = date.is_empty() && time.is_empty() && text.ends_with(['D', 'H', 'M', 'S']);
+    let duration = Duration::try_from_secs_f64(seconds).ok();
+    duration.filter(|_| is_complete)
+}
+
+/// Removes a number and its `unit` from the start of `text`. A missing unit counts as 0, and only
+/// seconds may have a fraction.
+fn take_number(text: &mut &str, unit: char) -> Option<f64> {
+    let Some((number, rest)) = text.split_once(unit) else {
+        return Some(0.0);
+    };
+    *text = rest;
+    let parts = number.split_once(['.', ',']).filter(|_| unit == 'S');
+    let (whole, fraction) = parts.unwrap_or((number, ""));
+    let is_valid = whole.parse::<i64>().is_ok() && fraction.bytes().all(|it| it.is_ascii_digit());
+    let parsed = format!("{whole}.{fraction}").parse().ok();
+    parsed.filter(|_| is_valid)
 }

@@ -10,6 +10,7 @@ use super::controller::ControllerConfig;
 use super::key::{ConfigKey, Scope};
 use super::listeners::ListenerConfig;
 use super::security::{AuditConfig, SecurityConfig};
+use super::share::{self, ShareConfig};
 use super::topic::TopicConfig;
 use super::{archive, authentication, cluster, listeners, node, topic, unused};
 
@@ -28,6 +29,8 @@ static FILE_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| {
         SecurityConfig::KEYS,
         AuditConfig::KEYS,
         BrokerConfig::KEYS,
+        ShareConfig::KEYS,
+        share::BOUNDED_KEYS,
         ControllerConfig::KEYS,
         unused::KEYS,
         unused::DYNAMIC_KEYS,

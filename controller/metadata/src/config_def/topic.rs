@@ -183,7 +183,8 @@ pub(super) const OTHER_KEYS: &[ConfigKey] = keys! { Topic;
         "Whether records are copied to the archive, if `archive.url` is set. Otherwise the topic \
          is restored empty. Kuorum only.",
         synonyms(&[is("log.archive.enable")]);
-    "errors.deadletterqueue.group.enable", Boolean, "false", "No effect: share groups are not supported.";
+    "errors.deadletterqueue.group.enable", Boolean, "false",
+        "Whether share groups may write their dead letters to this topic.";
     "follower.replication.throttled.replicas", Replicas, "",
         "The replicas that `follower.replication.throttled.rate` applies to.";
     "leader.replication.throttled.replicas", Replicas, "",

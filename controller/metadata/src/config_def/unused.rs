@@ -1,13 +1,12 @@
 //! Kafka's broker settings that have no effect here. They are accepted so that existing files,
 //! scripts and tools work.
 
-use super::key::Kind::{Boolean, Double, List, Text};
+use super::key::Kind::{Boolean, Double, List};
 use super::key::{ConfigKey, LONG_MAX, int, long};
 use super::table::keys;
 
 pub(super) const ASSIGNED_AT_ONCE: &str =
     "No effect: partitions are assigned on the first heartbeat after a change.";
-pub(super) const SHARE_GROUPS: &str = "No effect: share groups are not supported.";
 pub(super) const STREAMS_GROUPS: &str = "No effect: streams groups are not supported.";
 const THREADS: &str = "No effect: all work shares one thread per processor.";
 const QUOTA_WINDOWS: &str = "No effect: quotas are measured over eleven windows of one second.";
@@ -55,14 +54,12 @@ pub(super) const DYNAMIC_KEYS: &[ConfigKey] = keys! { BrokerLive;
     "remote.log.manager.expiration.thread.pool.size", int(1), "10", THREADS;
     "remote.log.manager.follower.thread.pool.size", int(1), "2", THREADS;
     "remote.log.reader.threads", int(1), "10", THREADS;
-    "errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", SHARE_GROUPS;
-    "errors.deadletterqueue.topic.name.prefix", Text, "dlq.", SHARE_GROUPS;
     "group.consumer.assignment.interval.ms", int(0), "1000", ASSIGNED_AT_ONCE;
     "group.consumer.assignor.offload.enable", Boolean, "true", ASSIGNED_AT_ONCE;
     "group.coordinator.cached.buffer.max.bytes", int(524_288), "1048588", "No effect: buffers are not cached.";
-    "group.share.assignment.interval.ms", int(0), "1000", SHARE_GROUPS;
-    "group.share.assignor.offload.enable", Boolean, "true", SHARE_GROUPS;
+    "group.share.assignment.interval.ms", int(0), "1000", ASSIGNED_AT_ONCE;
+    "group.share.assignor.offload.enable", Boolean, "true", ASSIGNED_AT_ONCE;
     "group.streams.assignment.interval.ms", int(0), "1000", STREAMS_GROUPS;
     "group.streams.assignor.offload.enable", Boolean, "true", STREAMS_GROUPS;
-    "share.coordinator.cached.buffer.max.bytes", int(524_288), "1048588", SHARE_GROUPS;
+    "share.coordinator.cached.buffer.max.bytes", int(524_288), "1048588", "No effect: buffers are not cached.";
 };

@@ -17,7 +17,7 @@ use crate::config_def::{
     ConfigKey, cluster_key, did_you_mean, did_you_mean_topic_key, file_key, group, items,
     topic_key, unknown_key, why_not_dynamic,
 };
-use crate::image::{KUORUM_VERSION, MetadataImage, is_internal_topic};
+use crate::image::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage, is_internal_topic};
 use crate::record::{ConfigResource, MetadataRecord};
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
@@ -103,6 +103,7 @@ fn check_cross_key_constraints(
     values: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
     archived_topics::check_settings(image, resource, &difference(image, resource, values))?;
+    check_share_level(image, values)?;
     if !matches!(resource, ConfigResource::Topic(_)) {
         return Ok(());
     }
@@ -125,6 +126,26 @@ fn check_cross_key_constraints(
         ));
     }
     Ok(())
+}
+
+/// Refuses the settings of share groups that older releases do not know, until no rollback to them
+/// is possible.
+fn check_share_level(
+    image: &MetadataImage,
+    values: &BTreeMap<String, String>,
+) -> Result<(), Refusal> {
+    let prefixes = [group::ORDERING, "share.retry.", "share.coordinator.state."];
+    let is_new = |name: &&String| prefixes.iter().any(|it| name.starts_with(it));
+    match values.keys().find(is_new) {
+        Some(name) if image.feature(KUORUM_VERSION) < INTEGRITY_LEVEL => Err(Refusal::new(
+            ErrorCode::InvalidConfig,
+            format!(
+                "{name} needs {KUORUM_VERSION} {INTEGRITY_LEVEL}; once every node is upgraded, run \
+                 `kuorum features upgrade --feature {KUORUM_VERSION}={INTEGRITY_LEVEL}`"
+            ),
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// The complete set of configs that a resource (such as a topic or broker) should have after a

@@ -1334,7 +1334,7 @@ fn a_group_is_described_with_the_values_of_the_broker_behind_its_own() {
     let all = [(Group, "60000"), (File, "50000"), (BuiltIn, "45000")];
     for (name, expected) in [("billing", &all[..]), ("other", &all[1..])] {
         let values = world.image.describe_group(name, BrokerId(1), &file);
-        assert_eq!(values.len(), 21, "as many as Kafka 4.4 describes");
+        assert_eq!(values.len(), 21 + 5, "those of Kafka 4.4, and ours");
         let value = values.iter().find(|value| value.key.name == NAME).unwrap();
         let synonyms = value.synonyms.iter().map(|it| (it.source, &*it.value));
         assert_eq!(Vec::from_iter(synonyms), expected);
@@ -1388,4 +1388,47 @@ fn the_archive_is_validated_without_showing_keys() {
             assert!(shown.contains(expected) && !shown.contains("HUSH"), "{settings}: {shown}");
         }
     }
+}
+
+#[test]
+fn ordering_is_not_stored_while_a_rollback_is_possible() {
+    let mut world = World::new();
+    for (level, expected) in [(3, ErrorCode::InvalidConfig), (4, ErrorCode::None)] {
+        let name = KUORUM_VERSION.to_owned();
+        world.put(MetadataRecord::FeatureLevel { name, level });
+        let outcome = world.set(group("billing"), "share.ordering", Some("key"));
+        assert_eq!(outcome.code(), expected);
+    }
+}
+
+#[test]
+fn the_age_at_which_a_share_group_starts_is_parsed_as_in_java() {
+    let parse = |text: &str| {
+        let value = format!("by_duration:{text}");
+        kuorum_metadata::config_def::group::reset_duration(&value).map(|it| it.as_millis())
+    };
+    for (text, millis) in [
+        ("P1DT1H1M1.5S", 90_061_500),
+        ("p2d", 172_800_000),
+        ("PT1M-1,25S", 58_750),
+        ("PT0S", 0),
+    ] {
+        assert_eq!(parse(text), Some(millis), "{text}");
+    }
+    for text in "1H P PT P1DT P1H P1W PT1S1M PT1.5H PT-1S PT1.0E3S P999999999999999999D".split(' ')
+    {
+        assert_eq!(parse(text), None, "{text}");
+    }
+}
+
+#[test]
+fn a_default_of_share_groups_must_be_within_its_limits() {
+    let lock = "group.share.record.lock.duration.ms=2000";
+    assert!(format!("{:?}", broker(lock)).contains("must be between group.share.min.record"));
+    assert!(
+        broker(&format!(
+            "{lock}\ngroup.share.min.record.lock.duration.ms=1000"
+        ))
+        .is_ok()
+    );
 }

@@ -130,7 +130,7 @@ fn drop_inert_security(draft: &mut Draft) {
 }
 
 /// Removes `share` and `streams` from `group.coordinator.rebalance.protocols`. Kafka 4 accepts
-/// these group protocols, but Kuorum does not support them.
+/// them, but the feature `share.version` enables share groups, and Kuorum has no streams groups.
 fn drop_group_protocols(draft: &mut Draft) {
     let key = "group.coordinator.rebalance.protocols";
     let text = draft.get(key).unwrap_or_default().to_owned();

@@ -46,11 +46,15 @@ impl Risk {
             | "segment.index.bytes"
             | "segment.ms"
             | "offsets.topic.segment.bytes"
+            | "share.coordinator.state.topic.segment.bytes"
             | "transaction.state.log.segment.bytes" => Self::Limit,
             "default.replication.factor"
             | "offsets.topic.replication.factor"
+            | "share.coordinator.state.topic.replication.factor"
             | "transaction.state.log.replication.factor" => Self::ReplicationFactor,
-            "min.insync.replicas" | "transaction.state.log.min.isr" => Self::MinIsr,
+            "min.insync.replicas"
+            | "share.coordinator.state.topic.min.isr"
+            | "transaction.state.log.min.isr" => Self::MinIsr,
             "acks.durability" => Self::Unless("flushed"),
             "archive.enable" | "salvage.enable" => Self::Unless("true"),
             "unclean.leader.election.enable" | "delete.topic.enable" => Self::Unless("false"),

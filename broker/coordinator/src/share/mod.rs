@@ -1,0 +1,3 @@
+//! Share groups (KIP-932): what is delivered to whom, and the state that is stored about it.
+
+pub mod settings;
