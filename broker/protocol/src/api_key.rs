@@ -128,8 +128,20 @@ api_keys! {
     ConsumerGroupDescribe = 69, advertise 0..=1, read 0..=1, flexible 0..;
     ListConfigResources = 74, advertise 0..=1, read 0..=1, flexible 0..;
     DescribeTopicPartitions = 75, advertise 0..=0, read 0..=0, flexible 0..;
+    ShareGroupHeartbeat = 76, advertise 1..=1, read 1..=1, flexible 0..;
+    ShareGroupDescribe = 77, advertise 1..=1, read 1..=1, flexible 0..;
+    ShareFetch = 78, advertise 1..=2, read 1..=2, flexible 0..;
+    ShareAcknowledge = 79, advertise 1..=2, read 1..=2, flexible 0..;
     AddRaftVoter = 80, advertise 0..=1, read 0..=1, flexible 0..;
     RemoveRaftVoter = 81, advertise 0..=0, read 0..=0, flexible 0..;
+    InitializeShareGroupState = 83, advertise 0..=0, read 0..=0, flexible 0..;
+    ReadShareGroupState = 84, advertise 0..=0, read 0..=0, flexible 0..;
+    WriteShareGroupState = 85, advertise 0..=1, read 0..=1, flexible 0..;
+    DeleteShareGroupState = 86, advertise 0..=0, read 0..=0, flexible 0..;
+    ReadShareGroupStateSummary = 87, advertise 0..=1, read 0..=1, flexible 0..;
+    DescribeShareGroupOffsets = 90, advertise 0..=1, read 0..=1, flexible 0..;
+    AlterShareGroupOffsets = 91, advertise 0..=0, read 0..=0, flexible 0..;
+    DeleteShareGroupOffsets = 92, advertise 0..=0, read 0..=0, flexible 0..;
 }
 
 impl ApiKey {
@@ -157,7 +169,12 @@ impl ApiKey {
             Self::SaslHandshake
             | Self::SaslAuthenticate
             | Self::WriteTxnMarkers
-            | Self::DescribeQuorum => return false,
+            | Self::DescribeQuorum
+            | Self::InitializeShareGroupState
+            | Self::ReadShareGroupState
+            | Self::WriteShareGroupState
+            | Self::DeleteShareGroupState
+            | Self::ReadShareGroupStateSummary => return false,
             Self::Fetch => 8,
             Self::Produce | Self::Metadata => 6,
             Self::OffsetCommit | Self::OffsetFetch => 4,

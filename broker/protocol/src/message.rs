@@ -429,7 +429,9 @@ macro_rules! message {
 
             fn errors(&self, report: &mut dyn FnMut(i16)) {
                 $(match stringify!($field) {
-                    "error_code" | "partition_error_code" => $crate::message::Field::error(&self.$field, report),
+                    "error_code" | "partition_error_code" | "acknowledge_error_code" => {
+                        $crate::message::Field::error(&self.$field, report);
+                    }
                     _ => $crate::message::Field::errors(&self.$field, report),
                 })+
             }

@@ -221,8 +221,40 @@ apis! {
     DescribeTopicPartitions: describe_topic_partitions::{
         DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse
     },
+    ShareGroupHeartbeat: share_group_heartbeat::{
+        ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
+    },
+    ShareGroupDescribe: share_group_describe::{
+        ShareGroupDescribeRequest, ShareGroupDescribeResponse
+    },
+    ShareFetch: share_fetch::{ShareFetchRequest, ShareFetchResponse},
+    ShareAcknowledge: share_acknowledge::{ShareAcknowledgeRequest, ShareAcknowledgeResponse},
     AddRaftVoter: add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse},
     RemoveRaftVoter: remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse},
+    InitializeShareGroupState: initialize_share_group_state::{
+        InitializeShareGroupStateRequest, InitializeShareGroupStateResponse
+    },
+    ReadShareGroupState: read_share_group_state::{
+        ReadShareGroupStateRequest, ReadShareGroupStateResponse
+    },
+    WriteShareGroupState: write_share_group_state::{
+        WriteShareGroupStateRequest, WriteShareGroupStateResponse
+    },
+    DeleteShareGroupState: delete_share_group_state::{
+        DeleteShareGroupStateRequest, DeleteShareGroupStateResponse
+    },
+    ReadShareGroupStateSummary: read_share_group_state_summary::{
+        ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse
+    },
+    DescribeShareGroupOffsets: describe_share_group_offsets::{
+        DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse
+    },
+    AlterShareGroupOffsets: alter_share_group_offsets::{
+        AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse
+    },
+    DeleteShareGroupOffsets: delete_share_group_offsets::{
+        DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse
+    },
 }
 
 /// Decodes a request, tolerating one trailing byte. In some requests librdkafka writes the final,

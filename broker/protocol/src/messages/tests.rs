@@ -125,18 +125,18 @@ fn redact_like(ours: &str, theirs: &str) -> String {
 }
 
 /// The message versions that this crate supports but the `kafka_protocol` crate does not, so they
-/// cannot be compared. They add topic ids to the offset APIs (KIP-848) and a transaction version to
-/// WriteTxnMarkers (KIP-1228). ListOffsets 11 has the fields of version 10.
-const ONLY_HERE: [(&str, i16); 9] = [
-    ("AddRaftVoterRequest", 1),
-    ("AddRaftVoterResponse", 1),
-    ("ListOffsetsRequest", 11),
-    ("ListOffsetsResponse", 11),
-    ("OffsetCommitRequest", 10),
-    ("OffsetFetchRequest", 10),
-    ("OffsetFetchResponse", 10),
-    ("WriteTxnMarkersRequest", 2),
-    ("WriteTxnMarkersResponse", 2),
+/// cannot be compared here. `make parity` compares them with Kafka itself.
+const ONLY_HERE: &[(ApiKey, i16)] = &[
+    (ApiKey::ListOffsets, 11),
+    (ApiKey::OffsetCommit, 10),
+    (ApiKey::OffsetFetch, 10),
+    (ApiKey::WriteTxnMarkers, 2),
+    (ApiKey::ShareFetch, 2),
+    (ApiKey::ShareAcknowledge, 2),
+    (ApiKey::AddRaftVoter, 1),
+    (ApiKey::WriteShareGroupState, 1),
+    (ApiKey::ReadShareGroupStateSummary, 1),
+    (ApiKey::DescribeShareGroupOffsets, 1),
 ];
 
 /// Checks that this crate and the `kafka_protocol` crate decode our encoding of a message to the
@@ -148,14 +148,14 @@ impl Visitor for SameAsTheirs {
         for version in M::API.versions() {
             let theirs = T::VERSIONS;
             let is_theirs = (theirs.min..=theirs.max).contains(&version);
-            let is_only_here = ONLY_HERE.contains(&(name, version));
+            let is_only_here = ONLY_HERE.contains(&(M::API, version));
             assert!(is_theirs || is_only_here, "{name} {version} has no oracle");
             let ours = M::sample(version, &mut self.0);
             let bytes = encode(version, &ours);
             assert!(ours.size_hint() > 0);
             let back: M = decode_body(version, bytes.clone()).expect("what was written is read");
             assert_eq!(back, ours, "{name} {version}");
-            if is_only_here {
+            if !is_theirs {
                 continue;
             }
 

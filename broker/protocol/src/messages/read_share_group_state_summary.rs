@@ -1,0 +1,64 @@
+//! ReadShareGroupStateSummary (87): reads the positions of share-partitions, without fencing their
+//! leaders.
+
+use uuid::Uuid;
+
+use crate::message::message;
+
+message! {
+    /// A ReadShareGroupStateSummary request.
+    ReadShareGroupStateSummaryRequest (ReadShareGroupStateSummary) {
+        /// The group id.
+        group_id: String [0..],
+        /// The topics.
+        topics: Vec<ReadStateSummaryData> [0..],
+    }
+
+    /// One topic.
+    ReadStateSummaryData {
+        /// The topic id.
+        topic_id: Uuid [0..],
+        /// The partitions.
+        partitions: Vec<PartitionData> [0..],
+    }
+
+    /// One partition.
+    PartitionData {
+        /// The partition index.
+        partition: i32 [0..],
+        /// The partition's leader epoch.
+        leader_epoch: i32 [0..],
+    }
+
+    /// A ReadShareGroupStateSummary response.
+    ReadShareGroupStateSummaryResponse (ReadShareGroupStateSummary) {
+        /// The results for each topic.
+        results: Vec<ReadStateSummaryResult> [0..],
+    }
+
+    /// The result for one topic.
+    ReadStateSummaryResult {
+        /// The topic id.
+        topic_id: Uuid [0..],
+        /// The partitions.
+        partitions: Vec<PartitionResult> [0..],
+    }
+
+    /// The result for one partition.
+    PartitionResult {
+        /// The partition index.
+        partition: i32 [0..],
+        /// The error code, or 0.
+        error_code: i16 [0..],
+        /// The error message.
+        error_message: Option<String> [0..],
+        /// Increases when the state is reset, which fences writes based on the old state.
+        state_epoch: i32 [0..],
+        /// The partition's leader epoch.
+        leader_epoch: i32 [0..],
+        /// The offset below which every record is finished; −1 if it is not set.
+        start_offset: i64 [0..],
+        /// The number of finished offsets from the start offset on; −1 if unknown (KIP-1226).
+        delivery_complete_count: i32 [1..] = -1,
+    }
+}
