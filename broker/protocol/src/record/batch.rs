@@ -429,6 +429,15 @@ pub(crate) fn update_header(batch: &mut [u8], codec: Codec) {
     batch.update_crc();
 }
 
+/// Updates a batch header for a new payload of `count` uncompressed records.
+///
+/// # Panics
+/// If the batch is 2 GiB or larger.
+pub(crate) fn update_record_count(batch: &mut [u8], count: i32) {
+    batch[RECORD_COUNT].copy_from_slice(&count.to_be_bytes());
+    update_header(batch, Codec::None);
+}
+
 /// Updates a batch header after compaction has removed records; `count` is the number that remain.
 /// Also sets the base and maximum timestamps. If `sets_delete_horizon` is true, flags the base
 /// timestamp as the delete horizon, after which tombstones may be removed.

@@ -22,8 +22,8 @@ pub use control::{ControlType, EndMarker, TransactionEnd, end_marker};
 pub use recompress::recompress;
 pub use record::{RawRecord, RawRecords, Record, RecordError, RecordsReader, find_record};
 pub use retain::{
-    Retained, filler, for_each_record, forget_producers, forgets_producers, is_filler, retain,
-    without_records,
+    IndexedBatch, Retained, filler, for_each_record, forget_producers, forgets_producers,
+    is_filler, retain, without_records,
 };
 pub use validate::{
     InvalidBatch, ProduceLimits, Produced, TimestampType, validate_produced, validate_within,

@@ -205,6 +205,11 @@ impl<'a> RawRecords<'a> {
             failed: false,
         }
     }
+
+    /// Returns the size of the payload that has not been read yet.
+    pub(crate) fn remaining_bytes(&self) -> usize {
+        self.rest.len()
+    }
 }
 
 impl<'a> Iterator for RawRecords<'a> {

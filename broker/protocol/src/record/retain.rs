@@ -1,4 +1,5 @@
-//! Removes records from a batch, for log compaction, and builds batches without records.
+//! Removes records from a batch, for log compaction and ordered share groups, and builds batches
+//! without records.
 //!
 //! Invariant: retained records keep their offsets and timestamps, and the batch keeps its offset
 //! range.
@@ -6,7 +7,8 @@
 use std::borrow::Cow;
 
 use super::batch::{
-    BatchMut, BatchView, HEADER_SIZE, HeaderFields, attributes, update_record_fields, write_header,
+    BatchMut, BatchView, HEADER_SIZE, HeaderFields, attributes, update_record_count,
+    update_record_fields, write_header,
 };
 use super::compression::{Codec, DecompressLimit, compress, decompress};
 use super::record::{RawRecord, RawRecords, RecordError};
@@ -107,6 +109,93 @@ pub fn retain(
     let count = i32::try_from(kept.len()).expect("the record count cannot grow");
     update_record_fields(&mut bytes, count, (base, latest), sets_delete_horizon);
     Ok(Retained::Rewritten(bytes))
+}
+
+/// A decompressed batch, from which records can be selected without parsing the others again.
+#[derive(Clone, Debug)]
+pub struct IndexedBatch {
+    header: [u8; HEADER_SIZE],
+    base_offset: Offset,
+    payload: Box<[u8]>,
+    /// Each record's offset delta, and its position in `payload`.
+    index: Box<[(i32, u32)]>,
+}
+
+impl IndexedBatch {
+    /// Decompresses and indexes `batch`. Verify its CRC first: [`select`](Self::select) computes a
+    /// new one, which would hide damage from the client.
+    ///
+    /// # Errors
+    /// If the records cannot be read, or their offsets do not ascend.
+    pub fn new(batch: &BatchView<'_>) -> Result<Self, RecordError> {
+        let payload: Box<[u8]> = payload(batch)?.into();
+        let mut index: Vec<(i32, u32)> = Vec::new();
+        let mut records = RawRecords::new(&payload, batch.record_count());
+        let mut position = 0;
+        while let Some(record) = records.next() {
+            let delta = record?.offset_delta;
+            if delta <= index.last().map_or(-1, |(previous, _)| *previous) {
+                return Err(RecordError::Malformed {
+                    index: index.len() as i32,
+                    reason: "its offset is out of order",
+                });
+            }
+            index.push((delta, position));
+            position = u32::try_from(payload.len() - records.remaining_bytes())
+                .expect("a payload is smaller than 2 GiB");
+        }
+        let mut header = [0; HEADER_SIZE];
+        header.copy_from_slice(&batch.as_bytes()[..HEADER_SIZE]);
+        Ok(Self {
+            header,
+            base_offset: batch.base_offset(),
+            payload,
+            index: index.into(),
+        })
+    }
+
+    /// Returns the memory that the batch uses, in bytes.
+    pub fn size(&self) -> usize {
+        size_of::<Self>() + self.payload.len() + size_of_val(&*self.index)
+    }
+
+    /// Iterates over the records and their offsets.
+    pub fn records(&self) -> impl Iterator<Item = (Offset, RawRecord<'_>)> {
+        self.index.iter().map(|&(delta, position)| {
+            let record = RawRecord::read(&mut &self.payload[position as usize..]);
+            let offset = self.base_offset.plus(delta.into());
+            (offset, record.expect("`new` has read every record"))
+        })
+    }
+
+    /// Returns the encoded record at `offset`, if the batch has one.
+    pub fn encoded(&self, offset: Offset) -> Option<&[u8]> {
+        let delta = i32::try_from(offset.0.checked_sub(self.base_offset.0)?).ok()?;
+        let at = self
+            .index
+            .binary_search_by_key(&delta, |entry| entry.0)
+            .ok()?;
+        let next = self.index.get(at + 1);
+        let end = next.map_or(self.payload.len(), |entry| entry.1 as usize);
+        Some(&self.payload[self.index[at].1 as usize..end])
+    }
+
+    /// Appends to `out` an uncompressed batch with only the records at `offsets`, which must
+    /// ascend. Returns how many of them exist, and appends nothing if none does.
+    pub fn select(&self, offsets: impl IntoIterator<Item = Offset>, out: &mut Vec<u8>) -> usize {
+        let start = out.len();
+        out.extend_from_slice(&self.header);
+        let mut count: i32 = 0;
+        for record in offsets.into_iter().filter_map(|at| self.encoded(at)) {
+            out.extend_from_slice(record);
+            count += 1;
+        }
+        match count {
+            0 => out.truncate(start),
+            _ => update_record_count(&mut out[start..], count),
+        }
+        count as usize
+    }
 }
 
 /// Returns the batch without its records. Compaction keeps such an empty batch because its header

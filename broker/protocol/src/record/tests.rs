@@ -9,7 +9,9 @@ use super::compression::{
 use super::control::{ControlType, EndMarker, TransactionEnd, end_marker};
 use super::recompress::recompress;
 use super::record::{Record, RecordError, RecordsReader, find_record};
-use super::retain::{Retained, filler, for_each_record, is_filler, retain, without_records};
+use super::retain::{
+    IndexedBatch, Retained, filler, for_each_record, is_filler, retain, without_records,
+};
 use super::validate::{InvalidBatch, ProduceLimits, TimestampType, validate_produced};
 use super::varint::{long_size, read_int, read_long, write_long};
 use super::writer::{BatchBuilder, Header};
@@ -1201,6 +1203,68 @@ proptest! {
         if let Ok(reader) = RecordsReader::new(&bytes.into(), DecompressLimit::bytes(100_000)) {
             let results: Vec<Result<Record, RecordError>> = reader.collect();
             prop_assert!(results.iter().rev().skip(1).all(Result::is_ok), "an error ends it");
+        }
+    }
+}
+
+#[test]
+fn selected_records_keep_their_offsets_and_are_uncompressed() {
+    for codec in CODECS {
+        let records = (0..4).fold(BatchBuilder::new(codec), |batch, n: u8| {
+            let headers = [("n".into(), Some(Bytes::from(vec![n])))];
+            batch.push(
+                Timestamp(1000 - i64::from(n)),
+                Some(&[n]),
+                Some(&[n; 200]),
+                &headers,
+            )
+        });
+        let mut bytes = records.build().to_vec();
+        BatchMut::parse(&mut bytes)
+            .unwrap()
+            .set_base_offset(Offset(10));
+        let whole = BatchView::parse(&bytes).unwrap();
+        let compacted = retain(&whole, Timestamp::NONE, |offset, _| offset != Offset(11));
+        let Ok(Retained::Rewritten(compacted)) = compacted else {
+            panic!("{compacted:?}");
+        };
+        let indexed = IndexedBatch::new(&BatchView::parse(&compacted).unwrap()).unwrap();
+        assert!(indexed.records().map(|(at, _)| at.0).eq([10, 12, 13]));
+        let all = read_all(&compacted.into());
+        for subset in 0..64 {
+            let wanted = |offset: &Offset| subset & (1 << (offset.0 - 9)) != 0;
+            let mut expected = all.clone();
+            expected.retain(|record| wanted(&record.offset));
+            let mut out = GOLDEN.to_vec();
+            let count = indexed.select((9..15).map(Offset).filter(wanted), &mut out);
+            let selected = Bytes::from(out.split_off(GOLDEN.len()));
+            assert_eq!((count, &out[..]), (expected.len(), GOLDEN));
+            if count == 0 {
+                assert!(selected.is_empty());
+                continue;
+            }
+            let view = BatchView::parse(&selected).unwrap();
+            assert!(view.crc_is_valid());
+            assert_eq!(
+                (view.compression(), view.last_offset()),
+                (Codec::None, Offset(13))
+            );
+            assert_eq!(read_all(&selected), expected, "{codec:?} {subset:b}");
+        }
+    }
+}
+
+#[test]
+fn a_damaged_batch_is_refused_or_every_record_can_be_selected() {
+    let intact = story().build();
+    for bit in (HEADER_SIZE - 4) * 8..intact.len() * 8 {
+        let mut bytes = intact.to_vec();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let view = BatchView::parse(&bytes).map_err(RecordError::from);
+        if let Ok(indexed) = view.and_then(|view| IndexedBatch::new(&view)) {
+            let mut out = Vec::new();
+            indexed.select(indexed.records().map(|(offset, _)| offset), &mut out);
+            assert_eq!(out[HEADER_SIZE..], bytes[HEADER_SIZE..], "bit {bit}");
         }
     }
 }
