@@ -37,11 +37,14 @@ pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 365 * 24 * 360
 
 /// The last version of OffsetCommit and OffsetFetch that uses topic names. Later versions use ids.
 const OFFSETS_BY_NAME: i16 = 9;
+/// The last version of TxnOffsetCommit that identifies topics by name.
+const TXN_OFFSETS_BY_NAME: i16 = 5;
 
 /// Returns the highest version of `api` usable by a caller that does not fill in topic ids.
 pub(crate) fn newest_by_name(api: ApiKey) -> i16 {
     match api {
         ApiKey::OffsetCommit | ApiKey::OffsetFetch => OFFSETS_BY_NAME,
+        ApiKey::TxnOffsetCommit => TXN_OFFSETS_BY_NAME,
         _ => i16::MAX,
     }
 }
@@ -135,6 +138,7 @@ impl Link {
         let request = ApiVersionsRequest {
             client_software_name: "kuorum".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..ApiVersionsRequest::default()
         };
         let mut response = connection.api_versions(&request, deadline).await?;
         // Kafka before 2.4 refuses the request's version, and lists no APIs in the refusal.
@@ -176,7 +180,7 @@ impl Link {
         self.connection.close();
     }
 
-    /// Returns the highest version of `api` that both sides support. OffsetCommit and OffsetFetch
+    /// Returns the highest version of `api` that both sides support. The APIs for groups' offsets
     /// are limited to the versions that use topic names.
     ///
     /// # Errors

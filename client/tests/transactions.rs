@@ -232,6 +232,7 @@ impl Service for Broker {
                     .map(|topic| TxnOffsetCommitResponseTopic {
                         name: topic.name.clone(),
                         partitions: vec![TxnOffsetCommitResponsePartition::default()],
+                        ..Default::default()
                     });
                 let response = TxnOffsetCommitResponse {
                     topics: topics.collect(),

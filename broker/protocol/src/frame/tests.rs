@@ -85,6 +85,7 @@ fn bad_bytes_are_replaced_only_where_they_are_shown() {
     let expected = ApiVersionsRequest {
         client_software_name: "\u{fffd}".to_owned(),
         client_software_version: "1".to_owned(),
+        ..ApiVersionsRequest::default()
     };
     assert_eq!(read, Ok(Request::ApiVersions(expected)));
     let topic = Bytes::from_static(&[0, 0, 0, 1, 0, 1, 0xfc]);
@@ -181,7 +182,7 @@ fn an_unknown_version_of_api_versions_is_told_which_one_to_use() {
         0, 0, 0, 7, // correlation id
         0, 35, // UNSUPPORTED_VERSION
         0, 0, 0, 1, // one row
-        0, 18, 0, 0, 0, 4, // ApiVersions 0–4
+        0, 18, 0, 0, 0, 5, // ApiVersions 0–5
     ];
     assert_eq!(frame, expected.as_slice());
 

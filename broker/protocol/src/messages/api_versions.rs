@@ -24,6 +24,10 @@ message! {
         client_software_name: String [3..],
         /// The version of the client software.
         client_software_version: String [3..],
+        /// The cluster that the client means to reach; null if unknown (KIP-1242).
+        cluster_id: Option<String> [5..],
+        /// The broker that the client means to reach; −1 if unknown.
+        node_id: i32 [5..] = -1,
     }
 
     /// An ApiVersions response.

@@ -23,5 +23,7 @@ message! {
         group_id: String [0..],
         /// The error code, or 0.
         error_code: i16 [0..],
+        /// The error message.
+        error_message: Option<String> [3..],
     }
 }

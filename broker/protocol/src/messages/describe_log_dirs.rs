@@ -39,6 +39,8 @@ message! {
         total_bytes: i64 [4..] = -1,
         /// The free space on the volume, in bytes; −1 if unknown.
         usable_bytes: i64 [4..] = -1,
+        /// Whether the directory is closed to new replicas (KIP-1066).
+        is_cordoned: bool [5..],
     }
 
     /// One topic.

@@ -1,5 +1,7 @@
 //! TxnOffsetCommit (28): commits a group's offsets as part of a transaction (KIP-98, KIP-447).
 
+use uuid::Uuid;
+
 use crate::message::message;
 
 message! {
@@ -26,7 +28,9 @@ message! {
     /// The offsets of one topic.
     TxnOffsetCommitRequestTopic {
         /// The topic name.
-        name: String [0..],
+        name: String [..=5],
+        /// The topic id (KIP-1319).
+        topic_id: Uuid [6..],
         /// The partitions.
         partitions: Vec<TxnOffsetCommitRequestPartition> [0..],
     }
@@ -54,7 +58,9 @@ message! {
     /// The result for one topic.
     TxnOffsetCommitResponseTopic {
         /// The topic name.
-        name: String [0..],
+        name: String [..=5],
+        /// The topic id (KIP-1319).
+        topic_id: Uuid [6..],
         /// The results for each partition.
         partitions: Vec<TxnOffsetCommitResponsePartition> [0..],
     }

@@ -227,6 +227,7 @@ async fn an_idle_librdkafka_admin_client_is_disconnected_when_a_broker_leaves() 
         let registration = ApiVersionsRequest {
             client_software_name: software.to_owned(),
             client_software_version: "2.15.0".to_owned(),
+            ..ApiVersionsRequest::default()
         };
         for step in format!("o{steps}").chars() {
             let request = match step {
@@ -286,7 +287,7 @@ async fn a_newer_api_versions_request_gets_the_supported_versions() {
     let [row] = &response.api_keys[..] else {
         panic!("its own row: {response:?}");
     };
-    assert_eq!((row.api_key, row.min_version, row.max_version), (18, 0, 4));
+    assert_eq!((row.api_key, row.min_version, row.max_version), (18, 0, 5));
 
     stream
         .write_all(&encoded(
@@ -294,6 +295,7 @@ async fn a_newer_api_versions_request_gets_the_supported_versions() {
             &ApiVersionsRequest {
                 client_software_name: "test".to_owned(),
                 client_software_version: "1.0".to_owned(),
+                ..ApiVersionsRequest::default()
             },
         ))
         .await

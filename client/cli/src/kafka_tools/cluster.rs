@@ -23,6 +23,7 @@ impl ApiVersions {
         let request = ApiVersionsRequest {
             client_software_name: "kuorum".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..ApiVersionsRequest::default()
         };
         for broker in admin.brokers(1).await? {
             let (id, host, port) = (broker.node_id, broker.host, broker.port);

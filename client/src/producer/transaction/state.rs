@@ -648,6 +648,7 @@ fn offsets_by_topic(next: &BTreeMap<TopicPartition, i64>) -> Vec<TxnOffsetCommit
         .map(|of_topic| TxnOffsetCommitRequestTopic {
             name: of_topic[0].0.topic.to_string(),
             partitions: of_topic.iter().map(part).collect(),
+            ..TxnOffsetCommitRequestTopic::default()
         })
         .collect()
 }

@@ -113,6 +113,7 @@ mod tests {
         let request = ApiVersionsRequest {
             client_software_name: "test".to_owned(),
             client_software_version: "1".to_owned(),
+            ..ApiVersionsRequest::default()
         };
         let response = build_response(&MetadataImage::default(), &request, 4);
         assert_eq!(response.error_code, 0);

@@ -83,6 +83,7 @@ pub async fn describe_log_dirs(
             topics: topics.collect(),
             total_bytes,
             usable_bytes,
+            is_cordoned: false,
         }
     });
     DescribeLogDirsResponse {

@@ -31,6 +31,7 @@ pub async fn delete_groups(
         };
         DeletableGroupResult {
             error_code: code(&deleted),
+            error_message: None,
             group_id: group,
         }
     });

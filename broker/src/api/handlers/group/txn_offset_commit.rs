@@ -10,7 +10,7 @@ use kuorum_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 };
-use kuorum_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use kuorum_protocol::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
 use super::find_coordinator::create_if_missing;
 use super::offset_commit::{check, reaches_group};
@@ -28,6 +28,8 @@ const IMPLICIT_ADD_SINCE: i16 = 5;
 const ABORTABLE_ERROR_SINCE: i16 = 4;
 /// From this version on, clients retry on COORDINATOR_LOAD_IN_PROGRESS.
 const RETRIES_LOADING_SINCE: i16 = 2;
+/// From this version on, topics are identified by id (KIP-1319).
+const TOPIC_IDS_SINCE: i16 = 6;
 
 /// Commits the valid offsets and returns a result per partition.
 pub async fn txn_offset_commit(
@@ -43,11 +45,16 @@ pub async fn txn_offset_commit(
     let mut commits = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in std::mem::take(&mut request.topics) {
-        let allowed = match &access {
-            Ok(_) => cx.authorize(Operation::Read, Resource::topic(&topic.name)),
-            Err(error) => Err(*error),
+        let known = match version >= TOPIC_IDS_SINCE {
+            true => image.topic_by_id(TopicId(topic.topic_id)),
+            false => image.topic(&topic.name),
         };
-        let known = image.topic(&topic.name);
+        let name = known.map_or(&topic.name, |topic| &topic.name);
+        let allowed = match (&access, known) {
+            (Err(error), _) => Err(*error),
+            (_, None) if version >= TOPIC_IDS_SINCE => Err(ErrorCode::UnknownTopicId),
+            _ => cx.authorize(Operation::Read, Resource::topic(name)),
+        };
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             let index = partition.partition_index;
@@ -60,7 +67,7 @@ pub async fn txn_offset_commit(
             });
             if checked.is_ok() {
                 commits.push(Commit {
-                    topic: topic.name.clone(),
+                    topic: name.clone(),
                     partition: index,
                     offset: Offset(partition.committed_offset),
                     leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
@@ -71,6 +78,7 @@ pub async fn txn_offset_commit(
         }
         topics.push(TxnOffsetCommitResponseTopic {
             name: topic.name,
+            topic_id: topic.topic_id,
             partitions,
         });
     }

@@ -225,7 +225,7 @@ pub(super) fn sample(api: ApiKey) -> Sample {
             (r.transactional_id, r.group_id) = (id, group);
         }),
         ApiKey::EndTxn => edit!(m::end_txn::EndTxnRequest, |r| r.transactional_id = id),
-        ApiKey::TxnOffsetCommit => edit!(m::txn_offset_commit::TxnOffsetCommitRequest, |r| {
+        ApiKey::TxnOffsetCommit => edit!(m::txn_offset_commit::TxnOffsetCommitRequest, 5, |r| {
             (r.transactional_id, r.group_id) = (id, group);
             add_partition!(&mut r.topics, name, partitions);
         }),

@@ -180,6 +180,7 @@ async fn offsets_are_committed_in_a_transaction_that_its_coordinator_knows_of() 
                     committed_offset: 42,
                     ..TxnOffsetCommitRequestPartition::default()
                 }],
+                ..TxnOffsetCommitRequestTopic::default()
             }],
             ..TxnOffsetCommitRequest::default()
         };
