@@ -3,6 +3,7 @@
 
 use uuid::Uuid;
 
+pub use super::write_share_group_state::{PartitionResult, WriteStateResult as DeleteStateResult};
 use crate::message::message;
 
 message! {
@@ -32,23 +33,5 @@ message! {
     DeleteShareGroupStateResponse (DeleteShareGroupState) {
         /// The results for each topic.
         results: Vec<DeleteStateResult> [0..],
-    }
-
-    /// The result for one topic.
-    DeleteStateResult {
-        /// The topic id.
-        topic_id: Uuid [0..],
-        /// The partitions.
-        partitions: Vec<PartitionResult> [0..],
-    }
-
-    /// The result for one partition.
-    PartitionResult {
-        /// The partition index.
-        partition: i32 [0..],
-        /// The error code, or 0.
-        error_code: i16 [0..],
-        /// The error message.
-        error_message: Option<String> [0..],
     }
 }

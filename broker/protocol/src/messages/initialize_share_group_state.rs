@@ -3,6 +3,9 @@
 
 use uuid::Uuid;
 
+pub use super::write_share_group_state::{
+    PartitionResult, WriteStateResult as InitializeStateResult,
+};
 use crate::message::message;
 
 message! {
@@ -30,29 +33,18 @@ message! {
         state_epoch: i32 [0..],
         /// The offset below which every record is finished; −1 if it is not set.
         start_offset: i64 [0..],
+        /// The leader epoch whose log the offsets refer to; −1 if unknown.
+        data_epoch: i32 [0..] tag 19317 = -1,
+        /// Whether to leave an existing state as it is.
+        if_absent: bool [0..] tag 19318,
+        /// For a position copied from a mirror's source or the archive, the version of the stored
+        /// state that it may replace; otherwise −1.
+        copied_over_version: i64 [0..] tag 19319 = -1,
     }
 
     /// An InitializeShareGroupState response.
     InitializeShareGroupStateResponse (InitializeShareGroupState) {
         /// The results for each topic.
         results: Vec<InitializeStateResult> [0..],
-    }
-
-    /// The result for one topic.
-    InitializeStateResult {
-        /// The topic id.
-        topic_id: Uuid [0..],
-        /// The partitions.
-        partitions: Vec<PartitionResult> [0..],
-    }
-
-    /// The result for one partition.
-    PartitionResult {
-        /// The partition index.
-        partition: i32 [0..],
-        /// The error code, or 0.
-        error_code: i16 [0..],
-        /// The error message.
-        error_message: Option<String> [0..],
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Struct and field names follow Kafka's schemas, and fields have plain types. Where the request
 //! and the response of an API share a struct name, the response's struct has the suffix `Response`.
+//! Fields with tags from 19317 on are Kuorum's own.
 
 use bytes::Bytes;
 

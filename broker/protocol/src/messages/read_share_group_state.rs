@@ -58,6 +58,12 @@ message! {
         start_offset: i64 [0..],
         /// The states of offset ranges from the start offset on.
         state_batches: Vec<StateBatch> [0..],
+        /// The version of the stored state, which every load and change raises.
+        state_version: i64 [0..] tag 19317 = -1,
+        /// The leader epoch whose log the offsets refer to; −1 if unknown.
+        data_epoch: i32 [0..] tag 19318 = -1,
+        /// The highest leader epoch that has loaded the state.
+        leader_epoch: i32 [0..] tag 19319 = -1,
     }
 
     /// Consecutive offsets in the same state.
@@ -70,5 +76,11 @@ message! {
         delivery_state: i8 [0..],
         /// How many times the records have been delivered.
         delivery_count: i16 [0..],
+        /// The member that has acquired the record, in an ordered group.
+        holder: Option<String> [0..] tag 19317,
+        /// The hash of the acquired record's key.
+        key_hash: Uuid [0..] tag 19318,
+        /// Why the records failed: 1 rejected, 2 delivery limit; otherwise 0.
+        cause: i8 [0..] tag 19319,
     }
 }

@@ -3,6 +3,7 @@
 
 use uuid::Uuid;
 
+pub use super::read_share_group_state::{PartitionData, ReadStateData as ReadStateSummaryData};
 use crate::message::message;
 
 message! {
@@ -12,22 +13,6 @@ message! {
         group_id: String [0..],
         /// The topics.
         topics: Vec<ReadStateSummaryData> [0..],
-    }
-
-    /// One topic.
-    ReadStateSummaryData {
-        /// The topic id.
-        topic_id: Uuid [0..],
-        /// The partitions.
-        partitions: Vec<PartitionData> [0..],
-    }
-
-    /// One partition.
-    PartitionData {
-        /// The partition index.
-        partition: i32 [0..],
-        /// The partition's leader epoch.
-        leader_epoch: i32 [0..],
     }
 
     /// A ReadShareGroupStateSummary response.
@@ -60,5 +45,12 @@ message! {
         start_offset: i64 [0..],
         /// The number of finished offsets from the start offset on; −1 if unknown (KIP-1226).
         delivery_complete_count: i32 [1..] = -1,
+        /// The version of the stored state, which every load and change raises.
+        state_version: i64 [0..] tag 19317 = -1,
+        /// The mirror's term when this cluster's clients last changed the state; −1 if they never
+        /// have.
+        mirror_term: i64 [0..] tag 19318 = -1,
+        /// The time of that change.
+        changed_at: i64 [0..] tag 19319 = -1,
     }
 }

@@ -75,7 +75,9 @@ fn normalised(debug: &str) -> String {
                     word.push(c);
                     chars.next();
                 }
-                if WRAPPERS.contains(&word.as_str()) && chars.peek() == Some(&'(') {
+                // `kafka_protocol` makes records optional even where they cannot be null.
+                let is_wrapper = WRAPPERS.contains(&word.as_str()) || out.ends_with(" records: ");
+                if is_wrapper && chars.peek() == Some(&'(') {
                     chars.next();
                     wrappers.push(true);
                 } else if word == "None"
@@ -91,23 +93,47 @@ fn normalised(debug: &str) -> String {
     // An absent nullable field is null in this crate and empty in `kafka_protocol`, so the
     // replacements below treat both alike. A separate comparison of the encoded bytes catches the
     // cases where the difference matters.
-    out.replace(", unknown_tagged_fields: {}", "")
-        // `kafka_protocol` lacks the version that added this field.
-        .replace(", ack_when_committed: true", "")
+    let out = out
+        .replace(", unknown_tagged_fields: {}", "")
         // Only `kafka_protocol` has these fields, which belong to unstable API versions.
         .replace(", enable_2_pc: false, keep_prepared_txn: false", "")
         .replace(
             ", ongoing_txn_producer_id: -1, ongoing_txn_producer_epoch: -1",
             "",
         )
-        // `kafka_protocol` does not have this field yet.
-        .replace(", transaction_version: 0", "")
+        .replace(", partition_max_bytes: 0", "")
         // The field name `match` is a Rust keyword, which the two crates escape differently.
         .replace(", _match: ", ", r#match: ")
         .replace("unknown_tagged_fields: {} ", "")
         .replace("Some(\"\")", "None")
-        .replace("Some([])", "None")
+        .replace("Some([])", "None");
+    NEWER_FIELDS
+        .iter()
+        .fold(out, |out, field| out.replace(field, ""))
 }
+
+/// The defaults of the fields that were added by the versions in [`ONLY_HERE`].
+const NEWER_FIELDS: &[&str] = &[
+    ", ack_when_committed: true",
+    ", acquisition_lock_timeout_ms: 0",
+    ", cluster_id: None, node_id: -1",
+    ", error_message: None",
+    ", is_cordoned: false",
+    ", is_renew_ack: false",
+    ", lag: -1",
+    ", share_acquire_mode: 0",
+    ", topic_id: 00000000-0000-0000-0000-000000000000",
+    ", transaction_version: 0",
+];
+
+/// The messages with tagged fields of our own. `kafka_protocol` keeps those as unknown fields, so
+/// only the bytes can be compared.
+const EXTENDED: [&str; 4] = [
+    "InitializeShareGroupStateRequest",
+    "ReadShareGroupStateResponse",
+    "ReadShareGroupStateSummaryResponse",
+    "WriteShareGroupStateRequest",
+];
 
 /// Redacts the values in `theirs` at the positions where `ours` has a redacted value.
 fn redact_like(ours: &str, theirs: &str) -> String {
@@ -169,7 +195,9 @@ impl Visitor for SameAsTheirs {
             assert!(input.is_empty(), "{name} {version} leaves bytes");
             let shown = normalised(&format!("{ours:?}"));
             let expected = redact_like(&shown, &normalised(&format!("{theirs:?}")));
-            assert_eq!(shown, expected, "{name} {version}");
+            if !EXTENDED.contains(&name) {
+                assert_eq!(shown, expected, "{name} {version}");
+            }
             let mut out = BytesMut::new();
             theirs
                 .encode(&mut out, version)

@@ -36,6 +36,12 @@ message! {
         delivery_complete_count: i32 [1..] = -1,
         /// The states of offset ranges from the start offset on.
         state_batches: Vec<StateBatch> [0..],
+        /// The version of the stored state that this write changes; −1 for any.
+        state_version: i64 [0..] tag 19317 = -1,
+        /// The leader epoch whose log the offsets refer to; −1 if unknown.
+        data_epoch: i32 [0..] tag 19318 = -1,
+        /// Whether to drop the stored start offset and ranges first.
+        replace: bool [0..] tag 19319,
     }
 
     /// A WriteShareGroupState response.
