@@ -1,4 +1,4 @@
-//! Consumer groups, as reported by their coordinators.
+//! Consumer groups and share groups, as reported by their coordinators.
 //!
 //! Invariant: data that could not be fetched is `null`, and the response lists the unreachable
 //! brokers, so that an outage is never mistaken for "no groups".
@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::PageQuery;
+use crate::{PageQuery, ShareProgress, ShareSummary};
 
 /// A page of groups, sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -52,7 +52,7 @@ pub struct LagQuery {
     pub limit: Option<usize>,
 }
 
-/// A consumer group. The lag figures are at most a few seconds old.
+/// A consumer group or share group. The lag figures are at most a few seconds old.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Group {
     pub name: String,
@@ -61,8 +61,8 @@ pub struct Group {
     /// The broker id of the group's coordinator.
     #[serde(default)]
     pub coordinator: Option<i32>,
-    /// The group protocol: `classic` or `consumer` (KIP-848). A group that never had members is
-    /// `classic`. `null` if the coordinator's version does not report it.
+    /// The group protocol: `classic`, `consumer` (KIP-848) or `share`. A consumer group that never
+    /// had members is `classic`. `null` if the coordinator's version does not report it.
     #[serde(default, rename = "type")]
     pub kind: Option<String>,
     /// The protocol type, usually `consumer`; empty if the group never had members.
@@ -92,6 +92,9 @@ pub struct Group {
     pub last_commit_ms: Option<i64>,
     /// Why the group is not expected to make progress by itself; `null` if it is not stuck.
     pub stuck: Option<String>,
+    /// Present for a share group, whose `lag` counts unfinished offsets, as in Kafka.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<ShareSummary>,
 }
 
 /// One group with its members and partitions.
@@ -136,7 +139,7 @@ pub struct AssignedTopic {
 }
 
 /// A group's position in one partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupPartition {
     pub topic: String,
     pub partition: i32,
@@ -167,6 +170,10 @@ pub struct GroupPartition {
     pub past_end: bool,
     /// The member that the partition is assigned to.
     pub member_id: Option<String>,
+    /// Present for a share group if its stored state could be read. `committed_offset` is then the
+    /// start offset, below which every record is finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<ShareProgress>,
 }
 
 /// The body of `PUT /groups/{group}/offsets`.

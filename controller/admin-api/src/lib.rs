@@ -38,6 +38,7 @@ mod restore;
 mod salvage;
 mod scrub;
 mod session;
+mod share;
 mod size;
 mod stop_check;
 mod topic;
@@ -113,6 +114,10 @@ pub use salvage::{
 };
 pub use scrub::{PartitionVerified, ReplicaProblem, ReplicaProblemKind, Scrub, VerifyPartition};
 pub use session::{CreateSession, Session};
+pub use share::{
+    BlockedRecord, FullWindow, KeysUnblocked, ShareProgress, ShareSummary, UnblockKeys,
+    UnblockedPartition,
+};
 pub use size::{BrokerSize, Sizes, SizesQuery, TopicSize};
 pub use stop_check::{NodeRole, StopCheck, StopCheckQuery, StopChecks};
 pub use topic::{AddPartitions, AddPartitionsReport, CreateTopic, Topic};

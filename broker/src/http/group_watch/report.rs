@@ -96,6 +96,7 @@ fn progress(
             .zip(place)
             .is_some_and(|(committed, place)| committed.offset > place.end),
         member_id: group.readers.get(&(topic.to_owned(), partition)).cloned(),
+        share: None,
     }
 }
 
@@ -132,6 +133,7 @@ impl Report {
             unknown_partitions: readings.len() - known().count(),
             last_commit_ms: last_commit,
             stuck: group.stuck(unread, now).map(words),
+            share: None,
         };
         Self {
             summary,

@@ -41,6 +41,11 @@ pub const PATH_DESCRIBE_GROUP: &str = "/internal/v1/groups/describe";
 pub const PATH_RESET_GROUP: &str = "/internal/v1/groups/reset";
 /// POST [`GroupRequest`] → an empty `Reply`.
 pub const PATH_DELETE_GROUP: &str = "/internal/v1/groups/delete";
+/// GET → a [`CoordinatorPage`] of the share groups' partitions that need an operator or whose state
+/// is unknown, each as a pair of the group's name and the admin API's `GroupPartition`.
+pub const PATH_SHARE_PROBLEMS: &str = "/internal/v1/groups/share-problems";
+/// POST [`UnblockRequest`] to a partition's leader → a `Reply` with the number of records.
+pub const PATH_UNBLOCK_KEYS: &str = "/internal/v1/groups/unblock";
 
 /// GET [`ListQuery`] → a [`CoordinatorPage`] of transactions.
 pub const PATH_TRANSACTIONS: &str = "/internal/v1/transactions";
@@ -271,6 +276,25 @@ pub struct ListQuery {
     pub stuck: bool,
     /// List only transactions that have been open for at least this long.
     pub open_for_ms: Option<i64>,
+}
+
+/// Retries or skips the records that block keys of a share group in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnblockRequest {
+    pub group: String,
+    pub topic_id: TopicId,
+    pub partition: PartitionIndex,
+    /// `None` selects all blocked records.
+    pub offset: Option<Offset>,
+    pub action: UnblockAction,
+}
+
+/// What to do with a record that blocks its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UnblockAction {
+    Retry,
+    Skip,
 }
 
 /// One broker's share of a cluster-wide list of groups or transactions: those that it coordinates.
