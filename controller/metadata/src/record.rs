@@ -700,6 +700,8 @@ pub enum BrokerEventKind {
     /// A replica failed to salvage the records it had to truncate after an unclean election. They
     /// may be lost for good.
     SalvageFailed { reason: String },
+    /// The log start passed offsets that a share group had not finished.
+    ShareRecordsExpired { group: String, records: u64 },
     /// A broker deleted a salvaged item: its saved copy of records that were truncated after an
     /// unclean election.
     SalvageDeleted {

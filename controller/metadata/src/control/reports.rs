@@ -152,6 +152,7 @@ fn check(events: &[ReportedEvent]) -> Result<(), Refusal> {
                 ..
             } => item.len() <= MAX_TEXT_BYTES && first_offset.0 >= 0 && end_offset >= first_offset,
             BrokerEventKind::SalvageFailed { reason } => reason.len() <= MAX_TEXT_BYTES,
+            BrokerEventKind::ShareRecordsExpired { group, .. } => group.len() <= MAX_TEXT_BYTES,
             BrokerEventKind::SalvageDeleted { item, reason, .. } => {
                 item.len() <= MAX_TEXT_BYTES && reason.len() <= MAX_TEXT_BYTES
             }

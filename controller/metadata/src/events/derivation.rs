@@ -699,6 +699,14 @@ fn reported(what: &BrokerEventKind, happened_at: Timestamp) -> (&str, EventKind)
                 happened_at_ms: happened_at,
             },
         ),
+        BrokerEventKind::ShareRecordsExpired { group, records } => (
+            "retention or DeleteRecords moved the log start",
+            EventKind::ShareRecordsExpired {
+                group: group.clone(),
+                records: *records,
+                happened_at_ms: happened_at,
+            },
+        ),
         BrokerEventKind::SalvageDeleted {
             item,
             records,

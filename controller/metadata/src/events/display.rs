@@ -215,6 +215,10 @@ impl EventKind {
                 "group {group} began generation {generation} with {}",
                 Counted(*members, "member", "members")
             ),
+            Self::ShareRecordsExpired { group, records, .. } => write!(
+                f,
+                "{records} record(s) were deleted before share group {group} had finished them"
+            ),
             Self::TransactionTimedOut {
                 transactional_id,
                 timeout_ms,

@@ -199,6 +199,13 @@ pub enum EventKind {
         /// The time of the rebalance, by the clock of the broker that coordinates the group.
         happened_at_ms: Timestamp,
     },
+    /// Records were deleted before a share group had finished them.
+    ShareRecordsExpired {
+        group: String,
+        records: u64,
+        /// When the partition's leader noticed it, by its clock.
+        happened_at_ms: Timestamp,
+    },
     /// The coordinator aborted a transaction because its producer did not end it within the
     /// transaction timeout. See [`crate::record::FencedProducer`].
     TransactionTimedOut {
@@ -327,6 +334,7 @@ impl EventKind {
         "salvage_deleted",
         "records_deleted",
         "group_rebalanced",
+        "share_records_expired",
         "transaction_timed_out",
         "producer_fenced",
         "salvage_replay_started",
@@ -382,6 +390,7 @@ impl EventKind {
             Self::SalvageDeleted { .. } => "salvage_deleted",
             Self::RecordsDeleted { .. } => "records_deleted",
             Self::GroupRebalanced { .. } => "group_rebalanced",
+            Self::ShareRecordsExpired { .. } => "share_records_expired",
             Self::TransactionTimedOut { .. } => "transaction_timed_out",
             Self::ProducerFenced { .. } => "producer_fenced",
             Self::SalvageReplayStarted { .. } => "salvage_replay_started",
@@ -406,7 +415,9 @@ impl EventKind {
     #[must_use]
     pub fn group(&self) -> Option<&str> {
         match self {
-            Self::GroupRebalanced { group, .. } => Some(group),
+            Self::GroupRebalanced { group, .. } | Self::ShareRecordsExpired { group, .. } => {
+                Some(group)
+            }
             _ => None,
         }
     }

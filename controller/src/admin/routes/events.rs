@@ -195,7 +195,8 @@ fn is_visible(access: &Access, event: &kuorum_metadata::Event) -> bool {
                 | ConfigResource::ControllerFile => Resource::CLUSTER,
             }),
             EventKind::QuotaChanged { .. } => configs_of(Resource::CLUSTER),
-            EventKind::GroupRebalanced { group, .. } => {
+            EventKind::GroupRebalanced { group, .. }
+            | EventKind::ShareRecordsExpired { group, .. } => {
                 access.allows(Operation::Describe, Resource::group(group))
             }
             EventKind::TransactionTimedOut {
