@@ -42,6 +42,7 @@ check "kafka-metadata-quorum describe --status" "CurrentVoters: .*CONTROLLER://"
 check "kafka-metadata-quorum describe --replication" "^[1-3][[:space:]].*Observer" quorum --replication
 features() { tool org.apache.kafka.tools.FeatureCommand --bootstrap-server "$KUORUM_BOOTSTRAP" "$@"; }
 check "kafka-features describe" "metadata.version.*FinalizedVersionLevel: 4.0-IV3" features describe
+check "kafka-features upgrade to the same release" "group.version was upgraded to 1" features upgrade --release-version 4.0
 check "kafka-features upgrade to what there is" "metadata.version was upgraded to 25" features upgrade --metadata 4.0
 check "kafka-features upgrade to more" "knows level 25 only" refused features upgrade --metadata 4.1
 check "kafka-features downgrade" "knows level 25 only" refused features downgrade --feature metadata.version=24

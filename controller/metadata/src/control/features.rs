@@ -11,7 +11,7 @@ use super::command::{FeatureUpdate, Outcome, UpdateFeatures};
 use super::{Decision, Refusal};
 use crate::image::{
     INTEGRITY_LEVEL, KUORUM_VERSION, METADATA_VERSION, MetadataImage, OPERATIONS_LEVEL,
-    TRANSACTION_VERSION,
+    SHARE_VERSION, TRANSACTION_VERSION,
 };
 use crate::record::{ConfigResource, MetadataRecord};
 
@@ -26,7 +26,7 @@ pub struct Feature {
 }
 
 /// Every feature of this build.
-pub const FEATURES: [Feature; 3] = [
+pub const FEATURES: [Feature; 4] = [
     // Level 25 is Kafka's metadata version 4.0-IV3.
     Feature {
         name: METADATA_VERSION,
@@ -47,6 +47,19 @@ pub const FEATURES: [Feature; 3] = [
         min_level: 0,
         max_level: INTEGRITY_LEVEL,
     },
+    Feature {
+        name: SHARE_VERSION,
+        min_level: 0,
+        max_level: 2,
+    },
+];
+
+/// Kafka's features for behaviour that Kuorum cannot turn off. Clients see them at level 1. They are
+/// not stored, so they do not prevent a rollback.
+pub const ALWAYS_ON: [&str; 3] = [
+    "eligible.leader.replicas.version",
+    "group.version",
+    "kraft.version",
 ];
 
 /// For each controller id, the highest level of each feature that the controller supports, or
@@ -134,7 +147,7 @@ pub fn check_controllers(
 pub fn update(image: &MetadataImage, request: &UpdateFeatures) -> Decision<Outcome> {
     let changes = request.updates.iter();
     let changes: Result<Vec<_>, _> = changes.map(|update| change(image, update)).collect();
-    match changes {
+    match changes.and_then(|changes| check_dependencies(image, request).map(|()| changes)) {
         Err(refusal) => Decision::unchanged(refusal.into()),
         Ok(_) if request.validate_only => Decision::unchanged(Outcome::ok()),
         Ok(changes) => {
@@ -146,6 +159,24 @@ pub fn update(image: &MetadataImage, request: &UpdateFeatures) -> Decision<Outco
             }
         }
     }
+}
+
+/// Refuses to enable share groups in a cluster that may not store their state yet.
+fn check_dependencies(image: &MetadataImage, request: &UpdateFeatures) -> Result<(), Refusal> {
+    let level_after = |name: &str| {
+        let mut updates = request.updates.iter();
+        let current = image.feature(name);
+        let last = updates.rfind(|update| update.feature == name && update.level.max(0) != current);
+        last.map_or(current, |update| update.level)
+    };
+    let share = level_after(SHARE_VERSION);
+    if share > image.share_version() && level_after(KUORUM_VERSION) < INTEGRITY_LEVEL {
+        let message = format!(
+            "{SHARE_VERSION} {share} needs {KUORUM_VERSION} {INTEGRITY_LEVEL}: raise that too"
+        );
+        return Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message));
+    }
+    Ok(())
 }
 
 /// If `records` raise `kuorum.version` to the level that enables the balancer, returns a record
@@ -180,11 +211,9 @@ fn change(
     image: &MetadataImage,
     update: &FeatureUpdate,
 ) -> Result<Option<MetadataRecord>, Refusal> {
-    let (name, current, level) = (
-        &update.feature,
-        image.feature(&update.feature),
-        update.level.max(0),
-    );
+    let (name, level) = (&update.feature, update.level.max(0));
+    let is_always_on = ALWAYS_ON.contains(&name.as_str());
+    let current = if is_always_on { 1 } else { image.feature(name) };
     if level == current {
         return Ok(None);
     }
@@ -192,6 +221,9 @@ fn change(
         let message = format!("{name} is {current} and cannot be changed to {level}: {why}");
         Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message))
     };
+    if is_always_on {
+        return refused("in Kuorum it is always at level 1");
+    }
     let Some(known) = FEATURES.iter().find(|known| known.name == name) else {
         return refused("there is no such feature in this version of Kuorum");
     };

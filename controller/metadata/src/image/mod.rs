@@ -42,6 +42,8 @@ use crate::record::{
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The feature whose level selects the transaction protocol.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// The feature that enables share groups at level 1, and their dead letters at level 2.
+pub const SHARE_VERSION: &str = "share.version";
 /// The feature that gates Kuorum's own storage formats. At level 0, nodes write only what releases
 /// that predate this feature can read, so an upgrade can still be rolled back.
 pub const KUORUM_VERSION: &str = "kuorum.version";
@@ -293,6 +295,11 @@ impl MetadataImage {
     /// A finalized feature's level, 0 if it was never finalized.
     pub fn feature(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
+    }
+
+    /// The level of [`SHARE_VERSION`], which stays 0 below [`INTEGRITY_LEVEL`].
+    pub fn share_version(&self) -> i16 {
+        self.feature(SHARE_VERSION)
     }
 
     /// All finalized features, by name.

@@ -32,7 +32,7 @@ fn update(world: &mut World, updates: &[(&str, i16, bool)], validate_only: bool)
 /// Creates a cluster as an earlier release bootstrapped it.
 fn older(brokers: i32) -> World {
     let mut world = World::new();
-    for name in ["transaction.version", "kuorum.version"] {
+    for name in ["transaction.version", "kuorum.version", "share.version"] {
         let name = name.to_owned();
         world.put(MetadataRecord::FeatureLevel { name, level: 0 });
     }
@@ -56,7 +56,7 @@ type Row = (&'static [(&'static str, i16, bool)], i16, &'static str);
 
 #[test]
 fn levels_change_together_or_not_at_all() {
-    let rows: [Row; 11] = [
+    let rows: [Row; 15] = [
         (&[("transaction.version", 2, UP)], 2, ""),
         (&[("transaction.version", 1, UP)], 1, ""),
         (&[("transaction.version", 0, DOWN)], 0, ""),
@@ -67,6 +67,14 @@ fn levels_change_together_or_not_at_all() {
         (&[("metadata.version", 25, UP)], 1, ""),
         (&[("metadata.version", 24, DOWN)], 1, "knows level 25 only"),
         (&[("x", 0, DOWN)], 1, ""),
+        (&[("group.version", 1, UP)], 1, ""),
+        (&[("group.version", 0, DOWN)], 1, "always at level 1"),
+        (&[("share.version", 1, UP)], 1, "needs kuorum.version 4"),
+        (
+            &[("share.version", 2, UP), ("kuorum.version", 4, UP)],
+            1,
+            "",
+        ),
         (
             &[("transaction.version", 2, UP), ("x", 1, UP)],
             1,

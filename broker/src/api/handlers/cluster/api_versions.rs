@@ -1,6 +1,6 @@
 //! ApiVersions (API 18): the APIs, versions and features that this broker supports.
 
-use kuorum_metadata::control::features::FEATURES;
+use kuorum_metadata::control::features::{ALWAYS_ON, FEATURES, Feature};
 use kuorum_metadata::image::MetadataImage;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::api_versions::{
@@ -40,7 +40,12 @@ fn build_response(
         };
     }
     let finalized = image.features().filter(|(_, level)| *level > 0);
-    let supported = FEATURES.iter();
+    let finalized = finalized.chain(ALWAYS_ON.map(|name| (name, 1)));
+    let supported = FEATURES.into_iter().chain(ALWAYS_ON.map(|name| Feature {
+        name,
+        min_level: 1,
+        max_level: 1,
+    }));
     let supported =
         supported.filter(|feature| feature.min_level > 0 || version >= FEATURE_LEVEL_0_SINCE);
     ApiVersionsResponse {
@@ -128,7 +133,7 @@ mod tests {
             let answer = build_response(&MetadataImage::default(), &request, version);
             answer.supported_features.len()
         };
-        assert_eq!((features(3), features(4)), (1, 3), "two begin at level 0");
+        assert_eq!((features(3), features(4)), (4, 7), "three begin at level 0");
         let refused = build_response(&MetadataImage::default(), &ApiVersionsRequest::default(), 3);
         assert_eq!(refused.error_code, ErrorCode::InvalidRequest.code());
         let old = build_response(&MetadataImage::default(), &ApiVersionsRequest::default(), 2);

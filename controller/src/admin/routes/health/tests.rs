@@ -352,6 +352,7 @@ fn an_older_feature_level_is_a_note_with_what_raises_it() {
             (METADATA_VERSION, metadata),
             ("transaction.version", transaction),
             ("kuorum.version", INTEGRITY_LEVEL),
+            ("share.version", 2),
         ] {
             let name = name.to_owned();
             let record = MetadataRecord::FeatureLevel { name, level };
