@@ -280,10 +280,10 @@ impl ControllerClient {
         &self,
         command: &Command,
         request_id: Uuid,
-        actor: Actor,
+        actor: impl Into<Option<Actor>>,
         patience: Duration,
     ) -> Result<CommandReply, ControllerError> {
-        let query = rpc::CommandQuery::new(request_id, Some(actor)).to_query_string();
+        let query = rpc::CommandQuery::new(request_id, actor.into()).to_query_string();
         let path = format!("{}?{query}", rpc::PATH_COMMAND);
         self.call(&path, command, patience).await
     }
