@@ -111,7 +111,8 @@ impl<D: Dir, T> Partition<D, T> {
     /// in this partition. Returns the guard to pass to [`Self::append_verified`] afterwards, or
     /// `None` if the batch needs no verification or will be rejected anyway. `has_own_epoch` is
     /// true if the producer gets a new epoch for each transaction. The transaction's first batch
-    /// must then have sequence number 0.
+    /// must then have sequence number 0, unless it continues a sequence that the log knows: a client
+    /// that ends transactions with an older EndTxn keeps its epoch.
     pub fn to_verify(
         &mut self,
         batch: &BatchView<'_>,
@@ -121,7 +122,7 @@ impl<D: Dir, T> Partition<D, T> {
         if !self.is_leader() || !self.begins_transaction(batch) {
             return None;
         }
-        let first = match has_own_epoch {
+        let first = match has_own_epoch && !self.knows_sequence_of(batch.producer_id()) {
             true => Sequence(0),
             false => batch.base_sequence(),
         };

@@ -174,3 +174,31 @@ fn a_transaction_with_an_epoch_of_its_own_begins_with_sequence_0() {
         assert_eq!(written.as_ref().err().map(ErrorCode::from), expected);
     }
 }
+
+#[test]
+fn the_sequence_continues_if_the_last_transaction_kept_its_epoch() {
+    let gap = Some(ErrorCode::OutOfOrderSequenceNumber);
+    for (epoch, sequence, expected) in [(0, 1, None), (0, 2, gap), (1, 0, None), (1, 1, gap)] {
+        let mut leader = Replica::new(1, terms(1));
+        leader.lead(5, 1, &[1]);
+        let write = |leader: &mut Replica, mut batch: Vec<u8>| {
+            let view = BatchView::parse(&batch).unwrap();
+            let guard = leader.step(|it, now, _| it.to_verify(&view, true, now));
+            let written = leader.step(|it, now, fx| it.append_verified(&mut batch, guard, now, fx));
+            written.as_ref().err().map(ErrorCode::from)
+        };
+        assert_eq!(write(&mut leader, batch(0, 0)), None);
+        let end = TransactionEnd {
+            producer_id: ID,
+            producer_epoch: ProducerEpoch(epoch),
+            committed: true,
+            coordinator_epoch: 0,
+            transaction_version: if epoch == 0 { 1 } else { 2 },
+        };
+        leader
+            .step(|it, now, fx| it.end_transaction(&end, now, fx))
+            .unwrap();
+        let found = write(&mut leader, batch(epoch, sequence));
+        assert_eq!(found, expected, "{epoch}/{sequence}");
+    }
+}
