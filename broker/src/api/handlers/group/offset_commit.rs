@@ -115,7 +115,8 @@ pub(super) fn check(cx: &Context, is_there: bool, note: &str) -> Result<(), Erro
     if !is_there {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
-    match note.len() > cx.config.offset_metadata_max_bytes {
+    // Despite the setting's name, Kafka counts UTF-16 code units.
+    match note.encode_utf16().count() > cx.config.offset_metadata_max_bytes {
         true => Err(ErrorCode::OffsetMetadataTooLarge),
         false => Ok(()),
     }

@@ -265,6 +265,13 @@ async fn rejected_commits_get_the_right_error() {
     let long = "x".repeat(4097);
     for (member_id, generation, note, expected) in [
         (id, generation, "", ErrorCode::None),
+        (id, generation, &"ä".repeat(4096), ErrorCode::None),
+        (
+            id,
+            generation,
+            &"𝄞".repeat(2049),
+            ErrorCode::OffsetMetadataTooLarge,
+        ),
         (
             id,
             generation,
