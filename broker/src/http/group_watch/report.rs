@@ -47,7 +47,8 @@ pub(super) fn queries(group: &Overview) -> Vec<OffsetsQuery> {
 /// Returns the partition's end offset minus the group's committed offset, or `None` if that lag
 /// cannot be determined.
 fn offset_lag(committed: Option<&CommittedOffset>, place: PartitionOffsets) -> Option<i64> {
-    match committed {
+    // Consumers treat a negative offset as no commit.
+    match committed.filter(|committed| committed.offset.0 >= 0) {
         // After an unclean election the log may end before the committed offset. Where the consumer
         // resumes is then unknown.
         Some(committed) => Some(place.end.0 - committed.offset.0).filter(|lag| *lag >= 0),
@@ -273,7 +274,13 @@ mod tests {
             &'a [Option<PartitionOffsets>],
             (Option<i64>, Option<i64>, usize, bool),
         );
-        let rows: [Row<'_>; 11] = [
+        let rows: [Row<'_>; 12] = [
+            (
+                &[-1, -2],
+                &[],
+                &[Some(place(10, None)); 2],
+                (None, None, 2, false),
+            ),
             (&[], &[], &[], (None, None, 0, false)),
             (
                 &[5],
