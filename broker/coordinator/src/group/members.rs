@@ -180,12 +180,7 @@ impl<T> Members<T> {
         match self {
             Self::Classic(members) => members.may_commit_in_transaction(who),
             Self::Consumer(_) if who.generation == -1 && who.is_anonymous() => Ok(()),
-            Self::Consumer(members) => match members.may_commit(who, commits, topics) {
-                // TxnOffsetCommit cannot return STALE_MEMBER_EPOCH, so return the classic
-                // protocol's equivalent error.
-                Err(ErrorCode::StaleMemberEpoch) => Err(ErrorCode::IllegalGeneration),
-                other => other,
-            },
+            Self::Consumer(members) => members.may_commit(who, commits, topics),
         }
     }
 

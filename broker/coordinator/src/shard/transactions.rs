@@ -35,7 +35,7 @@ impl<T> Shard<T> {
         let refused = if group.is_empty() {
             Some(ErrorCode::InvalidGroupId)
         } else if !self.groups.contains_key(group) && who.generation >= 0 {
-            Some(ErrorCode::IllegalGeneration)
+            Some(ErrorCode::GroupIdNotFound)
         } else if self.commits_stale_positions(&commits) {
             Some(ErrorCode::UnknownMemberId)
         } else if commits.iter().any(|it| self.topics.is_closed(&it.topic)) {

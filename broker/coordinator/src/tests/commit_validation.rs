@@ -12,7 +12,7 @@ use crate::group::consumer::{LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::{Committer, Effects, Heartbeat, Join};
 
 /// The member id, instance id and generation of a request, and the responses to OffsetCommit v8,
-/// OffsetCommit v9, TxnOffsetCommit and OffsetFetch v9.
+/// OffsetCommit v9, TxnOffsetCommit v6 and OffsetFetch v9.
 type Row<'a> = (&'a str, Option<&'a str>, i32, [ErrorCode; 4]);
 
 fn code(world: &mut World, token: u32) -> ErrorCode {
@@ -57,8 +57,8 @@ fn an_unknown_group_accepts_commits_without_a_generation() {
         ("", None, -1, [Accepted; 4]),
         ("made-up", None, -1, [Accepted; 4]),
         ("made-up", Some("one"), -2, [Accepted; 4]),
-        ("", None, 0, [Illegal, NotFound, Illegal, Accepted]),
-        ("made-up", None, 1, [Illegal, NotFound, Illegal, Accepted]),
+        ("", None, 0, [Illegal, NotFound, NotFound, Accepted]),
+        ("made-up", None, 1, [Illegal, NotFound, NotFound, Accepted]),
     ];
     check(World::new, &rows);
 }
@@ -147,7 +147,7 @@ fn a_consumer_group_accepts_commits_of_its_members() {
     };
     let epoch = group().shard.describe(GROUP).unwrap().generation;
     let accepted = [TooOld, Accepted, Accepted, Accepted];
-    let stale = [TooOld, Stale, Illegal, Stale];
+    let stale = [TooOld, Stale, Stale, Stale];
     let rows = [
         ("a", None, epoch, accepted),
         ("a", Some("ignored"), epoch, accepted),

@@ -28,7 +28,8 @@ const IMPLICIT_ADD_SINCE: i16 = 5;
 const ABORTABLE_ERROR_SINCE: i16 = 4;
 /// From this version on, clients retry on COORDINATOR_LOAD_IN_PROGRESS.
 const RETRIES_LOADING_SINCE: i16 = 2;
-/// From this version on, topics are identified by id (KIP-1319).
+/// From this version on, topics are identified by id, and clients know GROUP_ID_NOT_FOUND and
+/// STALE_MEMBER_EPOCH (KIP-1319).
 const TOPIC_IDS_SINCE: i16 = 6;
 
 /// Commits the valid offsets and returns a result per partition.
@@ -154,6 +155,9 @@ pub(crate) async fn offsets_partition(
 fn error_for_version(version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+        ErrorCode::GroupIdNotFound | ErrorCode::StaleMemberEpoch if version < TOPIC_IDS_SINCE => {
+            ErrorCode::IllegalGeneration
+        }
         ErrorCode::TransactionAbortable if version < ABORTABLE_ERROR_SINCE => {
             ErrorCode::InvalidTxnState
         }

@@ -193,6 +193,39 @@ async fn offsets_are_committed_in_a_transaction_that_its_coordinator_knows_of() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn version_6_names_topics_by_id_and_reports_an_unknown_group() {
+    let fixture = Fixture::open().await;
+    let producer = producer(&fixture).await;
+    let cx = fixture.client();
+    let id = cx.metadata.image().topic("orders").unwrap().id.0;
+    for (version, name, topic_id, generation_id, expected) in [
+        (5, "orders", Uuid::nil(), 1, ErrorCode::IllegalGeneration),
+        (6, "", id, 1, ErrorCode::GroupIdNotFound),
+        (6, "", Uuid::max(), -1, ErrorCode::UnknownTopicId),
+        (6, "", id, -1, ErrorCode::None),
+    ] {
+        let request = TxnOffsetCommitRequest {
+            transactional_id: ID.to_owned(),
+            group_id: GROUP.to_owned(),
+            producer_id: producer.producer_id,
+            producer_epoch: producer.producer_epoch,
+            generation_id,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: name.to_owned(),
+                topic_id,
+                partitions: vec![TxnOffsetCommitRequestPartition::default()],
+            }],
+            ..TxnOffsetCommitRequest::default()
+        };
+        let topic = &txn_offset_commit(&cx, request, version).await.topics[0];
+        let error = ErrorCode::from(topic.partitions[0].error_code);
+        assert_eq!((topic.topic_id, error), (topic_id, expected));
+    }
+    let unstable = Err(ErrorCode::UnstableOffsetCommit);
+    assert_eq!(fixture.seen().await, (-1, unstable));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_ends_during_verification_commits_no_offsets() {
     let fixture = Fixture::open().await;
     assert_eq!(fixture.stage(0, 5).await, Ok(()));
