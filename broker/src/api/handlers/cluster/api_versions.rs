@@ -2,6 +2,7 @@
 
 use kuorum_metadata::control::features::{ALWAYS_ON, FEATURES, Feature};
 use kuorum_metadata::image::MetadataImage;
+use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -22,23 +23,37 @@ pub async fn api_versions(
     request: ApiVersionsRequest,
     version: i16,
 ) -> ApiVersionsResponse {
-    build_response(&cx.metadata.image(), &request, version)
+    match check(&request, version, &cx.config.cluster_id, cx.config.node_id) {
+        Ok(()) => build_response(&cx.metadata.image(), version),
+        Err(error) => ApiVersionsResponse {
+            error_code: error.code(),
+            ..ApiVersionsResponse::default()
+        },
+    }
 }
 
-fn build_response(
-    image: &MetadataImage,
+/// Validates the request, and that it has reached the broker that the client meant (KIP-1242).
+fn check(
     request: &ApiVersionsRequest,
     version: i16,
-) -> ApiVersionsResponse {
+    cluster_id: &str,
+    node_id: BrokerId,
+) -> Result<(), ErrorCode> {
     if version >= CLIENT_SOFTWARE_SINCE
         && !(is_software_word(&request.client_software_name)
             && is_software_word(&request.client_software_version))
     {
-        return ApiVersionsResponse {
-            error_code: ErrorCode::InvalidRequest.code(),
-            ..ApiVersionsResponse::default()
-        };
+        return Err(ErrorCode::InvalidRequest);
     }
+    match (request.cluster_id.as_deref(), request.node_id) {
+        (None, -1) => Ok(()),
+        (None, _) | (_, -1) => Err(ErrorCode::InvalidRequest),
+        meant if meant == (Some(cluster_id), node_id.0) => Ok(()),
+        _ => Err(ErrorCode::RebootstrapRequired),
+    }
+}
+
+fn build_response(image: &MetadataImage, version: i16) -> ApiVersionsResponse {
     let finalized = image.features().filter(|(_, level)| *level > 0);
     let finalized = finalized.chain(ALWAYS_ON.map(|name| (name, 1)));
     let supported = FEATURES.into_iter().chain(ALWAYS_ON.map(|name| Feature {
@@ -115,12 +130,7 @@ mod tests {
 
     #[test]
     fn the_table_is_what_is_advertised() {
-        let request = ApiVersionsRequest {
-            client_software_name: "test".to_owned(),
-            client_software_version: "1".to_owned(),
-            ..ApiVersionsRequest::default()
-        };
-        let response = build_response(&MetadataImage::default(), &request, 4);
+        let response = build_response(&MetadataImage::default(), 4);
         assert_eq!(response.error_code, 0);
         assert_eq!(response.api_keys.len(), TABLE.len());
         let produce = response
@@ -130,13 +140,33 @@ mod tests {
             .expect("Produce is served");
         assert_eq!((produce.min_version, produce.max_version), (0, 13));
         let features = |version| {
-            let answer = build_response(&MetadataImage::default(), &request, version);
+            let answer = build_response(&MetadataImage::default(), version);
             answer.supported_features.len()
         };
         assert_eq!((features(3), features(4)), (4, 7), "three begin at level 0");
-        let refused = build_response(&MetadataImage::default(), &ApiVersionsRequest::default(), 3);
-        assert_eq!(refused.error_code, ErrorCode::InvalidRequest.code());
-        let old = build_response(&MetadataImage::default(), &ApiVersionsRequest::default(), 2);
-        assert_eq!(old.error_code, 0, "old clients do not introduce themselves");
+    }
+
+    #[test]
+    fn a_client_that_meant_another_broker_must_bootstrap_again() {
+        use ErrorCode::{InvalidRequest, RebootstrapRequired};
+        for (version, software, cluster_id, node_id, expected) in [
+            (2, "", None, -1, Ok(())),
+            (3, "", None, -1, Err(InvalidRequest)),
+            (5, "a", None, -1, Ok(())),
+            (5, "a", Some("ours"), 1, Ok(())),
+            (5, "a", Some("ours"), 2, Err(RebootstrapRequired)),
+            (5, "a", Some("other"), 1, Err(RebootstrapRequired)),
+            (5, "a", Some("ours"), -1, Err(InvalidRequest)),
+            (5, "a", None, 1, Err(InvalidRequest)),
+        ] {
+            let request = ApiVersionsRequest {
+                client_software_name: software.to_owned(),
+                client_software_version: software.to_owned(),
+                cluster_id: cluster_id.map(str::to_owned),
+                node_id,
+            };
+            let found = check(&request, version, "ours", BrokerId(1));
+            assert_eq!(found, expected, "{request:?}");
+        }
     }
 }
