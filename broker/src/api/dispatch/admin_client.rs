@@ -56,6 +56,8 @@ impl AdminClient {
                 | Request::Fetch(_)
                 | Request::JoinGroup(_)
                 | Request::Heartbeat(_)
+                | Request::ShareFetch(_)
+                | Request::ShareGroupHeartbeat(_)
                 | Request::ConsumerGroupHeartbeat(_),
             ) => Kind::Data,
             (kind, _) => kind,
