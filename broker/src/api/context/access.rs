@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_coordinator::transaction::{self, Partitions, Producer, Transaction};
-use kuorum_coordinator::{Commit, Committer, EffectsOf, Response, Settings, Shard};
+use kuorum_coordinator::{Commit, Committer, EffectsOf, Machine, Response, Settings, Shard};
 use kuorum_metadata::control::command::{Command, CommandReply, MeteredCommand};
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::activity::TrafficCounts;
@@ -245,7 +245,13 @@ impl GroupAccess<'_> {
         timeout: Option<Duration>,
         act: impl FnOnce(&mut GroupShard, Token, Now, &mut EffectsOf<GroupShard>),
     ) -> Result<Response, ErrorCode> {
-        self.services.coordinators.ask(*self.id, timeout, act).await
+        let coordinators = &self.services.coordinators;
+        let response = coordinators.ask(*self.id, timeout, |shard, token, now, fx| {
+            // A session that has expired since the last tick must not keep its group non-empty.
+            shard.tick(now, fx);
+            act(shard, token, now, fx);
+        });
+        response.await
     }
 
     /// Commits this group's offsets as part of a transaction. `is_open` is awaited first, and must

@@ -11,6 +11,7 @@ use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::record::{PartitionChange, PartitionRecord};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
+use kuorum_protocol::messages::delete_groups::DeleteGroupsRequest;
 use kuorum_protocol::messages::describe_groups::DescribeGroupsRequest;
 use kuorum_protocol::messages::heartbeat::HeartbeatRequest;
 use kuorum_protocol::messages::join_group::{
@@ -31,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::consumer_group_describe::consumer_group_describe;
+use super::delete_groups::delete_groups;
 use super::describe_groups::describe_groups;
 use super::heartbeat::heartbeat;
 use super::join_group::join_group;
@@ -412,4 +414,19 @@ async fn a_group_is_described_and_an_unknown_one_is_dead() {
             assert_eq!(only.client_host, "/127.0.0.1");
         }
     }
+}
+
+#[tokio::test]
+async fn a_group_can_be_deleted_as_soon_as_its_last_session_has_expired() {
+    let fixture = Fixture::open().await;
+    fixture.member().await;
+    tokio::time::pause();
+    let session = Duration::from_millis(joining("").session_timeout_ms as u64);
+    tokio::time::sleep(session).await;
+    tokio::time::resume();
+    let request = DeleteGroupsRequest {
+        groups_names: vec![GROUP.to_owned()],
+    };
+    let response = delete_groups(&fixture.client(), request, 3).await;
+    assert_eq!(response.results[0].error_code, 0);
 }
