@@ -1,24 +1,23 @@
-//! Tracks whether clients wait for `__consumer_offsets` or `__transaction_state` to be created.
+//! Tracks whether clients wait for a coordinator's topic to be created.
 
 use std::time::Duration;
 
 use kuorum_metadata::control::Command;
-use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use kuorum_protocol::Monotonic;
 use parking_lot::Mutex;
 
-/// After an attempt to create a missing `__consumer_offsets` or `__transaction_state`, clients are
-/// assumed to be waiting for that topic for this long.
+/// After an attempt to create a missing topic, clients are assumed to wait for it for this long.
 const WAITING: Duration = Duration::from_secs(5 * 60);
 
-const TOPICS: [&str; 2] = [CONSUMER_OFFSETS, TRANSACTION_STATE];
+const TOPICS: [&str; 3] = [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE];
 
 /// When the creation of each coordinator topic was last requested.
 #[derive(Debug, Default)]
 pub(crate) struct Demand(Mutex<[Option<Monotonic>; TOPICS.len()]>);
 
 impl Demand {
-    /// Notes the time if `command` tries to create `__consumer_offsets` or `__transaction_state`.
+    /// Notes the time if `command` tries to create a coordinator's topic.
     /// Brokers send such a command whenever a client looks for a coordinator and the topic is
     /// missing, so it shows that a client is waiting.
     pub(crate) fn observe(&self, command: &Command, now: Monotonic) {

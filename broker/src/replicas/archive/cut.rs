@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use kuorum_metadata::archive::RemoteLog;
-use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
+use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{ArchiveHold, Partition};
 use kuorum_protocol::{LeaderEpoch, Offset};
@@ -101,8 +101,10 @@ impl Cut {
     }
 
     /// Records the ends of the partitions that hold groups' offsets, or those of all others.
+    /// Share groups' states count as offsets, so the point has the letter of each finished record.
     pub fn record_ends(&mut self, of_offsets: bool) {
-        let is_wanted = |topic: &str| (topic == CONSUMER_OFFSETS) == of_offsets;
+        let is_wanted =
+            |topic: &str| matches!(topic, CONSUMER_OFFSETS | SHARE_GROUP_STATE) == of_offsets;
         run_blocking(|| self.visit(is_wanted, PartitionCut::finish));
     }
 

@@ -639,6 +639,7 @@ fn warn(configs: &[ConfigEntry], replicas: usize) {
 fn also_lost(topic: &str) -> String {
     let lost = match topic {
         "__consumer_offsets" => "every consumer group loses its committed offsets",
+        "__share_group_state" => "every share group loses its position",
         "__transaction_state" => {
             "open transactions will hang, and producers with a transactional.id must be restarted"
         }

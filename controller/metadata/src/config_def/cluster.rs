@@ -31,13 +31,16 @@ pub(super) const KEYS: &[ConfigKey] = keys! { Cluster;
         "The replication factor of `__transaction_state`.";
     "transaction.state.log.min.isr", int(1), "2", "The `min.insync.replicas` of `__transaction_state`.";
     "transaction.state.log.segment.bytes", int(14), "104857600", "The segment size of `__transaction_state`.";
-    "share.coordinator.state.topic.num.partitions", int(1), "50",
-        "The number of partitions of `__share_group_state`. It cannot change once the topic exists.";
-    "share.coordinator.state.topic.replication.factor", Short { min: 1 }, "3",
-        "The replication factor of `__share_group_state`.";
+    "share.coordinator.state.topic.num.partitions", int(1), Null,
+        "The number of partitions of `__share_group_state`, by default `offsets.topic.num.partitions`. \
+         It cannot change once the topic exists.";
+    "share.coordinator.state.topic.replication.factor", Short { min: 1 }, Null,
+        "The replication factor of `__share_group_state`, by default that of `__consumer_offsets`.";
     "share.coordinator.state.topic.min.isr", Short { min: 1 }, "2",
         "The `min.insync.replicas` of `__share_group_state`.";
-    "share.coordinator.state.topic.segment.bytes", int(1), "104857600", "The segment size of `__share_group_state`.";
+    "share.coordinator.state.topic.segment.bytes", int(1), "8388608",
+        "The segment size of `__share_group_state`, at least 8 MiB. It is smaller than Kafka's, because a new \
+         coordinator reads the whole active segment.";
 
     "archive.interval.ms", int(100), "60000", "The time between restore points. Kuorum only.";
     "archive.retention.ms", long(1), "604800000",

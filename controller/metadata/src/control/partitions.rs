@@ -85,7 +85,7 @@ fn plan(
 ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
     let (name, present) = (&topic.name, topic.partitions.len());
     if is_internal_topic(name) {
-        let key = partitions_key(name);
+        let key = partitions_key(image, name);
         return Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!(

@@ -16,13 +16,19 @@ use super::configs;
 use super::placement::Placer;
 use super::reassignment;
 use super::{Decision, Random, Refusal, mirrored_topics};
-use crate::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE, replication_factor_key};
+use crate::image::configs::{
+    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE, replication_factor_key,
+};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::record::{CLUSTER_METADATA, ConfigResource, MetadataRecord, PartitionRecord};
 
 /// Maximum topic name length. Directory names consist of topic and partition, and file systems
 /// limit them to 255 bytes.
 const NAME_LIMIT: usize = 249;
+
+/// The largest batch in `__share_group_state`. An ordered group's full window takes about half of
+/// it, with the most locks and the longest member ids.
+const SHARE_STATE_BYTES: i64 = 8 * 1024 * 1024;
 
 /// Maximum number of metadata records that one admin command may generate, so that it cannot
 /// monopolize the controller.
@@ -158,8 +164,7 @@ fn initial_configs(
     configs::topic_values(image, &topic.name, &given)
 }
 
-/// Returns the configs that `__consumer_offsets` or `__transaction_state` must have, whatever the
-/// request asks for.
+/// Returns the configs that an internal topic must have, whatever the request asks for.
 pub(super) fn internal_configs(image: &MetadataImage, name: &str) -> BTreeMap<String, String> {
     let shared = |key: &str| image.cluster_value(key).unwrap_or_default();
     let configs = match name {
@@ -182,6 +187,20 @@ pub(super) fn internal_configs(image: &MetadataImage, name: &str) -> BTreeMap<St
                 shared("transaction.state.log.segment.bytes"),
             ),
         ],
+        SHARE_GROUP_STATE => {
+            let segment = image.cluster_number("share.coordinator.state.topic.segment.bytes");
+            vec![
+                ("acks.durability", "flushed".to_owned()),
+                ("cleanup.policy", "compact".to_owned()),
+                ("compression.type", "producer".to_owned()),
+                ("max.message.bytes", SHARE_STATE_BYTES.to_string()),
+                (
+                    "min.insync.replicas",
+                    shared("share.coordinator.state.topic.min.isr"),
+                ),
+                ("segment.bytes", segment.max(SHARE_STATE_BYTES).to_string()),
+            ]
+        }
         _ => Vec::new(),
     };
     let named = configs
@@ -191,9 +210,11 @@ pub(super) fn internal_configs(image: &MetadataImage, name: &str) -> BTreeMap<St
 }
 
 /// Returns the config key that holds a topic's default partition count.
-pub(super) fn partitions_key(topic: &str) -> &'static str {
+pub(super) fn partitions_key(image: &MetadataImage, topic: &str) -> &'static str {
+    const SHARE: &str = "share.coordinator.state.topic.num.partitions";
     match topic {
-        CONSUMER_OFFSETS => "offsets.topic.num.partitions",
+        SHARE_GROUP_STATE if image.cluster_value(SHARE).is_some() => SHARE,
+        CONSUMER_OFFSETS | SHARE_GROUP_STATE => "offsets.topic.num.partitions",
         TRANSACTION_STATE => "transaction.state.log.num.partitions",
         _ => "num.partitions",
     }
@@ -207,7 +228,7 @@ fn automatic(
 ) -> Result<Vec<Vec<BrokerId>>, Refusal> {
     let factor_key = replication_factor_key(&topic.name);
     let factor = match topic.replication_factor {
-        -1 => image.cluster_number(factor_key),
+        -1 => image.default_replication_factor(&topic.name),
         factor if factor > 0 => i64::from(factor),
         factor => {
             return Err(Refusal::new(
@@ -217,7 +238,7 @@ fn automatic(
         }
     };
     let partitions = match topic.num_partitions {
-        -1 => image.cluster_number(partitions_key(&topic.name)),
+        -1 => image.cluster_number(partitions_key(image, &topic.name)),
         partitions if partitions > 0 => i64::from(partitions),
         partitions => {
             return Err(Refusal::new(

@@ -22,12 +22,17 @@ use crate::record::ConfigResource;
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// The topic of transaction state.
 pub const TRANSACTION_STATE: &str = "__transaction_state";
+/// The topic of share groups' positions.
+pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
-/// Whether a topic belongs to the group or transaction coordinator.
+/// Whether a topic belongs to the group, transaction or share coordinator.
 pub fn is_internal_topic(name: &str) -> bool {
-    name == CONSUMER_OFFSETS || name == TRANSACTION_STATE
+    matches!(
+        name,
+        CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE
+    )
 }
 
 /// Returns the config key that holds the default replication factor for `topic`. The default
@@ -36,6 +41,7 @@ pub fn replication_factor_key(topic: &str) -> &'static str {
     match topic {
         CONSUMER_OFFSETS => "offsets.topic.replication.factor",
         TRANSACTION_STATE => "transaction.state.log.replication.factor",
+        SHARE_GROUP_STATE => "share.coordinator.state.topic.replication.factor",
         _ => "default.replication.factor",
     }
 }
@@ -127,6 +133,22 @@ impl MetadataImage {
             .find_map(|resource| self.config_value(resource, key.name))
             .or(key.default_value())
             .map(str::to_owned)
+    }
+
+    /// Returns the replication factor of a topic whose creator names none. Unless it is configured,
+    /// `__share_group_state` follows `__consumer_offsets`, which suits a single node as well as a
+    /// cluster that has grown from one.
+    pub fn default_replication_factor(&self, topic: &str) -> i64 {
+        let key = replication_factor_key(topic);
+        if topic != SHARE_GROUP_STATE || self.cluster_value(key).is_some() {
+            return self.cluster_number(key);
+        }
+        let configured = self.default_replication_factor(CONSUMER_OFFSETS);
+        let possible = configured.min(self.brokers().count() as i64);
+        let offsets = self.topic(CONSUMER_OFFSETS).and_then(|it| it.partition(0));
+        offsets.map_or(configured, |it| {
+            possible.max(it.replication_factor() as i64)
+        })
     }
 
     /// Returns a cluster-wide setting as a number.

@@ -11,7 +11,7 @@ pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// Whether a topic is internal.
 pub fn is_internal(topic: &str) -> bool {
-    matches!(topic, "__consumer_offsets" | "__transaction_state")
+    kuorum_metadata::image::is_internal_topic(topic)
 }
 
 /// A broker as a client of one listener sees it.

@@ -311,7 +311,7 @@ impl TopicPlan {
     /// For a topic rebuilt from the brokers' logs alone, adds a note if the cluster defaults
     /// suggest that it had more partitions or replicas than were found.
     fn compare_with_defaults(&mut self, image: &MetadataImage, missing: &[BrokerId]) {
-        let key = partitions_key(&self.name);
+        let key = partitions_key(image, &self.name);
         let is_default = self.partitions.len() as i64 == image.cluster_number(key);
         if is_internal_topic(&self.name) && !is_default {
             self.differences.push(format!(
@@ -325,7 +325,7 @@ impl TopicPlan {
         let factors = self.partitions.iter().map(|it| it.replicas.len());
         let fewest = factors.min().unwrap_or(0);
         let key = replication_factor_key(&self.name);
-        if (fewest as i64) < image.cluster_number(key) {
+        if (fewest as i64) < image.default_replication_factor(&self.name) {
             let difference = format!("a partition has only {fewest} replica(s), fewer than {key}");
             self.differences.push(difference);
         }

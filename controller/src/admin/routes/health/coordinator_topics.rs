@@ -1,11 +1,11 @@
-//! Detects a cluster with too few brokers for `__consumer_offsets` or `__transaction_state`.
+//! Detects a cluster with too few brokers for a coordinator's topic.
 //!
 //! This is only a health note until a client needs the topic. While clients wait for it, the
 //! cluster is unhealthy.
 
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::image::configs::{
-    CONSUMER_OFFSETS, TRANSACTION_STATE, replication_factor_key,
+    CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE, replication_factor_key,
 };
 use kuorum_protocol::Monotonic;
 
@@ -14,7 +14,7 @@ use super::finding::{Finding, Item};
 use crate::coordinator_topics::Demand;
 
 /// Each topic's name, its health code, and what clients cannot do without it.
-const TOPICS: [(&str, &str, &str); 2] = [
+const TOPICS: [(&str, &str, &str); 3] = [
     (
         CONSUMER_OFFSETS,
         "TOO_FEW_BROKERS_FOR_GROUPS",
@@ -24,6 +24,11 @@ const TOPICS: [(&str, &str, &str); 2] = [
         TRANSACTION_STATE,
         "TOO_FEW_BROKERS_FOR_TRANSACTIONS",
         "producers with a transactional.id cannot start",
+    ),
+    (
+        SHARE_GROUP_STATE,
+        "TOO_FEW_BROKERS_FOR_SHARE_GROUPS",
+        "share consumers get no records",
     ),
 ];
 
@@ -37,6 +42,7 @@ pub(super) fn findings(demand: &Demand, image: &MetadataImage, now: Monotonic) -
     let brokers = image.brokers().count() as i64;
     for (topic, code, effect) in TOPICS {
         let key = replication_factor_key(topic);
+        // Unless it has a setting of its own, `__share_group_state` follows `__consumer_offsets`.
         let factor = image.cluster_number(key);
         if image.topic(topic).is_some() || brokers == 0 || brokers >= factor {
             continue;

@@ -289,6 +289,10 @@ fn too_few_brokers_are_a_note_until_a_client_waits() {
     let rows = [
         ("__consumer_offsets", "offsets.topic.replication.factor"),
         (
+            "__share_group_state",
+            "share.coordinator.state.topic.replication.factor",
+        ),
+        (
             "__transaction_state",
             "transaction.state.log.replication.factor",
         ),
