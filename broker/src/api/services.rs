@@ -21,6 +21,7 @@ use crate::config::BrokerConfig;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::coordinators::services::CoordinatorServices;
+use crate::coordinators::shares::state_client::StateClient;
 use crate::coordinators::transactions::Transactions;
 use crate::coordinators::transactions::verifier::Verifier;
 use crate::loggers::Loggers;
@@ -39,6 +40,7 @@ pub struct BrokerServices {
     pub controllers: ControllerClient,
     pub coordinators: Arc<Coordinators<Groups>>,
     pub transactions: Arc<Coordinators<Transactions>>,
+    pub share_state: Arc<StateClient>,
     pub verifier: Arc<Verifier>,
     pub producer_ids: Arc<ProducerIds>,
     pub salvage: Arc<Salvage>,
@@ -120,6 +122,7 @@ impl BrokerServices {
             controllers: cluster.controllers.clone(),
             coordinators: Arc::clone(&coordinators.groups),
             transactions: Arc::clone(&coordinators.transactions),
+            share_state: Arc::clone(&coordinators.share_state),
             verifier: Arc::clone(&coordinators.verifier),
             producer_ids: Arc::clone(&cluster.producer_ids),
             salvage: Arc::clone(&replicas.salvage),

@@ -48,6 +48,16 @@ impl Peers {
         }
     }
 
+    /// Returns separate pools, so that slow requests of one kind cannot hold up the others.
+    pub fn with_own_connections(&self) -> Self {
+        Self {
+            client_id: self.client_id.clone(),
+            network: Arc::clone(&self.network),
+            metadata: Arc::clone(&self.metadata),
+            pools: Mutex::default(),
+        }
+    }
+
     /// Sends a request to a broker. If a pooled connection turns out to be closed, the request is
     /// resent, so the broker may receive it twice.
     ///

@@ -1,6 +1,6 @@
-//! Hosts the group and transaction coordinators. Each has one shard for every partition of its
-//! internal topic that this broker leads. A shard is the state machine that holds the groups or
-//! transactional ids of that partition.
+//! Hosts the group, transaction and share coordinators. Each has one shard for every partition of
+//! its internal topic that this broker leads. A shard is the state machine that holds the groups,
+//! transactional ids or share-partitions of that partition.
 //!
 //! Shards do no I/O themselves. This module only connects each one to its partition's log.
 //!
@@ -12,6 +12,7 @@ pub mod groups;
 mod led_shard;
 mod loader;
 pub(crate) mod services;
+pub mod shares;
 mod topics;
 pub mod transactions;
 
@@ -62,6 +63,8 @@ pub trait Coordinated: Debug + Send + Sync + Sized + 'static {
     const TOPIC: &str;
     /// The name used in log messages.
     const NAME: &str;
+    /// Whether the shards need [`Machine::tick`].
+    const HAS_TIMERS: bool = true;
 
     /// Creates an empty shard.
     fn shard(&self, now: Now) -> Self::Shard;
@@ -140,7 +143,7 @@ impl<C: Coordinated> Coordinators<C> {
                     }
                     is_settled = self.follow(&mut tasks) & self.forget_deleted(&mut known);
                 }
-                _ = ticks.tick() => {
+                _ = ticks.tick(), if C::HAS_TIMERS || !is_settled => {
                     self.tick();
                     if !is_settled {
                         is_settled = self.follow(&mut tasks) & self.forget_deleted(&mut known);

@@ -1,4 +1,4 @@
-//! Creates the group and transaction coordinators, and starts their tasks.
+//! Creates the coordinators, and starts their tasks.
 
 use std::sync::Arc;
 
@@ -8,6 +8,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Coordinators;
 use super::groups::Groups;
+use super::shares::state_client::StateClient;
+use super::shares::states::ShareStates;
 use super::transactions::Transactions;
 use super::transactions::markers::{Decided, MarkerSender};
 use super::transactions::verifier::Verifier;
@@ -20,6 +22,7 @@ use crate::replicas::replica_manager::ReplicaManager;
 pub(crate) struct CoordinatorServices {
     pub groups: Arc<Coordinators<Groups>>,
     pub transactions: Arc<Coordinators<Transactions>>,
+    pub share_state: Arc<StateClient>,
     pub verifier: Arc<Verifier>,
     pub markers: Arc<MarkerSender>,
     /// The transactions whose markers are yet to be sent.
@@ -49,6 +52,11 @@ impl CoordinatorServices {
             metadata(),
             Arc::clone(replicas),
         ));
+        let states = ShareStates {
+            config: Arc::clone(&groups.what().share),
+        };
+        let states = Coordinators::new(me, clock.clone(), states, metadata(), Arc::clone(replicas));
+        let share_state = Arc::new(StateClient::new(states, cluster));
         Self {
             verifier: Arc::new(Verifier {
                 me,
@@ -68,6 +76,7 @@ impl CoordinatorServices {
             }),
             groups,
             transactions,
+            share_state,
             decided,
         }
     }
@@ -75,6 +84,8 @@ impl CoordinatorServices {
     /// Spawns the background tasks, which run until `stop` is cancelled.
     pub fn start(self, supervisor: &Supervisor, stop: &CancellationToken) {
         supervisor.spawn("group coordinator", self.groups.run(stop.clone()));
+        let states = Arc::clone(&self.share_state.shards);
+        supervisor.spawn("share coordinator", states.run(stop.clone()));
         supervisor.spawn(
             "transaction coordinator",
             self.transactions.run(stop.clone()),

@@ -1,13 +1,13 @@
-//! FindCoordinator (API 10): returns the leader of a key's partition of `__consumer_offsets` or
-//! `__transaction_state`. The topic is created on first use.
+//! FindCoordinator (API 10): returns the leader of a key's partition of `__consumer_offsets`,
+//! `__transaction_state` or `__share_group_state`. The topic is created on first use.
 
 use std::time::Duration;
 
 use kuorum_metadata::image::MetadataImage;
-use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::find_coordinator::{
-    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, ShareKey,
 };
 
 use crate::api::authorizer::{Operation, Resource};
@@ -17,6 +17,8 @@ use crate::api::handlers::forward;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
+const SHARE_SINCE: i16 = 6;
 /// From this version on, a request may contain several keys.
 const BATCHED_SINCE: i16 = 4;
 /// How long the response waits for the topic to be created.
@@ -34,7 +36,10 @@ pub async fn find_coordinator(
     };
     let topics: Vec<_> = keys
         .iter()
-        .map(|key| authorize(cx, request.key_type, key))
+        .map(|key| match request.key_type {
+            SHARE if version >= SHARE_SINCE => authorize_share(cx, key),
+            key_type => authorize(cx, key_type, key),
+        })
         .collect();
     if let Some(topic) = topics.iter().find_map(|topic| topic.ok()) {
         create_if_missing(cx, topic).await;
@@ -76,9 +81,9 @@ pub async fn find_coordinator(
     }
 }
 
-/// Creates the internal topic `name` (`__consumer_offsets` or `__transaction_state`) if it does not
-/// exist. No error is returned: the caller looks for the topic in the metadata afterwards. The
-/// reason for a failure appears in this broker's log and in the cluster's health report.
+/// Creates the internal topic `name` if it does not exist. No error is returned: the caller looks
+/// for the topic in the metadata afterwards. The reason for a failure appears in this broker's log
+/// and in the cluster's health report.
 pub(super) async fn create_if_missing(cx: &Context, name: Allowed<&str>) {
     if cx.metadata.image().topic(*name).is_none() {
         forward::create_missing_topics(
@@ -108,6 +113,25 @@ fn authorize(
     }
 }
 
+/// Like [`authorize`] for a share-partition, whose coordinator only brokers need.
+fn authorize_share(
+    cx: &Context,
+    key: &str,
+) -> Result<Allowed<&'static str>, (ErrorCode, &'static str)> {
+    let allowed = cx.authorize(Operation::ClusterAction, Resource::CLUSTER);
+    let allowed = allowed.map_err(|error| (error, "Authorization failed."))?;
+    if ShareKey::parse(key).is_none() {
+        return Err((
+            ErrorCode::InvalidRequest,
+            "the key is not GROUP:TOPIC_ID:PARTITION",
+        ));
+    }
+    if cx.metadata.image().share_version() == 0 {
+        return Err((ErrorCode::CoordinatorNotAvailable, "share.version is 0"));
+    }
+    Ok(allowed.with(SHARE_GROUP_STATE))
+}
+
 fn locate(
     cx: &Context,
     image: &MetadataImage,
@@ -119,6 +143,9 @@ fn locate(
         "the coordinator's internal topic could not be created; check the cluster's health",
     ))?;
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    // Several spellings name the same share-partition.
+    let share_key = ShareKey::parse(key).filter(|_| name == SHARE_GROUP_STATE);
+    let key = &share_key.map_or_else(|| key.to_owned(), |it| it.to_string());
     let partition = topic.partition(kuorum_coordinator::partition_of(key, count));
     let leader = partition.and_then(|partition| partition.leader);
     let broker = leader.and_then(|leader| image.broker(leader));

@@ -229,6 +229,27 @@ pub(super) fn sample(api: ApiKey) -> Sample {
             (r.transactional_id, r.group_id) = (id, group);
             add_partition!(&mut r.topics, name, partitions);
         }),
+        ApiKey::InitializeShareGroupState => edit!(
+            m::initialize_share_group_state::InitializeShareGroupStateRequest,
+            |r| add(&mut add(&mut r.topics).partitions)
+        ),
+        ApiKey::ReadShareGroupState => {
+            edit!(m::read_share_group_state::ReadShareGroupStateRequest, |r| {
+                add(&mut add(&mut r.topics).partitions)
+            })
+        }
+        ApiKey::WriteShareGroupState => edit!(
+            m::write_share_group_state::WriteShareGroupStateRequest,
+            |r| add(&mut add(&mut r.topics).partitions)
+        ),
+        ApiKey::DeleteShareGroupState => edit!(
+            m::delete_share_group_state::DeleteShareGroupStateRequest,
+            |r| add(&mut add(&mut r.topics).partitions)
+        ),
+        ApiKey::ReadShareGroupStateSummary => edit!(
+            m::read_share_group_state_summary::ReadShareGroupStateSummaryRequest,
+            |r| add(&mut add(&mut r.topics).partitions)
+        ),
         ApiKey::DescribeTransactions => {
             edit!(m::describe_transactions::DescribeTransactionsRequest, |r| r
                 .transactional_ids
