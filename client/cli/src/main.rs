@@ -165,7 +165,7 @@ enum Command {
     Consume(consume::Consume),
     /// Create, list, describe, delete and grow topics
     Topics(topics::Topics),
-    /// List, describe, reset and delete consumer groups
+    /// Inspect and change consumer groups and share groups
     #[command(subcommand)]
     Groups(groups::Groups),
     /// List, describe and abort transactions, and find hanging ones
@@ -500,6 +500,8 @@ mod tests {
             "groups reset billing --all-topics --to-time 2h --execute",
             "groups reset billing --all-topics --shift-by -100 --dry-run",
             "groups delete billing audit --yes",
+            "groups retry billing --topic payments --partition 0 --offset 7",
+            "groups skip billing --all --yes",
             "transactions list",
             "transactions list --all --state CompleteAbort -o json",
             "transactions list --open-for 10m",

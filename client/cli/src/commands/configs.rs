@@ -216,7 +216,7 @@ impl Configs {
             (EntityType::Groups, Some(name), _) => Ok(Entity::Group(name.clone())),
             (EntityType::Groups, None, false) if self.describe => Ok(Entity::AllGroups),
             (EntityType::Groups, None, true) => Err(Failure::usage(
-                "groups take their defaults from group.consumer.* in the brokers' files",
+                "groups take their defaults from group.consumer.* and group.share.* in the brokers' files",
             )),
             (EntityType::Topics | EntityType::Groups, None, false) => {
                 Err(Failure::usage("--alter needs --entity-name"))

@@ -1,4 +1,4 @@
-//! `kuorum groups`: lists, describes, resets and deletes consumer groups.
+//! `kuorum groups`: lists, describes, resets and deletes groups, and resolves blocked keys.
 //!
 //! Invariant: offsets are reset, and groups deleted, only while the group has no members.
 
@@ -8,6 +8,8 @@ pub(crate) mod members;
 mod progress;
 pub(crate) mod requests;
 pub(crate) mod reset;
+mod share;
+mod unblock;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +26,7 @@ use crate::output::{
 };
 use crate::{Bootstrap, Global};
 
-/// List, describe, reset and delete consumer groups
+/// Inspect and change consumer groups and share groups
 #[derive(Debug, Subcommand)]
 pub(crate) enum Groups {
     /// List groups
@@ -35,6 +37,10 @@ pub(crate) enum Groups {
     Reset(reset::Reset),
     /// Delete groups and their committed offsets
     Delete(Delete),
+    /// Deliver a record that blocks its key in an ordered share group again
+    Retry(unblock::Blocked),
+    /// Give up a record that blocks its key in an ordered share group
+    Skip(unblock::Skip),
 }
 
 #[derive(Debug, Args)]
@@ -75,23 +81,31 @@ const MAX_MEMBERS_NAMED: usize = 10;
 
 impl Groups {
     pub(crate) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let bootstrap = match &self {
-            Self::List(command) => &command.bootstrap,
-            Self::Describe(command) => &command.bootstrap,
-            Self::Reset(command) => &command.bootstrap,
-            Self::Delete(command) => &command.bootstrap,
-        };
-        let brokers = Brokers::new(bootstrap, global)?;
-        let output = global.output;
-        let work = async {
-            match &self {
-                Self::List(command) => command.run(&brokers, global).await,
-                Self::Describe(command) => command.run(&brokers, global).await,
-                Self::Reset(command) => command.run(&brokers, output).await,
-                Self::Delete(command) => command.run(&brokers).await,
+        let connect = |bootstrap: &Bootstrap| Brokers::new(bootstrap, global);
+        match &self {
+            Self::List(command) => {
+                let brokers = connect(&command.bootstrap)?;
+                let work = Box::pin(command.run(&brokers, global));
+                brokers.with_progress_note(work).await
             }
-        };
-        brokers.with_progress_note(Box::pin(work)).await
+            Self::Describe(command) => {
+                let brokers = connect(&command.bootstrap)?;
+                let work = Box::pin(command.run(&brokers, global));
+                brokers.with_progress_note(work).await
+            }
+            Self::Reset(command) => {
+                let brokers = connect(&command.bootstrap)?;
+                let work = Box::pin(command.run(&brokers, global.output));
+                brokers.with_progress_note(work).await
+            }
+            Self::Delete(command) => {
+                let brokers = connect(&command.bootstrap)?;
+                let work = Box::pin(command.run(&brokers));
+                brokers.with_progress_note(work).await
+            }
+            Self::Retry(command) => command.retry(global).await,
+            Self::Skip(command) => command.run(global).await,
+        }
     }
 }
 
@@ -118,6 +132,7 @@ impl List {
             for group in &mut groups {
                 if let Some(found) = watched.get(&group.group) {
                     group.lag = found.into();
+                    group.members.get_or_insert(found.members);
                     group.stuck.clone_from(&found.stuck);
                 }
             }
@@ -187,7 +202,7 @@ fn meaning(state: &str) -> Option<&'static str> {
 impl Describe {
     async fn run(&self, brokers: &Brokers, global: &Global) -> Result<(), Failure> {
         let Some((coordinator, group)) = brokers.describe(&self.group).await? else {
-            return Err(no_group(&self.group));
+            return Box::pin(share::describe(&self.group, brokers, global)).await;
         };
         let (members, unreadable) = members::of(&group);
         let committed = brokers.committed(&self.group).await?;
@@ -265,7 +280,11 @@ impl Delete {
         let mut free = Vec::with_capacity(self.groups.len());
         let mut failures = Vec::new();
         for group in &self.groups {
-            let checked = match brokers.describe(group).await? {
+            let found = match brokers.describe(group).await? {
+                None => brokers.describe_share(group).await?,
+                found => found,
+            };
+            let checked = match found {
                 Some((_, found)) => empty_or_refused(&found, "it cannot be deleted"),
                 None => Err(no_group(group)),
             };

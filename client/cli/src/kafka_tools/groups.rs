@@ -10,7 +10,7 @@ use super::connection::{Connection, native};
 use crate::Bootstrap;
 use crate::commands::groups::members::{self, Member};
 use crate::commands::groups::requests::Brokers;
-use crate::commands::groups::reset::{Report, Reset};
+use crate::commands::groups::reset::{Kinds, Report, Reset};
 use crate::failure::Failure;
 use crate::output::{note, or_dash, print_line, print_raw};
 
@@ -294,7 +294,9 @@ impl ResetOptions {
                 rows,
             )
         };
-        native::<Reset>(arguments)?.run_with(brokers, print).await
+        native::<Reset>(arguments)?
+            .run_with(brokers, Kinds::Consumer, print)
+            .await
     }
 }
 

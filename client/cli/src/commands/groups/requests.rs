@@ -1,6 +1,8 @@
 //! Kafka protocol requests for the group commands. ListGroups goes to every broker, and requests
 //! about one group go to its coordinator.
 
+mod share;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -38,9 +40,9 @@ const MAX_GROUPS_PER_REQUEST: usize = 500;
 pub(crate) struct Listed {
     pub(crate) group: String,
     pub(crate) state: String,
-    /// The member count, or `None` if the group has just moved to another coordinator.
+    /// The member count, or `None` if it is unknown.
     pub(super) members: Option<usize>,
-    /// The group protocol: `classic` or `consumer`. Empty if the coordinator does not report it.
+    /// The group protocol: `classic`, `consumer` or `share`. Empty if it is not reported.
     #[serde(rename = "type")]
     pub(super) kind: String,
     /// The protocol type, such as `consumer`. Empty if the group never had members.
@@ -59,7 +61,7 @@ impl Listed {
         match (self.kind.as_str(), self.protocol_type.as_str()) {
             (_, "") => None,
             ("", other) => Some(other.to_owned()),
-            (kind, "consumer") => Some(kind.to_owned()),
+            (kind, "consumer") | (kind @ "share", _) => Some(kind.to_owned()),
             (kind, other) => Some(format!("{kind} ({other})")),
         }
     }
@@ -160,6 +162,7 @@ impl Brokers {
             for group in groups {
                 if let Some(found) = described.remove(&group.group)
                     && found.error_code == 0
+                    && group.kind != "share"
                 {
                     group.state = found.group_state;
                     group.members = Some(found.members.len());

@@ -1,4 +1,4 @@
-//! `kuorum groups reset`: changes a group's committed offsets.
+//! `kuorum groups reset`: changes a group's committed offsets, or a share group's start offsets.
 //!
 //! Invariant: all offsets are computed first, and committed only with `--execute`. An out-of-range
 //! offset is clamped to the log, with a remark.
@@ -55,6 +55,9 @@ pub(crate) struct Reset {
     /// Shift by this many records, backwards if negative
     #[arg(long, value_name = "RECORDS", allow_negative_numbers = true)]
     shift_by: Option<i64>,
+    /// If the group does not exist, create a share group instead of a consumer group
+    #[arg(long)]
+    share: bool,
     /// Apply the reset; otherwise it is only shown
     #[arg(long)]
     execute: bool,
@@ -119,19 +122,40 @@ pub(crate) struct Report {
     pub(crate) partitions: Vec<Step>,
 }
 
+/// The kinds of group that a command may reset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kinds {
+    All,
+    Consumer,
+}
+
 impl Reset {
     pub(super) async fn run(&self, brokers: &Brokers, output: Output) -> Result<(), Failure> {
-        self.run_with(brokers, |report| show(report, output)).await
+        let print = |report: &Report| show(report, output);
+        self.run_with(brokers, Kinds::All, print).await
     }
 
     pub(crate) async fn run_with(
         &self,
         brokers: &Brokers,
+        kinds: Kinds,
         print: impl Fn(&Report) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         // Report an invalid time before sending any request.
         let at = self.to_time.as_deref().map(moment).transpose()?;
-        let is_there = match brokers.describe(&self.group).await? {
+        let mut found = brokers.describe(&self.group).await?;
+        let mut is_share = self.share;
+        if found.is_some() && is_share {
+            return Err(Failure::refused(format!(
+                "{} is a consumer group",
+                self.group
+            )));
+        }
+        if found.is_none() && kinds == Kinds::All {
+            found = brokers.describe_share(&self.group).await?;
+            is_share |= found.is_some();
+        }
+        let is_there = match found {
             Some((_, group)) => {
                 empty_or_refused(&group, "its offsets cannot be reset")?;
                 true
@@ -144,6 +168,14 @@ impl Reset {
             None => false,
         };
         let committed = match is_there {
+            true if is_share => {
+                let partitions = brokers.share_offsets(&self.group).await?.into_iter();
+                let started = partitions.filter_map(|at| {
+                    let name = TopicPartition::new(at.topic.as_str(), at.partition);
+                    Some((name, at.committed_offset?))
+                });
+                started.collect()
+            }
             true => brokers.committed(&self.group).await?,
             false => BTreeMap::new(),
         };
@@ -190,6 +222,7 @@ impl Reset {
             )));
         }
         let refused = match self.execute {
+            true if is_share => brokers.alter_share_offsets(&self.group, &new).await?,
             true => brokers.commit(&self.group, &new).await?,
             false => BTreeMap::new(),
         };
@@ -205,6 +238,9 @@ impl Reset {
             partitions: steps,
         };
         print(&report)?;
+        if is_share && is_there {
+            note("note: all records from the new offsets on are delivered, even finished ones");
+        }
         match refused.len() {
             0 if self.execute => note(&format!("group {} resumes at these offsets", self.group)),
             0 => note("dry run: add --execute to apply the reset"),
