@@ -36,18 +36,18 @@ conda_packages() { # folder list purpose
     packages() { rmdir "$1" && micromamba create -q -y -p "$1" -c conda-forge -f "$2"; }
     fill "$work/$1" "$here/$2" packages "$work/$1" "$here/$2"
 }
-go_program() { # name list
+go_program() { # name list [package]
     need go franz-go
-    (cd "$here/go" && go build -modfile="$2" -o "$work/$1" .) || exit 1
+    (cd "$here/go" && go build -modfile="$2" -o "$work/$1" "${3:-.}") || exit 1
 }
 for client in "$@"; do
     case $client in
-        librdkafka | kafka-python | logins) venv python python/requirements.txt ;;
+        librdkafka | kafka-python | logins | share-librdkafka | share-stories) venv python python/requirements.txt ;;
         older-librdkafka | older-kafka-python) venv older-python python/older.txt ;;
-        java | tools | security-tools) jars jars pom.xml ;;
+        java | tools | security-tools | share-tools) jars jars pom.xml ;;
         older-java) jars older-jars older.xml ;;
         admin-api) venv admin admin/requirements.txt ;;
-        truncation | compaction | mixed-group | sticky-group | consumer-group)
+        truncation | compaction | mixed-group | sticky-group | consumer-group | share-java)
             venv python python/requirements.txt; jars jars pom.xml ;;
         connect | streams) venv python python/requirements.txt; jars programs-jars programs.xml ;;
         mirror) venv python python/requirements.txt; jars mirror-jars mirror.xml ;;
@@ -64,6 +64,7 @@ for client in "$@"; do
         garage) conda_packages garage archive/garage.txt "the S3 server" ;;
         rust) ;; # `make build` makes it
         franz-go) go_program franz-go go.mod ;;
+        share-franz-go) venv python python/requirements.txt; go_program share-franz-go go.mod ./share ;;
         older-franz-go) go_program older-franz-go older.mod ;;
         kafkajs) modules node package.json ;;
         older-kafkajs) modules older-node older.json ;;

@@ -6,6 +6,7 @@
 # `matrix` has every client read each kind of topic and commit; MATRIX=sample runs a third of it.
 # SAMPLE=n runs nine stories, which n selects.
 # `compaction` reads a topic that is written, compacted and moved meanwhile.
+# `share-CLIENT` and `share-tools` use share groups; `share-stories` shows what order per key is for.
 # `rust` is Kuorum's own client library; it and the three group stories run against Apache Kafka too.
 # `mirror` has MirrorMaker 2 copy a topic to a second cluster; it runs only when it is chosen.
 # `migration` moves from Apache Kafka through mirrors; it too runs only when it is chosen.
@@ -20,15 +21,16 @@ root=$(cd "$here/../.." && pwd)
 work=$(realpath -m "${CONFORMANCE_DIR:-$root/.conformance}")
 families=(librdkafka kafka-python java franz-go kafkajs rust)
 old_versions=(older-{librdkafka,kafka-python,java,franz-go,kafkajs})
+shares=(share-{librdkafka,java,franz-go,stories})
 open=("${old_versions[@]}" tools matrix mixed-group sticky-group consumer-group compaction truncation admin-api)
-secure=(logins:scram security-tools:scram connect:connect streams:streams)
+secure=("${shares[@]/%/:scram}" logins:scram security-tools:scram connect:connect streams:streams)
 if [ "${MATRIX:-}" = sample ]; then
     # Each story runs once: the newest clients on the secure cluster, the others on the open one.
     secure+=({librdkafka,kafka-python,franz-go,kafkajs,rust}:scram java:jks)
 else
-    open=("${families[@]}" "${open[@]}" connect streams)
+    open=("${families[@]}" "${shares[@]}" share-tools share-mirror "${open[@]}" connect streams)
     secure+=("${families[@]/%/:scram}" "${old_versions[@]/%/:scram}" {librdkafka,java,rust}:{plain,oauth}
-        {librdkafka,rust}:pem java:{jks,pkcs12})
+        {librdkafka,rust}:pem java:{jks,pkcs12} share-tools:scram)
 fi
 if [ -n "${SAMPLE:-}" ] && [ -z "${CLIENTS:-}" ]; then
     # Keeps the stories in order, because some leave the cluster changed.
@@ -74,7 +76,7 @@ export KUORUM_BOOTSTRAP KUORUM_ADMIN LIBS="$work/jars" KUORUM="$BIN_DIR/kuorum" 
 
 # Replaces this script's cluster if it is of the other kind.
 use_cluster() { # open|secure
-    local settings=log.cleaner.backoff.ms=500 secure=
+    local settings="log.cleaner.backoff.ms=500 group.share.min.record.lock.duration.ms=4000" secure=
     [ "$running" != given ] && [ "$running" != "$1" ] || return 0
     cluster clean
     unset KUORUM_COMMAND_CONFIG SECURE
@@ -126,6 +128,9 @@ for story in $clients; do
         compaction) (cd "$here/python" && JAVA_READER="$here/java/FromTheBeginning.java" "$work/python/bin/python" -B compaction.py) ;;
         truncation) (cd "$here/python" && JAVA_READER="$here/java/Truncation.java" "$work/python/bin/python" -B truncation.py) ;;
         matrix) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/matrix/matrix.py" ;;
+        share-tools) "$here/tools/shares.sh" ;;
+        share-stories) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/shares/stories.py" ;;
+        share-*) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/shares/clients.py" "${client#share-}" ;;
         admin-api) "$work/admin/bin/python" -B "$here/admin/contract.py" ;;
         logins) PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/security/logins.py" ;;
         security-tools) "$here/tools/security.sh" ;;

@@ -15,6 +15,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"kuorum/conformance/login"
 )
 
 var (
@@ -39,7 +41,7 @@ func check(name string, story func(ctx context.Context) error) {
 }
 
 func options(opts ...kgo.Opt) []kgo.Opt {
-	return slices.Concat([]kgo.Opt{kgo.SeedBrokers(seeds...)}, security(), opts)
+	return slices.Concat([]kgo.Opt{kgo.SeedBrokers(seeds...)}, login.Options(), opts)
 }
 
 func client(opts ...kgo.Opt) *kgo.Client {

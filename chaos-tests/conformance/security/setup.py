@@ -34,6 +34,7 @@ PORTS = {"MTLS": (PORT_BASE + 59) // 10, "REAUTH": (PORT_BASE + 69) // 10}
 ACLS = {
     "app": [(kind, "*", "ALL") for kind in ("TOPIC", "GROUP", "TRANSACTIONAL_ID")]
     + [("BROKER", "kafka-cluster", "ALL")],
+    "worker": [("TOPIC", "queue-*", "READ"), ("GROUP", "queue-*", "READ ALTER_CONFIGS")],
     "streams": [
         *(("TOPIC", f"books-{name}", "READ") for name in ("lines", "payments", "receipts")),
         *(("TOPIC", f"books-{name}", "WRITE") for name in ("counts", "paid")),
@@ -188,6 +189,7 @@ def files() -> None:
     # librdkafka reads PEM files in each of these.
     for name, kind in (("jks", "jks"), ("pkcs12", "pkcs12"), ("pem", "pkcs12")):
         write_login(name, certificate_login(kind), "MTLS")
+    write_login("worker", password_login("worker"))
     write_login("streams", password_login("streams"), NAME="books")
     # The workers are Java. The test reads their topic with librdkafka, as another user.
     write_login("connect", (password_login("connect")[0], password_login("app")[1]), NAME="files")

@@ -4,7 +4,7 @@ passed=0 failed=0
 out=$(mktemp)
 trap 'rm -f "$out"' EXIT
 
-tool() { timeout 60 java -cp "$LIBS/*" "$@"; }
+tool() { timeout "${TOOL_TIMEOUT:-60}" java -cp "$LIBS/*" "$@"; }
 
 check() { # name, what the output must contain, command…
     local name=$1 wanted=$2

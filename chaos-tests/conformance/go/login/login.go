@@ -1,4 +1,5 @@
-package main
+// Package login configures franz-go for the login under test.
+package login
 
 import (
 	"crypto/tls"
@@ -10,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
-// The options for TLS and SCRAM-SHA-512. CLIENT_SECURITY has the settings in librdkafka's names.
-func security() []kgo.Opt {
+// Options are for TLS and SCRAM-SHA-512. CLIENT_SECURITY has the settings in librdkafka's names.
+func Options() []kgo.Opt {
 	text := os.Getenv("CLIENT_SECURITY")
 	if text == "" {
 		return nil
