@@ -215,7 +215,7 @@ smoke-build:
 	cargo build --locked --workspace $(STORES) $(CHAOS_BINS) --bin kuorum-server $(CHAOS_FEATURES) --example group_commit
 
 chaos: chaos-build ## every scenario with real processes, each with a report in .chaos-report: SCENARIO=name, SEED=1, SCALE=1 (10 is a tenth of the power cut), SECURE=1
-	-@chaos-tests/conformance/install.sh older-librdkafka java
+	-@chaos-tests/conformance/install.sh older-librdkafka java librdkafka share-franz-go
 	$(CHAOS) $(addprefix --scenario ,$(SCENARIO))
 
 chaos-mutations: ## every scenario with each rule it guards removed from the programs, one at a time: each time it must fail. SCENARIO=name
@@ -234,7 +234,7 @@ chaos-upgrade: $(PROGRAMS) ## upgrade the previous release under load, roll back
 	$(or $(CONFORMANCE_DIR),.conformance)/python/bin/python chaos-tests/upgrade/upgrade.py --programs $(BIN_DIR) --before $(or $(BEFORE),$(TARGET_DIR)/$(PREVIOUS)/debug) $(ARGS)
 
 chaos-smoke: smoke-build ## the scenarios that CI runs, five fixed and two that SAMPLE=n selects; SECURE=1 runs them with TLS, logins and ACLs
-	-@chaos-tests/conformance/install.sh older-librdkafka java
+	-@chaos-tests/conformance/install.sh older-librdkafka java librdkafka share-franz-go
 	$(TARGET_DIR)/debug/harness chaos --smoke --scale 10
 
 conformance: $(PROGRAMS) ## other people's Kafka clients against a real local cluster; DEV=1: against kuorum dev

@@ -47,6 +47,8 @@ pub struct Stream {
     pub acks: &'static str,
     /// `None`: by key.
     pub partition: Option<i32>,
+    /// How many keys the records use in turn; `None` for the transfers' accounts.
+    pub keys: Option<u64>,
     pub delivery_timeout: Duration,
     /// Whether the stream fails if the producer does not accept a record. Otherwise the history
     /// records a failed write and the stream continues.
@@ -65,6 +67,7 @@ impl Stream {
             rate: Some(rate),
             acks: "all",
             partition: None,
+            keys: None,
             delivery_timeout: Duration::from_secs(120),
             must_be_accepted: false,
         }
@@ -235,6 +238,7 @@ async fn write_all(
             until_due(began, id - stream.first, rate).await;
         }
         let (key, value) = record_of(id)?;
+        let key = stream.keys.map_or(key, |keys| (id % keys).to_string());
         let mut record = ProducerRecord::new(&*stream.topic, value).with_key(key);
         if let Some(partition) = stream.partition {
             record = record.with_partition(partition);

@@ -146,6 +146,30 @@ pub enum Event {
         #[serde(flatten)]
         happened: Membership,
     },
+    /// What happened to the record `id` in the run's share group, which keeps order per key.
+    Share {
+        id: u64,
+        #[serde(flatten)]
+        step: ShareStep,
+    },
+}
+
+/// A step of one record through a share group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "happened", rename_all = "snake_case")]
+pub enum ShareStep {
+    /// A worker's poll returned it.
+    Delivered {
+        worker: Arc<str>,
+        key: String,
+        offset: i64,
+    },
+    /// A worker has processed it, and is about to accept it.
+    Accepting,
+    /// The broker confirmed its accept or reject.
+    Confirmed,
+    /// Its dead letter was read.
+    Letter,
 }
 
 /// An event of the bank transfer workload. Each transfer has two sides: a debit and a credit.

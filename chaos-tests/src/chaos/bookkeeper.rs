@@ -36,17 +36,6 @@ fn kind(place: usize) -> &'static Kind {
     }
 }
 
-/// Whether there is everything here that they need.
-pub async fn installed() -> bool {
-    let folder = stock::usual_folder();
-    for place in 0..2 {
-        if !stock::installed(kind(place), &folder).await {
-            return false;
-        }
-    }
-    true
-}
-
 impl Bookkeeper {
     /// Begins to book. What the client logs goes to a file beside the cluster.
     ///
@@ -58,7 +47,7 @@ impl Bookkeeper {
         let complaints = File::options().create(true).append(true).open(log)?;
         let (folder, kind) = (stock::usual_folder(), kind(place));
         let mut program: Command =
-            stock::program(kind, &folder, "Bookkeeper.java", "bookkeeper.py");
+            stock::program(kind.client, &folder, "Bookkeeper.java", "bookkeeper.py");
         let child = program
             .env("KUORUM_BOOTSTRAP", lab.bootstrap().servers)
             .args([books.from, books.to, books.group])

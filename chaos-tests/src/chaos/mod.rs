@@ -13,6 +13,7 @@ pub mod network;
 pub mod report;
 pub mod sandbox;
 pub mod scenarios;
+pub mod share_worker;
 pub mod stock;
 mod timeline;
 pub mod watch;

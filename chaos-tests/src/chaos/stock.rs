@@ -28,7 +28,7 @@ const INSTALLS_WITHIN: Duration = Duration::from_secs(300);
 pub struct Kind {
     pub name: &'static str,
     /// As `chaos-tests/conformance/install.sh` calls it.
-    client: &'static str,
+    pub client: &'static str,
     settings: &'static str,
     /// Whether what it sends again may be there twice.
     pub idempotent: bool,
@@ -81,8 +81,11 @@ pub const OLDER_LIBRDKAFKA: Kind = Kind {
     connected: "api.version.request.timeout.ms 10000",
 };
 
-fn interpreter(kind: &Kind, folder: &Path) -> PathBuf {
-    let packages = match kind.client {
+/// franz-go's share consumer, as `conformance/install.sh` calls it and its program.
+pub const FRANZ_GO_SHARE: &str = "share-franz-go";
+
+fn interpreter(client: &str, folder: &Path) -> PathBuf {
+    let packages = match client {
         "older-librdkafka" => "older-python",
         _ => "python",
     };
@@ -96,7 +99,9 @@ fn scripts() -> PathBuf {
 /// Where `make conformance` keeps them.
 #[must_use]
 pub fn usual_folder() -> PathBuf {
-    std::path::absolute(scripts().join("../../.conformance")).unwrap_or_default()
+    let chosen = std::env::var_os("CONFORMANCE_DIR").map(PathBuf::from);
+    let folder = chosen.unwrap_or_else(|| scripts().join("../../.conformance"));
+    std::path::absolute(folder).unwrap_or_default()
 }
 
 /// Fetches what is not there yet, the way `make conformance` does.
@@ -127,30 +132,34 @@ pub async fn install(kind: &Kind, folder: &Path) -> Result<()> {
 }
 
 /// A program of the folder `conformance`, of which there is one for each client.
-pub(super) fn program(kind: &Kind, folder: &Path, java: &str, python: &str) -> Command {
+pub(super) fn program(client: &str, folder: &Path, java: &str, python: &str) -> Command {
     let mut command;
-    if kind.client == "java" {
+    if client == "java" {
         command = Command::new("java");
         command.arg("-cp").arg(folder.join("jars/*"));
         command.arg(scripts().join("java").join(java));
+    } else if client == FRANZ_GO_SHARE {
+        command = Command::new(folder.join(client));
     } else {
-        command = Command::new(interpreter(kind, folder));
+        command = Command::new(interpreter(client, folder));
         command.arg("-B").arg(scripts().join("python").join(python));
     }
     command
 }
 
 /// Whether it is here.
-pub async fn installed(kind: &Kind, folder: &Path) -> bool {
+pub async fn installed(client: &str, folder: &Path) -> bool {
     let mut probe;
-    if kind.client == "java" {
+    if client == "java" {
         if !folder.join("jars").is_dir() {
             return false;
         }
         probe = Command::new("java");
         probe.arg("-version");
+    } else if client == FRANZ_GO_SHARE {
+        probe = Command::new(folder.join(client));
     } else {
-        probe = Command::new(interpreter(kind, folder));
+        probe = Command::new(interpreter(client, folder));
         probe.args(["-c", "import confluent_kafka"]);
     }
     let probe = probe
@@ -238,7 +247,7 @@ impl Streaming {
     ) -> Result<Self> {
         let (history, wall) = (lab.history.clone(), lab.wall());
         let complaints = lab.faults.cluster.directory().join(log);
-        let mut child = program(kind, folder, "Failover.java", "failover.py")
+        let mut child = program(kind.client, folder, "Failover.java", "failover.py")
             .env("KUORUM_BOOTSTRAP", lab.bootstrap().servers)
             .env("TOPIC", stream.topic)
             .env("FIRST", stream.first.to_string())

@@ -9,7 +9,7 @@ use clap::builder::FalseyValueParser;
 use kuorum_chaos_tests::chaos::lab::{Ended, Lab, Options};
 use kuorum_chaos_tests::chaos::report::{self, Line};
 use kuorum_chaos_tests::chaos::scenarios::{self, Scenario};
-use kuorum_chaos_tests::chaos::{bookkeeper, sandbox};
+use kuorum_chaos_tests::chaos::{sandbox, stock};
 use kuorum_chaos_tests::cluster::LocalCluster;
 use kuorum_checks::history;
 
@@ -191,7 +191,7 @@ fn chosen(arguments: &Arguments) -> Result<Vec<&'static Scenario>> {
             false => scenarios::ALL.iter().collect(),
         };
         if arguments.secure {
-            chosen.retain(|it| !it.needs.open_cluster && !it.needs.stock_clients);
+            chosen.retain(|it| !it.needs.open_cluster && it.needs.stock_clients.is_empty());
         }
         return Ok(chosen);
     }
@@ -296,22 +296,31 @@ fn run_scenarios(arguments: &Arguments) -> Result<ExitCode> {
     })
 }
 
+/// Says how to install the first stock client that the scenario lacks.
+async fn missing_client(scenario: &Scenario) -> Option<String> {
+    for client in scenario.needs.stock_clients {
+        if !stock::installed(client, &stock::usual_folder()).await {
+            return Some(format!(
+                "needs a stock client (chaos-tests/conformance/install.sh {client})"
+            ));
+        }
+    }
+    None
+}
+
 /// Runs one scenario, writes its report, and says how it went.
 async fn one(scenario: &'static Scenario, options: &Options, file: &Path) -> Result<Line> {
+    let not_installed = missing_client(scenario).await;
     let missing = if scenario.needs.hosts && !options.hosts {
         Some("needs nodes that are hosts of their own (root, or user namespaces)")
     } else if scenario.needs.chaos_build && !cfg!(feature = "chaos") {
         Some("needs the programs of the chaos build (make chaos-build)")
     } else if scenario.needs.open_cluster && options.secure {
         Some("starts from an open cluster (run it without SECURE=1)")
-    } else if scenario.needs.stock_clients && options.secure {
-        Some("its librdkafka and Java programs take no credentials (run it without SECURE=1)")
-    } else if scenario.needs.stock_clients && !bookkeeper::installed().await {
-        Some(
-            "needs other people's clients (chaos-tests/conformance/install.sh older-librdkafka java)",
-        )
+    } else if !scenario.needs.stock_clients.is_empty() && options.secure {
+        Some("its stock clients get no credentials (run it without SECURE=1)")
     } else {
-        None
+        not_installed.as_deref()
     };
     if let Some(missing) = missing {
         println!("  {:<28} FAILED, not run: {missing}", scenario.name);

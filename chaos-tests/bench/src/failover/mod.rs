@@ -116,7 +116,7 @@ async fn measure(arguments: &Arguments) -> Result<ExitCode> {
     };
     let mut kinds: Vec<&'static Kind> = Vec::new();
     for kind in stock::ALL {
-        if arguments.wants_stock() && stock::installed(kind, &arguments.clients).await {
+        if arguments.wants_stock() && stock::installed(kind.client, &arguments.clients).await {
             kinds.push(kind);
         }
     }

@@ -7,20 +7,23 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::history::{Booking, Entry, Event, Membership, Outcome};
+use super::history::{Booking, Entry, Event, Membership, Outcome, ShareStep};
 
 mod aborted_read;
+mod accepted_or_letter;
 mod acked_is_read;
 mod all_or_nothing;
 mod begins_where_committed;
 mod booked_once;
 mod commits_stay;
 mod committed_is_read;
+mod confirmed_is_final;
 mod documented_errors;
 mod duplicate;
 mod heard_members_stay;
 mod ids_ascend;
 mod inconsistent_offsets;
+mod keys_in_order;
 mod leader_in_isr;
 mod lost_write;
 mod metadata_digests;
@@ -114,6 +117,14 @@ impl Run<'_> {
     pub(crate) fn accounts(&self) -> impl Iterator<Item = (&str, &Booking)> {
         self.entries.iter().filter_map(|entry| match &entry.event {
             Event::Accounts { topic, happened } => Some((&**topic, happened)),
+            _ => None,
+        })
+    }
+
+    /// The share group's events, each with its record's id.
+    pub(crate) fn shares(&self) -> impl Iterator<Item = (u64, &ShareStep)> {
+        self.entries.iter().filter_map(|entry| match &entry.event {
+            Event::Share { id, step } => Some((*id, step)),
             _ => None,
         })
     }
@@ -241,6 +252,9 @@ pub const ALL: &[Checker] = &[
     totals_stay::CHECKER,
     booked_once::CHECKER,
     all_or_nothing::CHECKER,
+    keys_in_order::CHECKER,
+    accepted_or_letter::CHECKER,
+    confirmed_is_final::CHECKER,
 ];
 
 /// The checkers for plain writes in a run that may lose nothing and whose readers start at offset 0.

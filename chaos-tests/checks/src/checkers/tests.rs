@@ -51,6 +51,27 @@ fn polled(reader: &str, offset: i64, leader_epoch: i32, id: u64) -> Entry {
     })
 }
 
+/// Steps of records with one key: `d1` delivers record 1, `a1` accepts it, `c1` confirms that, and
+/// `l1` is its letter.
+fn shared(steps: &str) -> Vec<Entry> {
+    let parse = |word: &str| {
+        let (kind, id) = word.split_at(1);
+        let step = match kind {
+            "d" => ShareStep::Delivered {
+                worker: "w".into(),
+                key: "k".into(),
+                offset: id.parse().unwrap(),
+            },
+            "a" => ShareStep::Accepting,
+            "c" => ShareStep::Confirmed,
+            _ => ShareStep::Letter,
+        };
+        let id = id.parse().unwrap();
+        entry(Event::Share { id, step })
+    };
+    steps.split(' ').map(parse).collect()
+}
+
 fn latest(offset: i64) -> Entry {
     entry(Event::Latest {
         topic: "t".into(),
@@ -466,6 +487,31 @@ fn each_property_refuses_its_bad_history() {
             "an aborted transaction is read",
             vec![booked(9, 5), booked(9, -5), decided_on(9, Outcome::Failed)],
             &["all-or-nothing"],
+        ),
+        (
+            "an unconfirmed accept repeats, and a letter is read late",
+            shared("d1 a1 d1 a1 c1 d2 d3 a3 l2"),
+            &[],
+        ),
+        (
+            "a record overtakes an unfinished one of its key",
+            shared("d1 d2 a1 a2 d3 a3"),
+            &["keys-in-order"],
+        ),
+        (
+            "a key goes back",
+            shared("d2 a2 d1 a1 d3 a3"),
+            &["keys-in-order"],
+        ),
+        (
+            "a rejected record has no letter",
+            shared("d1 a1 d2 a2 d3 c3"),
+            &["accepted-or-letter"],
+        ),
+        (
+            "a confirmed record returns",
+            shared("d1 a1 c1 d1 d2 a2 d3 a3"),
+            &["confirmed-is-final"],
         ),
     ];
     let mut refused_by = std::collections::BTreeSet::new();

@@ -21,6 +21,7 @@ mod groups;
 mod healing;
 mod leaders;
 mod power_cut;
+mod queues;
 mod racks;
 mod recovery;
 mod second_site;
@@ -59,8 +60,8 @@ pub struct Needs {
     pub hosts: bool,
     /// The programs are those of the chaos build.
     pub chaos_build: bool,
-    /// Other people's clients, as `make conformance` fetches them.
-    pub stock_clients: bool,
+    /// Other people's clients, as `conformance/install.sh` calls them.
+    pub stock_clients: &'static [&'static str],
     /// A cluster without security.
     pub open_cluster: bool,
 }
@@ -68,7 +69,7 @@ pub struct Needs {
 const NOTHING: Needs = Needs {
     hosts: false,
     chaos_build: false,
-    stock_clients: false,
+    stock_clients: &[],
     open_cluster: false,
 };
 const HOSTS: Needs = Needs {
@@ -120,6 +121,7 @@ pub const ALL: &[Scenario] = &[
     recovery::FROM_THE_BROKERS,
     archive::ALL_DISKS_LOST,
     groups::THREE_CONSUMERS,
+    queues::ORDERED_QUEUE,
     transactions::CONSUME_TRANSFORM_PRODUCE,
     transactions::ANSWERED_AND_DEAD,
     security::OPEN_TO_SECURE,

@@ -45,7 +45,7 @@ pub(super) const CONSUME_TRANSFORM_PRODUCE: Scenario = Scenario {
     fails_without: &[Mutation::ConsumersReadToLogEnd],
     checkers: checkers::OF_TRANSACTIONS,
     needs: Needs {
-        stock_clients: true,
+        stock_clients: &["older-librdkafka", "java"],
         ..NOTHING
     },
     set: QUICK,
