@@ -272,7 +272,7 @@ bench: build ## criterion for the hot paths, then end to end, each beside this m
 
 PEER_ARGS = $(if $(BEFORE),--before "$(BEFORE)") $(ARGS)
 # Refused before the build, which takes minutes.
-ifneq ($(and $(filter bench bench-peer,$(MAKECMDGOALS)),$(filter-out kafka,$(PEER))),)
+ifneq ($(and $(filter bench bench-peer bench-queues,$(MAKECMDGOALS)),$(filter-out kafka,$(PEER))),)
 $(error PEER=$(PEER) is unknown: the only peer is PEER=kafka)
 endif
 
@@ -296,6 +296,10 @@ bench-scrub: build ## the latency of small writes with the scrub running and pau
 .PHONY: bench-archive
 bench-archive: build ## what the archive costs writes and commits; reading and restoring from it (part of bench): ARGS=--help
 	chaos-tests/bench/peer/archive.py $(ARGS)
+
+.PHONY: bench-queues
+bench-queues: build ## share groups: cost, scaling with order, failover, idle groups and memory (part of bench): PEER=kafka, ARGS=--help
+	chaos-tests/bench/peer/queues.py $(if $(PEER),--kafka) $(ARGS)
 
 .PHONY: bench-mirror
 bench-mirror: build ## a mirror beside MirrorMaker 2: catching up, lag and promotion: ARGS=--help

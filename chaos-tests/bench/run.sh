@@ -41,6 +41,7 @@ CLUSTER_DIR="$work/compaction" "$target/release/bench" compaction || missed=1
 chaos-tests/bench/peer/scrub.py --bin "$target/release" || missed=1
 chaos-tests/bench/peer/archive.py --bin "$target/release" || missed=1
 CLUSTER_DIR="$work/groups" "$target/release/bench" groups || missed=1
+chaos-tests/bench/peer/queues.py --bin "$target/release" ${PEER:+--kafka} || missed=1
 CLUSTER_DIR="$work/transactions" "$target/release/bench" transactions || missed=1
 "$target/release/bench" security --folder "$work/security" || missed=1
 chaos-tests/bench/client.sh || missed=1
