@@ -1,0 +1,155 @@
+//! A share-partition: the locks, delivery counts and key order of one group in one partition.
+//!
+//! The partition's leader runs it. Methods change memory at once, and
+//! [`SharePartition::take_write`] collects their changes into one state write. Nothing is rolled
+//! back: if a write fails, the caller drops the instance and loads another.
+//!
+//! Invariant: writes commit in order, so a committed [`Ticket`] covers every earlier change.
+
+mod acknowledge;
+mod failures;
+mod keys;
+mod ordered;
+mod span;
+mod status;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod types;
+mod unordered;
+mod window;
+
+use kuorum_protocol::{LeaderEpoch, Offset};
+
+use self::span::Span;
+use self::stored::Writes;
+pub use self::types::{
+    AcknowledgeError, Acknowledgement, Acquired, AcquiredRange, Batch, BlockedRecord, DueLetter,
+    FetchLimits, LargestKey, LogPosition, Resolution, Status, Ticket,
+};
+use self::window::Window;
+use super::settings::{Ordering, ShareSettings};
+
+/// One share group's progress in one partition, for one leader epoch.
+#[derive(Debug)]
+pub struct SharePartition {
+    settings: ShareSettings,
+    window: Window,
+    writes: Writes,
+    log_start: Offset,
+    /// The log's newest epoch at the time of loading.
+    latest_epoch: LeaderEpoch,
+    /// The epoch of the newest record that the state describes.
+    data_epoch: LeaderEpoch,
+    /// Blocked records from this offset on may have been compacted away.
+    recheck_from: Option<Offset>,
+}
+
+impl SharePartition {
+    /// Applies new settings. Returns false and changes nothing if they have another ordering,
+    /// which needs a new instance.
+    #[must_use]
+    pub fn configure(&mut self, settings: ShareSettings) -> bool {
+        if settings.ordering != self.settings.ordering {
+            return false;
+        }
+        self.settings = settings;
+        self.discard_letters_if_disabled();
+        true
+    }
+
+    pub fn settings(&self) -> &ShareSettings {
+        &self.settings
+    }
+
+    pub fn is_ordered(&self) -> bool {
+        self.settings.ordering == Ordering::Key
+    }
+
+    /// Returns the lowest unfinished offset.
+    pub fn start_offset(&self) -> Offset {
+        self.window.start()
+    }
+
+    /// Returns where to read the log for [`Self::acquire`] or [`Self::scan`], unless reading would
+    /// be of no use.
+    #[cfg_attr(
+        feature = "mutations",
+        without(ShareRereadsWhileWaiting if !self.window.is_empty() && self.room() == 0
+            => Some(self.window.start()))
+    )]
+    pub fn next_read(&self) -> Option<Offset> {
+        let within_window = if self.is_ordered() {
+            self.next_rescan()
+        } else {
+            self.window.first_available()
+        };
+        within_window.or_else(|| (self.room() > 0).then(|| self.window.end()))
+    }
+
+    /// Finishes the records below the log start offset. Returns how many offsets were unfinished.
+    pub fn advance_log_start(&mut self, log_start: Offset) -> u64 {
+        if log_start <= self.log_start {
+            return 0;
+        }
+        let first = std::mem::replace(&mut self.log_start, log_start);
+        let ordered = self.is_ordered();
+        let mut lost = 0;
+        self.change(first, log_start.plus(-1), |span| {
+            if span.is_letter_due() {
+                return span.after_removal();
+            }
+            lost += span.count();
+            span.after_removal().filter(|_| ordered)
+        });
+        if log_start > self.window.end() {
+            lost += log_start.0 - self.window.end().0;
+            self.skip_to(log_start, self.latest_epoch);
+        }
+        self.window.mark_scanned(log_start);
+        lost as u64
+    }
+
+    /// Reports that the log has nothing to deliver from `first` to `last`.
+    pub fn removed(&mut self, first: Offset, last: Offset) {
+        self.change(first, last, Span::after_removal);
+        if first <= self.window.end() {
+            self.skip_to(last.plus(1), self.latest_epoch);
+        }
+    }
+
+    /// Returns how many more records the window may take.
+    #[cfg_attr(feature = "mutations", without(ShareWindowUnbounded => i64::from(i32::MAX)))]
+    fn room(&self) -> i64 {
+        let room = if self.is_ordered() {
+            self.settings.window_records as i64 - self.window.keys().count() as i64
+        } else {
+            self.settings.max_record_locks as i64 - (self.window.end().0 - self.window.start().0)
+        };
+        room.max(0)
+    }
+
+    /// Like [`Window::update`], and includes the result in the next write.
+    fn change(&mut self, first: Offset, last: Offset, mut rule: impl FnMut(Span) -> Option<Span>) {
+        self.window.update(first, last, |span| {
+            self.writes.mark_changed(span.first, span.last);
+            rule(span)
+        });
+    }
+
+    /// Finishes the offsets between the window's end and `end`. None has an epoch above `epoch`.
+    fn skip_to(&mut self, end: Offset, epoch: LeaderEpoch) {
+        if end > self.window.end() {
+            self.writes.mark_changed(self.window.end(), end.plus(-1));
+            self.window.extend_to(end);
+            self.data_epoch = self.data_epoch.max(epoch);
+        }
+    }
+
+    /// Whether a record with so many deliveries is sent alone. A record that crashes its worker
+    /// then cannot use up the last delivery of another (KAFKA-19903).
+    fn is_delivered_alone(&self, deliveries: i16) -> bool {
+        let limit = self.settings.delivery_limit;
+        limit > 2 && deliveries >= limit - 1
+    }
+}

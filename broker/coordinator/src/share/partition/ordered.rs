@@ -1,0 +1,170 @@
+//! Acquisition with `share.ordering=key`.
+//!
+//! Invariant: only a key's oldest unfinished record, its head, is acquired. The acquisition is
+//! committed before the response, and with it the outcome of the key's earlier records.
+
+use kuorum_protocol::{Now, Offset};
+
+use super::SharePartition;
+use super::span::Span;
+use super::types::{Acquired, Batch, Ticket};
+
+impl SharePartition {
+    /// Learns the keys in `batches` until the window is full. They must be the log's consecutive
+    /// batches from `from` on, which is an earlier result of [`Self::next_read`].
+    pub fn scan(&mut self, from: Offset, batches: &[Batch<'_>]) {
+        if from > self.window.first_unscanned().unwrap_or(self.window.end()) {
+            return;
+        }
+        let rechecks = self.next_recheck().is_none_or(|blocked| from <= blocked);
+        let end = self.scan_batches(from, batches);
+        if rechecks {
+            self.recheck_from = self.recheck_from.map(|offset| offset.max(end));
+            self.recheck_from = self.next_recheck();
+        }
+    }
+
+    /// Has the blocked records read once more. No fetch would notice that they are gone.
+    pub fn log_compacted(&mut self) {
+        self.recheck_from = self
+            .window
+            .blocked_from(Offset::ZERO)
+            .next()
+            .map(|span| span.first);
+    }
+
+    /// Returns the ascending offsets to offer `member`, one of `members` that fetch this partition.
+    pub fn heads(&self, member: &str, max_records: usize, members: usize) -> Vec<Offset> {
+        let reserved = self
+            .window
+            .locked_by(member)
+            .filter(|span| span.is_reserved_for(member));
+        let mut heads: Vec<Offset> = reserved.map(|span| span.first).take(max_records).collect();
+        let wanted = self
+            .allowance(member, members)
+            .min(max_records - heads.len());
+        for &offset in self.window.available_heads().iter().take(wanted) {
+            let span = self.window.get(offset);
+            let alone = span.is_some_and(|span| self.is_delivered_alone(span.attempts));
+            if !alone || heads.is_empty() {
+                heads.push(offset);
+            }
+            if alone {
+                break;
+            }
+        }
+        heads.sort_unstable();
+        heads
+    }
+
+    /// Locks those of `offsets`, a result of [`Self::heads`], that `member` may still have.
+    pub fn acquire_heads(&mut self, member: &str, offsets: &[Offset], now: Now) -> Acquired {
+        self.tick(now);
+        let lock = self.new_lock(member, now);
+        let mut ranges = Vec::new();
+        for &offset in offsets {
+            let available =
+                self.free_locks() > 0 && self.window.available_heads().contains(&offset);
+            if available
+                || self
+                    .window
+                    .get(offset)
+                    .is_some_and(|span| span.is_reserved_for(member))
+            {
+                self.change(offset, offset, |span| {
+                    Some(span.acquire(&lock, &mut ranges))
+                });
+            }
+        }
+        let ticket = if ranges.is_empty() {
+            self.writes.loaded
+        } else {
+            self.delivery_ticket()
+        };
+        Acquired { ranges, ticket }
+    }
+
+    /// Whether other records wait for `member` to acknowledge. Its fetch must then not wait long,
+    /// because a client that fetches ahead sends acknowledgements only after the response.
+    pub fn holds_up_delivery(&self, member: &str) -> bool {
+        let at_limit = self.room() == 0 || !self.window.available_heads().is_empty();
+        let has_successor =
+            |span: &Span| self.window.keys().successors(span.first).next().is_some();
+        let mut held = self
+            .window
+            .locked_by(member)
+            .filter(|span| span.is_held_by(member));
+        self.is_ordered() && held.any(|span| at_limit || has_successor(span))
+    }
+
+    /// Returns the lowest offset within the window that must be read again.
+    pub(super) fn next_rescan(&self) -> Option<Offset> {
+        self.next_recheck()
+            .into_iter()
+            .chain(self.window.first_unscanned())
+            .min()
+    }
+
+    fn next_recheck(&self) -> Option<Offset> {
+        let from = self.recheck_from?;
+        self.window
+            .blocked_from(from)
+            .next()
+            .map(|span| span.first.max(from))
+    }
+
+    /// Returns the offset at which the scan stopped.
+    fn scan_batches(&mut self, from: Offset, batches: &[Batch<'_>]) -> Offset {
+        let mut next = from;
+        for batch in batches.iter().filter(|batch| batch.last >= from) {
+            let keys = if batch.deliverable { batch.keys } else { &[] };
+            let skipped = keys.partition_point(|(offset, _)| *offset < from);
+            for &(offset, hash) in &keys[skipped..] {
+                self.scan_gap(next, offset, batch);
+                if offset == self.window.end() {
+                    if self.room() == 0 {
+                        return offset;
+                    }
+                    self.window.push_record();
+                    self.data_epoch = self.data_epoch.max(batch.leader_epoch);
+                }
+                next = offset.plus(1);
+                self.window.mark_scanned(next);
+                self.window.set_key(offset, hash);
+            }
+            self.scan_gap(next, batch.last.plus(1), batch);
+            next = batch.last.plus(1);
+        }
+        next
+    }
+
+    /// Passes offsets without a record, in or before `batch`.
+    fn scan_gap(&mut self, first: Offset, end: Offset, batch: &Batch<'_>) {
+        self.change(first, end.plus(-1), Span::after_removal);
+        self.skip_to(end, batch.leader_epoch);
+        self.window.mark_scanned(end);
+    }
+
+    /// Returns how many more heads `member` may hold. What it holds counts towards its share, or a
+    /// client that fetches ahead would leave other members idle.
+    fn allowance(&self, member: &str, members: usize) -> usize {
+        let members = members.max(1);
+        let heads = self.window.available_heads().len() + self.window.acquired();
+        let locks_each = (self.settings.max_record_locks / members).max(1);
+        let share = heads.div_ceil(members).min(locks_each);
+        share
+            .saturating_sub(self.window.locked_by(member).count())
+            .min(self.free_locks())
+    }
+
+    fn free_locks(&self) -> usize {
+        self.settings
+            .max_record_locks
+            .saturating_sub(self.window.acquired())
+    }
+
+    #[cfg_attr(feature = "mutations", without(ShareDeliversBeforeWrite => Ticket(0)))]
+    fn delivery_ticket(&self) -> Ticket {
+        self.writes.ticket()
+    }
+}

@@ -1,0 +1,156 @@
+//! The arguments and results of a share-partition's methods. Ranges include both ends.
+
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{LeaderEpoch, Offset};
+
+use crate::share::state::Cause;
+
+/// The leader's log when a share-partition is loaded.
+#[derive(Clone, Copy, Debug)]
+pub struct LogPosition {
+    /// The epoch in which this broker leads.
+    pub leader_epoch: LeaderEpoch,
+    /// The newest epoch in the log's history.
+    pub latest_epoch: LeaderEpoch,
+    /// Where the stored data epoch ends in this log, or the log end offset if the log cannot tell.
+    /// Never the high watermark, which lags after an election.
+    pub data_epoch_end: Offset,
+    /// The result of `share.auto.offset.reset`. Used only if no start offset is stored.
+    pub initial_offset: Offset,
+}
+
+/// A batch of the log that the group's isolation level may read.
+#[derive(Clone, Copy, Debug)]
+pub struct Batch<'a> {
+    pub first: Offset,
+    pub last: Offset,
+    pub leader_epoch: LeaderEpoch,
+    /// False for markers, empty batches and, under `read_committed`, aborted records.
+    pub deliverable: bool,
+    /// Each record's offset and key hash, in ascending order. Only ordered groups need them.
+    pub keys: &'a [(Offset, u128)],
+}
+
+/// How much one fetch of an unordered group asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchLimits {
+    pub max_records: usize,
+    /// The preferred number of records in one acquired range.
+    pub batch_size: usize,
+    /// Whether `max_records` is exact. Otherwise it is rounded up to the end of a batch.
+    pub record_limit: bool,
+}
+
+/// A point in the sequence of state writes. A response waits until its ticket is committed.
+#[must_use]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(pub u64);
+
+/// The records that one fetch has locked.
+#[must_use]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Acquired {
+    /// Ascending and disjoint.
+    pub ranges: Vec<AcquiredRange>,
+    pub ticket: Ticket,
+}
+
+/// Consecutive records with the same delivery count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcquiredRange {
+    pub first: Offset,
+    pub last: Offset,
+    pub delivery_count: i16,
+}
+
+/// An acknowledgement batch as the client sent it.
+#[derive(Clone, Copy, Debug)]
+pub struct Acknowledgement<'a> {
+    pub first: Offset,
+    pub last: Offset,
+    /// One type for all offsets, or one for each.
+    pub types: &'a [i8],
+}
+
+impl Acknowledgement<'_> {
+    /// The offset has no record.
+    pub const GAP: i8 = 0;
+    pub const ACCEPT: i8 = 1;
+    pub const RELEASE: i8 = 2;
+    pub const REJECT: i8 = 3;
+    pub const RENEW: i8 = 4;
+}
+
+/// Why none of a request's acknowledgements for a partition took effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AcknowledgeError {
+    #[error("acknowledgements must ascend, with one valid type for each batch or each offset")]
+    Malformed,
+    #[error("offset {0} has not been delivered")]
+    NotDelivered(Offset),
+    #[error("this member does not hold offset {0}; its lock may have expired")]
+    NotHeld(Offset),
+    #[error("share.renew.acknowledge.enable is false for this group")]
+    RenewalDisabled,
+}
+
+impl From<AcknowledgeError> for ErrorCode {
+    fn from(error: AcknowledgeError) -> Self {
+        match error {
+            AcknowledgeError::Malformed | AcknowledgeError::NotDelivered(_) => Self::InvalidRequest,
+            AcknowledgeError::NotHeld(_) | AcknowledgeError::RenewalDisabled => {
+                Self::InvalidRecordState
+            }
+        }
+    }
+}
+
+/// A record whose dead letter must be written. The log may no longer have it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DueLetter {
+    pub offset: Offset,
+    pub delivery_count: i16,
+    pub cause: Cause,
+}
+
+/// What an operator does with a blocked record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resolution {
+    /// Delivers it again, counting from zero.
+    Retry,
+    /// Finishes it, after its dead letter if the group has a topic for them.
+    Skip,
+}
+
+/// What a share-partition is waiting for. The counts are of offsets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    pub start_offset: Offset,
+    /// Finished offsets above the start, which are no part of the lag.
+    pub finished: u64,
+    pub acquired: u64,
+    pub backing_off: u64,
+    pub letters_due: u64,
+    pub blocked: u64,
+    /// The lowest blocked records, at most 100.
+    pub blocked_records: Vec<BlockedRecord>,
+    /// Set while an ordered group's window is full and none of its records is available.
+    pub window_full: Option<LargestKey>,
+}
+
+/// A failed record that holds up its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BlockedRecord {
+    pub offset: Offset,
+    pub delivery_count: i16,
+    pub cause: Cause,
+    /// The later records of its key within the window.
+    pub waiting: u64,
+}
+
+/// The key with the most records in the window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LargestKey {
+    pub head: Offset,
+    pub records: u64,
+}
