@@ -234,6 +234,8 @@ impl Broker {
         cluster.start(&supervisor, &stop);
         replicas.start(&config, &cluster, &metadata_runtime, &supervisor, &stop);
         coordinators.start(&supervisor, &stop);
+        let shares = Arc::clone(&services.shares);
+        supervisor.spawn("share-partitions", shares.run(stop.clone()));
         let mut listeners = vec![http::start(
             &services,
             sockets.http,

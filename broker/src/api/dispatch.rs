@@ -63,6 +63,8 @@ pub struct Session {
     client_id: Option<Arc<str>>,
     /// Whether AddOffsetsToTxn was received with no EndTxn since.
     has_offsets: bool,
+    /// Whether ShareFetch was received, which may have opened a share session.
+    has_shares: bool,
     admin_client: AdminClient,
     /// Counts this connection in the metrics by client software. `None` for inter-broker
     /// connections.
@@ -237,6 +239,7 @@ impl Service for Dispatch {
             pause: Pause::default(),
             client_id: None,
             has_offsets: false,
+            has_shares: false,
             admin_client: AdminClient::new(self.services.metadata.departures()),
             software: (!is_node).then(|| self.services.metrics.clients.connected()),
         }
@@ -274,6 +277,7 @@ impl Service for Dispatch {
         match header.api_key {
             ApiKey::AddOffsetsToTxn => session.has_offsets = true,
             ApiKey::EndTxn => session.has_offsets = false,
+            ApiKey::ShareFetch => session.has_shares = true,
             _ => {}
         }
         session.admin_client.observe(&request);
@@ -342,6 +346,10 @@ impl Service for Dispatch {
         let metrics = &self.services.metrics;
         metrics.connections.dec();
         metrics.listeners.connections(&session.listener).dec();
+        if session.has_shares {
+            let connection = (Arc::clone(&session.listener), session.connection);
+            self.services.share_sessions.disconnected(&connection);
+        }
     }
 }
 

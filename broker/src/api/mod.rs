@@ -16,4 +16,5 @@ pub mod quotas;
 pub mod refused_batches;
 pub mod reply;
 pub mod services;
+pub mod share_session;
 pub mod topic_limits;

@@ -14,6 +14,7 @@ use crate::api::fetch_session::FetchSessions;
 use crate::api::follower_session::FollowerSessions;
 use crate::api::mirrored_names::MirroredNames;
 use crate::api::quotas::Quotas;
+use crate::api::share_session::ShareSessions;
 use crate::api::topic_limits::TopicLimits;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::{ClusterServices, ControllerClient, Membership, MetadataCache};
@@ -21,6 +22,7 @@ use crate::config::BrokerConfig;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::coordinators::services::CoordinatorServices;
+use crate::coordinators::shares::partitions::SharePartitions;
 use crate::coordinators::shares::state_client::StateClient;
 use crate::coordinators::transactions::Transactions;
 use crate::coordinators::transactions::verifier::Verifier;
@@ -41,6 +43,7 @@ pub struct BrokerServices {
     pub coordinators: Arc<Coordinators<Groups>>,
     pub transactions: Arc<Coordinators<Transactions>>,
     pub share_state: Arc<StateClient>,
+    pub shares: Arc<SharePartitions>,
     pub verifier: Arc<Verifier>,
     pub producer_ids: Arc<ProducerIds>,
     pub salvage: Arc<Salvage>,
@@ -65,6 +68,7 @@ pub struct SharedServices {
     pub metadata: Arc<MetadataCache>,
     pub sessions: FetchSessions,
     pub follower_sessions: FollowerSessions,
+    pub share_sessions: ShareSessions,
     pub fetch_memory: Arc<FetchMemory>,
     /// Reads tiered records of the replicas that the caller has obtained.
     pub remote: Arc<RemoteReader>,
@@ -99,6 +103,7 @@ impl BrokerServices {
             metadata: Arc::clone(&cluster.metadata),
             sessions: FetchSessions::new(config.fetch_session_slots),
             follower_sessions: FollowerSessions::default(),
+            share_sessions: ShareSessions::new(config.share.max_sessions),
             fetch_memory: FetchMemory::new(config.fetch_memory_max_bytes),
             remote: Arc::new(RemoteReader::new(
                 Arc::clone(&replicas.archive),
@@ -116,6 +121,14 @@ impl BrokerServices {
             audit: open_audit_log(config),
             loggers,
         };
+        let shares = SharePartitions::new(
+            config,
+            &shared.clock,
+            cluster,
+            &replicas.manager,
+            &shared.remote,
+            &coordinators.share_state,
+        );
         Self {
             shared,
             replicas: Arc::clone(&replicas.manager),
@@ -123,6 +136,7 @@ impl BrokerServices {
             coordinators: Arc::clone(&coordinators.groups),
             transactions: Arc::clone(&coordinators.transactions),
             share_state: Arc::clone(&coordinators.share_state),
+            shares: Arc::new(shares),
             verifier: Arc::clone(&coordinators.verifier),
             producer_ids: Arc::clone(&cluster.producer_ids),
             salvage: Arc::clone(&replicas.salvage),

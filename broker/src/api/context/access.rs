@@ -8,11 +8,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kuorum_coordinator::share::state::ShareKey;
 use kuorum_coordinator::transaction::{self, Partitions, Producer, Transaction};
 use kuorum_coordinator::{Commit, Committer, EffectsOf, Machine, Response, Settings, Shard};
 use kuorum_metadata::control::command::{Command, CommandReply, MeteredCommand};
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::activity::TrafficCounts;
+use kuorum_partition::replica_set::Key;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::record::TransactionEnd;
 use kuorum_protocol::{BrokerId, Now, Offset, PartitionIndex, TopicId};
@@ -25,6 +27,7 @@ use crate::api::services::BrokerServices;
 use crate::cluster::ControllerError;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinators::Token;
+use crate::coordinators::shares::led_partition::LedPartition;
 use crate::coordinators::transactions::marker_writer::{PendingMarker, write_marker};
 use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode};
 use crate::replicas::hosted::Hosted;
@@ -252,6 +255,22 @@ impl GroupAccess<'_> {
             act(shard, token, now, fx);
         });
         response.await
+    }
+
+    /// Returns this share group's state in a partition, if it is loaded.
+    pub fn share_partition(&self, key: Allowed<Key>) -> Option<Arc<LedPartition>> {
+        let (topic, index) = *key;
+        self.services
+            .shares
+            .get(&ShareKey::new(*self.id, topic, index))
+    }
+
+    /// Like [`Self::share_partition`], but starts to load it if necessary.
+    pub fn open_share_partition(&self, key: Allowed<Key>) -> Result<Arc<LedPartition>, ErrorCode> {
+        let (topic, index) = *key;
+        self.services
+            .shares
+            .open(&ShareKey::new(*self.id, topic, index))
     }
 
     /// Commits this group's offsets as part of a transaction. `is_open` is awaited first, and must

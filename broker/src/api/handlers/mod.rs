@@ -11,6 +11,7 @@
 pub mod cluster;
 pub mod group;
 pub mod log;
+pub mod share;
 pub mod transaction;
 
 mod audit;
@@ -119,6 +120,8 @@ use Operation::{
 api_table! {
     Produce: log::produce::produce, Needs::topics(Write), NotAudited;
     Fetch: log::fetch::fetch, Needs::topics(Read), NotAudited;
+    ShareFetch: share::fetch::share_fetch, Needs::groups(Read), NotAudited;
+    ShareAcknowledge: share::acknowledge::share_acknowledge, Needs::groups(Read), NotAudited;
     ListOffsets: log::list_offsets::list_offsets, Needs::topics(Describe), NotAudited;
     OffsetForLeaderEpoch: log::offset_for_leader_epoch::offset_for_leader_epoch, Needs::topics(Describe), NotAudited;
     DeleteRecords: log::delete_records::delete_records, Needs::topics(Delete), Audited;

@@ -215,6 +215,7 @@ fn further_grants(api: ApiKey) -> &'static [Grant] {
         // The ConsumerGroupHeartbeat sample runs first and gets the topic assigned to its member.
         // Describing that group therefore requires Describe on the topic too.
         ApiKey::ConsumerGroupDescribe => &[(Describe, TOPIC)],
+        ApiKey::ShareFetch => &[(Read, TOPIC)],
         ApiKey::AddPartitionsToTxn => &[(Write, TOPIC)],
         ApiKey::AddOffsetsToTxn => &[(Read, GROUP)],
         ApiKey::TxnOffsetCommit => &[(Read, GROUP), (Read, TOPIC)],

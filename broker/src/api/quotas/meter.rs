@@ -56,7 +56,7 @@ impl Meter {
             quotas: Arc::clone(quotas),
             pause: pause.clone(),
             fetched_bytes: match request {
-                Request::Fetch(_) => limit(QuotaKey::ConsumerByteRate),
+                Request::Fetch(_) | Request::ShareFetch(_) => limit(QuotaKey::ConsumerByteRate),
                 _ => None,
             },
             request_time: match request {
@@ -116,6 +116,14 @@ impl Meter {
         let throttle_ms = self.quotas.update(limit, record);
         self.throttle(limit.key, throttle_ms);
         !is_throttled && throttle_ms == 0
+    }
+
+    /// Counts `bytes` that are sent regardless of the quota. They throttle the client's next fetch.
+    pub fn record_fetch(&self, bytes: usize) {
+        if let Some(limit) = self.fetched_bytes {
+            let record = |rate: &mut Rate, now| rate.record(bytes as f64, limit.per_second, now);
+            self.quotas.update(limit, record);
+        }
     }
 
     /// Returns the client whose `controller_mutation_rate` quota the controller must charge, or

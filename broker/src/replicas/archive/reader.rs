@@ -14,16 +14,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kuorum_archive::ArchiveError;
+use kuorum_metadata::MetadataImage;
 use kuorum_partition::replica_set::Key;
 use kuorum_partition::{ReadError, RemotePart};
 use kuorum_protocol::record::filler;
-use kuorum_protocol::{LeaderEpoch, Offset, Timestamp};
+use kuorum_protocol::{LeaderEpoch, Monotonic, Offset, Timestamp};
 use kuorum_storage::EndedTransaction;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::config::BrokerConfig;
 use crate::replicas::archive::Archive;
 use crate::replicas::hosted::Hosted;
 use crate::replicas::throttle::RateLimit;
@@ -45,6 +47,7 @@ const LOSS_SHOWN: Duration = Duration::from_secs(3600);
 const UNREAD_ENTRIES: u64 = 4096;
 /// How many of those are searched at a time, so that they leave the cache to consumers.
 const UNREAD_SEARCHES: usize = 8;
+const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 const ACTIVITY: &str = "read";
 
 /// A partition, a committed offset and the local start.
@@ -98,6 +101,19 @@ impl RemoteReader {
             read_ahead: Mutex::default(),
             failures: Mutex::default(),
         }
+    }
+
+    /// Checks the consumers' rate limit. The error is the time to wait.
+    pub fn admit(
+        &self,
+        config: &BrokerConfig,
+        image: &MetadataImage,
+        now: Monotonic,
+    ) -> Result<(), Duration> {
+        let file = config.remote_log_manager_fetch_max_bytes_per_second;
+        let rate = image.live_number(config.node_id, RATE, file);
+        self.limit.set(i64::try_from(rate).unwrap_or(i64::MAX));
+        self.limit.admit(now)
     }
 
     /// Reads batches of `part`. If the future is dropped, its download continues for the next call.

@@ -79,6 +79,13 @@ impl<D: Dir> ReadPlan<D> {
         self
     }
 
+    /// Undoes [`Self::unread`], for a caller that looks into the batches.
+    #[must_use]
+    pub fn in_memory(mut self) -> Self {
+        self.allows_file_range = false;
+        self
+    }
+
     /// Executes the read. May block on the disk.
     #[must_use]
     pub fn read(&self) -> UnvalidatedRead {

@@ -20,8 +20,7 @@ impl SharePartition {
         now: Now,
     ) -> Result<Ticket, AcknowledgeError> {
         self.tick(now);
-        let ascending = batches.windows(2).all(|pair| pair[0].last < pair[1].first);
-        if !ascending || !batches.iter().all(is_well_formed) {
+        if !Acknowledgement::are_well_formed(batches) {
             return Err(AcknowledgeError::Malformed);
         }
         for batch in batches {
@@ -173,6 +172,14 @@ struct Run {
     first: Offset,
     last: Offset,
     kind: i8,
+}
+
+impl Acknowledgement<'_> {
+    /// Whether `batches` ascend, and each has one known type, or one for each of its offsets.
+    pub fn are_well_formed(batches: &[Self]) -> bool {
+        batches.windows(2).all(|pair| pair[0].last < pair[1].first)
+            && batches.iter().all(is_well_formed)
+    }
 }
 
 fn is_well_formed(batch: &Acknowledgement<'_>) -> bool {

@@ -80,6 +80,14 @@ pub(super) fn sample(api: ApiKey) -> Sample {
     match api {
         ApiKey::Produce => Sample::new(&produce(testing::batch(&["a"])), 12),
         ApiKey::Fetch => Sample::new(&testing::fetch_request(&topic, 0, 0), 12),
+        ApiKey::ShareFetch => edit!(m::share_fetch::ShareFetchRequest, |r| {
+            (r.group_id, r.member_id) = (Some(group), Some("member".to_owned()));
+            add(&mut r.topics).topic_id = testing::topic_id(&topic).0;
+            add(&mut r.topics[0].partitions);
+        }),
+        ApiKey::ShareAcknowledge => edit!(m::share_acknowledge::ShareAcknowledgeRequest, |r| r
+            .group_id =
+            Some(group)),
         ApiKey::ListOffsets => edit!(m::list_offsets::ListOffsetsRequest, |r| add_partition!(
             &mut r.topics,
             name,

@@ -20,8 +20,6 @@ use crate::replicas::archive::reader::{
 };
 use crate::replicas::hosted::Hosted;
 
-const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
-
 /// What the partitions of one pass wait for.
 #[derive(Default)]
 pub(super) struct Downloads {
@@ -51,10 +49,7 @@ impl Downloads {
             return Ok(None);
         }
         let (reader, now) = (&cx.remote, cx.clock.now().monotonic);
-        let file = cx.config.remote_log_manager_fetch_max_bytes_per_second;
-        let rate = image.live_number(cx.membership.id, RATE, file);
-        reader.limit.set(i64::try_from(rate).unwrap_or(i64::MAX));
-        if let Err(wait) = reader.limit.admit(now) {
+        if let Err(wait) = reader.admit(&cx.config, image, now) {
             self.retry_after = Some(wait);
             return Ok(None);
         }

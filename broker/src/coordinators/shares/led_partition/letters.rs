@@ -1,0 +1,138 @@
+//! Writes a share-partition's due dead letters, and retries until they are committed.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kuorum_coordinator::share::partition::DueLetter;
+use kuorum_protocol::Offset;
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::record::RawRecords;
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::LedPartition;
+use crate::coordinators::shares::dead_letters::{Letter, LetterError, Source};
+
+/// The limits of one attempt.
+const MAX_LETTERS: usize = 500;
+const MAX_BYTES: usize = 1 << 20;
+
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+impl LedPartition {
+    pub(super) async fn write_letters(&self) -> Result<Infallible, ErrorCode> {
+        let mut backoff = MIN_BACKOFF;
+        loop {
+            self.wake_letters.notified().await;
+            self.reconfigure();
+            let (mut due, settings) =
+                self.act(|it, _| (it.due_letters(MAX_LETTERS), it.settings().clone()))?;
+            let Some(topic) = settings.dead_letter_topic.filter(|_| !due.is_empty()) else {
+                continue;
+            };
+            let attempt = Box::pin(self.attempt(&topic, &mut due, settings.dead_letter_copy)).await;
+            let (written, error): (Vec<Offset>, _) = match attempt {
+                Ok(()) => (due.iter().map(|it| it.offset).collect(), None),
+                Err(error) => (error.written, Some(error.reason)),
+            };
+            let is_done = self.change(|it, _| {
+                it.letters_attempted(&due, &written);
+                it.due_letters(1).is_empty()
+            })?;
+            // Other letters may succeed while one keeps failing.
+            if is_done {
+                self.state.lock().letter_error = None;
+            } else if let Some(cause) = error
+                && self
+                    .state
+                    .lock()
+                    .letter_error
+                    .replace(cause.clone())
+                    .is_none()
+            {
+                warn!(group = &*self.key.group, %topic, %cause, "dead letters cannot be written; their records stay unfinished");
+            }
+            if written.is_empty() {
+                sleep(backoff).await;
+                backoff = MAX_BACKOFF.min(backoff * 2);
+            } else {
+                backoff = MIN_BACKOFF;
+            }
+        }
+    }
+
+    /// Writes letters, and shortens `due` to those that it tried.
+    async fn attempt(
+        &self,
+        topic: &str,
+        due: &mut Vec<DueLetter>,
+        copies: bool,
+    ) -> Result<(), LetterError> {
+        let (mut letters, mut bytes) = (Vec::new(), 0);
+        while bytes < MAX_BYTES
+            && let Some(&DueLetter {
+                offset,
+                delivery_count,
+                cause,
+            }) = due.get(letters.len())
+        {
+            let record = match copies {
+                true => self.key_and_value(offset).await,
+                false => Ok([None, None]),
+            };
+            let [key, value] = match record {
+                Ok(record) => record,
+                Err(_) if !letters.is_empty() => break,
+                Err(error) => {
+                    due.truncate(1);
+                    let reason = format!("the record at offset {offset} cannot be read: {error}");
+                    return Err(LetterError {
+                        written: Vec::new(),
+                        reason,
+                    });
+                }
+            };
+            bytes += key.iter().chain(&value).map(Bytes::len).sum::<usize>();
+            letters.push(Letter {
+                offset,
+                delivery_count,
+                cause,
+                key,
+                value,
+            });
+        }
+        due.truncate(letters.len());
+        let source = Source {
+            group: &self.key.group,
+            topic: &self.log.hosted.topic,
+            partition: self.key.partition,
+        };
+        self.log
+            .resources
+            .dead_letters
+            .write(source, topic, &letters)
+            .await
+    }
+
+    /// Returns neither if the log no longer has the record.
+    async fn key_and_value(&self, offset: Offset) -> Result<[Option<Bytes>; 2], ErrorCode> {
+        let log = self.log.view().ok_or(ErrorCode::NotLeaderOrFollower)?;
+        if offset < log.start {
+            return Ok([None, None]);
+        }
+        let batch = self
+            .log
+            .batch_at(&log, offset)
+            .await?
+            .ok_or(ErrorCode::OffsetNotAvailable)?;
+        let encoded = batch.records.as_ref().and_then(|it| it.encoded(offset));
+        let record = encoded
+            .and_then(|it| RawRecords::new(it, 1).next())
+            .transpose()
+            .map_err(|_| ErrorCode::CorruptMessage)?;
+        let fields = record.map_or([None, None], |it| [it.key, it.value]);
+        Ok(fields.map(|it| it.map(Bytes::copy_from_slice)))
+    }
+}
