@@ -4,6 +4,7 @@
 //! one event queue. Nothing reads a real clock or real randomness, so a seed replays exactly.
 
 pub mod checkers;
+mod coordinator;
 pub mod groups;
 mod queue;
 mod random;

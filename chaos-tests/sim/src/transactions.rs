@@ -6,7 +6,6 @@
 //! healing, no transaction may be open, and each must have the outcome that its producer was told
 //! in all its partitions.
 
-mod coordinator;
 mod partitions;
 mod producer;
 
@@ -14,14 +13,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_coordinator::transaction::{Add, Markers, Partitions, RAISES_EPOCHS, Request, Response};
+use kuorum_coordinator::transaction::{
+    self, Add, Markers, Partitions, Producer, RAISES_EPOCHS, Request, Response, Settings, Shard,
+    State,
+};
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::queue::Queue;
 use super::random::Random;
 use super::runner::{self, Options, Outcome};
 use crate::checkers::Violation;
-use coordinator::{Coordinators, Heard};
+use crate::coordinator::{self, Coordinators, Heard};
 use kuorum_checks::seeds::Digest;
 use partitions::{Partition, Written};
 use producer::{Client, Want};
@@ -86,6 +88,12 @@ enum Event {
     Breaks,
 }
 
+impl From<coordinator::Event> for Event {
+    fn from(event: coordinator::Event) -> Self {
+        Self::Coordinator(event)
+    }
+}
+
 /// A write that waits for the coordinator to verify its transaction.
 #[derive(Clone, Debug)]
 struct PendingVerification {
@@ -125,7 +133,9 @@ struct World {
     paused: Vec<Duration>,
     /// The epoch of the coordinator that each producer asked last.
     known: Vec<u32>,
-    coordinators: Coordinators,
+    coordinators: Coordinators<Shard<u64>>,
+    /// The ids whose transaction was complete when the last coordinator was replaced.
+    completed: Vec<(String, Producer)>,
     partitions: Vec<Partition>,
     /// Verifications that wait for a coordinator, by request number.
     leaders: BTreeMap<u64, PendingVerification>,
@@ -143,7 +153,8 @@ impl World {
     fn new(seed: u64, trace: bool) -> Self {
         let mut random = Random::new(seed ^ 0x7472_616e_7361);
         let mut queue = Queue::new();
-        let coordinators = Coordinators::new(&mut queue, &mut random);
+        let new_shard = |now| Shard::new(Settings::default(), now);
+        let coordinators = Coordinators::new(new_shard, &mut queue, &mut random);
         queue.plan(Duration::from_secs(2), Event::Breaks);
         let mut world = Self {
             queue,
@@ -153,6 +164,7 @@ impl World {
             paused: Vec::new(),
             known: Vec::new(),
             coordinators,
+            completed: Vec::new(),
             partitions: (0..PARTITIONS).map(|_| Partition::default()).collect(),
             leaders: BTreeMap::new(),
             questions: 0,
@@ -180,6 +192,33 @@ impl World {
         self.paused.push(Duration::ZERO);
         self.known.push(0);
         self.queue.plan(after, Event::Step { client });
+    }
+
+    fn elect(&mut self) {
+        let ids = self
+            .coordinators
+            .current()
+            .into_iter()
+            .flat_map(Shard::iter);
+        self.completed = ids
+            .filter(|(_, known)| {
+                matches!(known.state, State::CompleteCommit | State::CompleteAbort)
+            })
+            .map(|(id, known)| (id.to_owned(), known.producer))
+            .collect();
+        self.coordinators.elect(&mut self.queue, &mut self.random);
+    }
+
+    /// Counts the completed transactions that a new coordinator finds still prepared in the log.
+    fn count_completed_again(&mut self) {
+        let Some(shard) = self.coordinators.current() else {
+            return;
+        };
+        for (id, producer) in self.completed.drain(..) {
+            let known = shard.get(&id).filter(|known| known.producer == producer);
+            self.tally.completed_again +=
+                u64::from(known.is_some_and(|known| known.state.is_prepared()));
+        }
     }
 
     fn is_hurt(&self) -> bool {
@@ -210,7 +249,6 @@ impl World {
             self.happens(event);
         }
         self.tally.elections = self.coordinators.elections();
-        self.tally.completed_again = self.coordinators.completed_again();
         Outcome {
             tally: self.tally,
             digest: self.digest(),
@@ -284,6 +322,7 @@ impl World {
                 let heard = self
                     .coordinators
                     .happens(event, &mut self.queue, &mut self.random);
+                self.count_completed_again();
                 self.hear(heard);
             }
             Event::Outcome {
@@ -444,7 +483,7 @@ impl World {
         self.answer(of.question, told);
     }
 
-    fn hear(&mut self, heard: Heard) {
+    fn hear(&mut self, heard: Heard<Shard<u64>>) {
         for (question, told) in heard.answers {
             match self.leaders.remove(&question) {
                 Some(of) => {
@@ -455,7 +494,10 @@ impl World {
                 None => self.answer(question, told),
             }
         }
-        for (epoch, markers) in heard.outcomes {
+        for (epoch, event) in heard.events {
+            let transaction::Event::Decided(markers) = event else {
+                continue;
+            };
             let markers = Arc::new(markers);
             for partition in markers.partitions.values().flatten() {
                 let outcome = Event::Outcome {
@@ -563,7 +605,7 @@ impl World {
         let next = Duration::from_millis(200 + self.random.below(4_000) as u64);
         self.queue.plan(next, Event::Breaks);
         match self.random.below(3) {
-            0 => self.coordinators.elect(&mut self.queue, &mut self.random),
+            0 => self.elect(),
             1 => {
                 let client = self.random.below(self.clients.len());
                 let long = Duration::from_millis(self.random.below(25_000) as u64);

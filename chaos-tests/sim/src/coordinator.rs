@@ -1,13 +1,10 @@
-//! The `__transaction_state` partition with its current and deposed leaders. A batch is either
+//! A coordinator's partition with its current and deposed leaders. A batch is either
 //! committed or lost for good, and a deposed leader's writes reach nobody.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use kuorum_coordinator::transaction::{
-    Effects, Event as Told, Markers, Producer, Response, Settings, Shard, State,
-};
-use kuorum_coordinator::{Machine, Write};
+use kuorum_coordinator::{EffectsOf, Machine, Write};
 use kuorum_protocol::Now;
 use kuorum_protocol::error_code::ErrorCode;
 
@@ -36,10 +33,10 @@ pub(super) enum Event {
 }
 
 /// A coordinator that believes it leads.
-struct Led {
+struct Led<M> {
     epoch: u32,
     /// `None` while it loads.
-    shard: Option<Shard<u64>>,
+    shard: Option<M>,
 }
 
 struct Batch {
@@ -48,44 +45,50 @@ struct Batch {
     records: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// The responses and markers that the world must deliver.
-#[derive(Default)]
-pub(super) struct Heard {
-    pub answers: Vec<(u64, Result<Response, ErrorCode>)>,
-    /// Markers, each with its coordinator epoch.
-    pub outcomes: Vec<(u32, Markers)>,
+/// The responses and events that the world must deliver.
+pub(super) struct Heard<M: Machine> {
+    pub answers: Vec<(u64, Result<M::Response, ErrorCode>)>,
+    /// Events, each with its coordinator epoch.
+    pub events: Vec<(u32, M::Event)>,
 }
 
-pub(super) struct Coordinators {
+impl<M: Machine> Default for Heard<M> {
+    fn default() -> Self {
+        Self {
+            answers: Vec::new(),
+            events: Vec::new(),
+        }
+    }
+}
+
+pub(super) struct Coordinators<M> {
     /// The coordinators in the order of their election.
-    led: Vec<Led>,
+    led: Vec<Led<M>>,
     epoch: u32,
     log: Vec<Batch>,
     /// The number of committed batches.
     committed: usize,
-    /// The ids whose transaction was complete when the last coordinator was replaced.
-    completed: Vec<(String, Producer)>,
-    /// How many of those a new coordinator found still prepared in the log.
-    completed_again: u64,
+    new_shard: fn(Now) -> M,
 }
 
-type Plan = Queue<super::Event>;
-
-fn millis(random: &mut Random, from: usize, to: usize) -> Duration {
+pub(super) fn millis(random: &mut Random, from: usize, to: usize) -> Duration {
     Duration::from_millis((from + random.below(to - from)) as u64)
 }
 
-impl Coordinators {
-    pub(super) fn new(queue: &mut Plan, random: &mut Random) -> Self {
+impl<M: Machine<Token = u64>> Coordinators<M> {
+    pub(super) fn new(
+        new_shard: fn(Now) -> M,
+        queue: &mut Queue<impl From<Event>>,
+        random: &mut Random,
+    ) -> Self {
         let mut this = Self {
             led: Vec::new(),
             epoch: 0,
             log: Vec::new(),
             committed: 0,
-            completed: Vec::new(),
-            completed_again: 0,
+            new_shard,
         };
-        queue.plan(TICK, super::Event::Coordinator(Event::Tick));
+        queue.plan(TICK, Event::Tick.into());
         this.elect(queue, random);
         this
     }
@@ -94,8 +97,14 @@ impl Coordinators {
         u64::from(self.epoch)
     }
 
-    pub(super) fn completed_again(&self) -> u64 {
-        self.completed_again
+    /// Returns the newest coordinator, unless it is loading.
+    pub(super) fn current(&self) -> Option<&M> {
+        self.led.last()?.shard.as_ref()
+    }
+
+    /// Returns the records of the batch at `index`, if it is committed.
+    pub(super) fn committed(&self, index: usize) -> Option<&[(Bytes, Option<Bytes>)]> {
+        Some(&self.log[..self.committed].get(index)?.records)
     }
 
     /// Whether the coordinator of this epoch is still running.
@@ -104,20 +113,13 @@ impl Coordinators {
     }
 
     /// Elects another coordinator, which keeps a random prefix of the uncommitted batches.
-    pub(super) fn elect(&mut self, queue: &mut Plan, random: &mut Random) {
+    pub(super) fn elect(&mut self, queue: &mut Queue<impl From<Event>>, random: &mut Random) {
         let pending = self.log.len() - self.committed;
         self.log
             .truncate(self.committed + random.below(pending + 1));
         if let Some(last) = self.led.last() {
-            let ids = last.shard.iter().flat_map(Shard::iter);
-            self.completed = ids
-                .filter(|(_, known)| {
-                    matches!(known.state, State::CompleteCommit | State::CompleteAbort)
-                })
-                .map(|(id, known)| (id.to_owned(), known.producer))
-                .collect();
             let epoch = last.epoch;
-            let deposed = super::Event::Coordinator(Event::Deposed { epoch });
+            let deposed = Event::Deposed { epoch }.into();
             queue.plan(millis(random, 1, 3_000), deposed);
         }
         self.epoch += 1;
@@ -127,17 +129,22 @@ impl Coordinators {
             0 => millis(random, 500, 5_000),
             _ => millis(random, 5, 200),
         };
-        queue.plan(after, super::Event::Coordinator(Event::Loaded { epoch }));
+        queue.plan(after, Event::Loaded { epoch }.into());
     }
 
-    pub(super) fn happens(&mut self, event: Event, queue: &mut Plan, random: &mut Random) -> Heard {
+    pub(super) fn happens(
+        &mut self,
+        event: Event,
+        queue: &mut Queue<impl From<Event>>,
+        random: &mut Random,
+    ) -> Heard<M> {
         let mut heard = Heard::default();
         match event {
             Event::Tick => {
-                queue.plan(TICK, super::Event::Coordinator(Event::Tick));
+                queue.plan(TICK, Event::Tick.into());
                 let epochs: Vec<u32> = self.led.iter().map(|led| led.epoch).collect();
                 for epoch in epochs {
-                    let tick = |shard: &mut Shard<u64>, now: Now, fx: &mut Effects<u64>| {
+                    let tick = |shard: &mut M, now: Now, fx: &mut EffectsOf<M>| {
                         shard.tick(now, fx);
                     };
                     self.act(epoch, tick, &mut heard, queue, random);
@@ -146,7 +153,7 @@ impl Coordinators {
             Event::Loaded { epoch } => {
                 if epoch == self.epoch {
                     self.load(queue.now());
-                    let loaded = |shard: &mut Shard<u64>, now: Now, fx: &mut Effects<u64>| {
+                    let loaded = |shard: &mut M, now: Now, fx: &mut EffectsOf<M>| {
                         shard.loaded(now, fx);
                     };
                     self.act(epoch, loaded, &mut heard, queue, random);
@@ -155,7 +162,7 @@ impl Coordinators {
             Event::Deposed { epoch } => {
                 let deposed = self.led.extract_if(.., |led| led.epoch == epoch);
                 for shard in deposed.filter_map(|led| led.shard) {
-                    let mut fx = Effects::default();
+                    let mut fx = EffectsOf::<M>::default();
                     shard.resign(&mut fx);
                     heard.answers.extend(fx.responses);
                 }
@@ -166,7 +173,7 @@ impl Coordinators {
                     let numbers: Vec<u64> = numbers.map(|batch| batch.number).collect();
                     self.committed = until;
                     for number in numbers {
-                        let written = |shard: &mut Shard<u64>, now: Now, fx: &mut Effects<u64>| {
+                        let written = |shard: &mut M, now: Now, fx: &mut EffectsOf<M>| {
                             shard.written(number, Ok(()), now, fx);
                         };
                         self.act(epoch, written, &mut heard, queue, random);
@@ -179,14 +186,10 @@ impl Coordinators {
 
     fn load(&mut self, now: Now) {
         self.committed = self.log.len();
-        let mut shard = Shard::new(Settings::default(), now);
+        let mut shard = (self.new_shard)(now);
         for (key, value) in self.log.iter().flat_map(|batch| &batch.records) {
             let replayed = shard.replay(key, value.as_ref(), now);
             replayed.expect("what a shard has written can be read");
-        }
-        for (id, producer) in &self.completed {
-            let known = shard.get(id).filter(|known| known.producer == *producer);
-            self.completed_again += u64::from(known.is_some_and(|known| known.state.is_prepared()));
         }
         if let Some(led) = self.led.last_mut() {
             led.shard = Some(shard);
@@ -208,23 +211,21 @@ impl Coordinators {
     pub(super) fn act<R>(
         &mut self,
         epoch: u32,
-        act: impl FnOnce(&mut Shard<u64>, Now, &mut Effects<u64>) -> R,
-        heard: &mut Heard,
-        queue: &mut Plan,
+        act: impl FnOnce(&mut M, Now, &mut EffectsOf<M>) -> R,
+        heard: &mut Heard<M>,
+        queue: &mut Queue<impl From<Event>>,
         random: &mut Random,
     ) -> Option<R> {
         let led = self.led.iter_mut().find(|led| led.epoch == epoch)?;
         let shard = led.shard.as_mut()?;
         let now = queue.now();
-        let mut fx = Effects::default();
+        let mut fx = EffectsOf::<M>::default();
         let result = act(shard, now, &mut fx);
         loop {
             heard.answers.append(&mut fx.responses);
-            for event in fx.events.drain(..) {
-                if let Told::Decided(markers) = event {
-                    heard.outcomes.push((epoch, markers));
-                }
-            }
+            heard
+                .events
+                .extend(fx.events.drain(..).map(|event| (epoch, event)));
             if fx.writes.is_empty() {
                 return Some(result);
             }
@@ -248,7 +249,7 @@ impl Coordinators {
                     _ => millis(random, 1, 8),
                 };
                 let replicated = Event::Replicated { epoch, until };
-                queue.plan(after, super::Event::Coordinator(replicated));
+                queue.plan(after, replicated.into());
             }
         }
     }
