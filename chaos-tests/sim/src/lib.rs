@@ -1,6 +1,6 @@
 //! The seeded simulation: production types on simulated disks, with a simulated network and clock.
 //!
-//! Each of the three worlds ([`replication`], [`groups`], [`transactions`]) runs on one thread from
+//! Each world ([`replication`], [`groups`], [`shares`], [`transactions`]) runs on one thread from
 //! one event queue. Nothing reads a real clock or real randomness, so a seed replays exactly.
 
 pub mod checkers;
@@ -10,6 +10,7 @@ mod queue;
 mod random;
 pub mod replication;
 mod runner;
+pub mod shares;
 pub mod transactions;
 
 pub use runner::{Options, Outcome};

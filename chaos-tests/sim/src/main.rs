@@ -12,22 +12,23 @@ use clap::Parser;
 use kuorum_checks::seeds::{self, Digest};
 use kuorum_sim::checkers::Violation;
 use kuorum_sim::groups::{self, orders};
-use kuorum_sim::{Options, Outcome, replication, transactions};
+use kuorum_sim::{Options, Outcome, replication, shares, transactions};
 
 /// A seed normally takes under a second, so one that runs this long has hung.
 const HANGS: Duration = Duration::from_secs(120);
 
 const GROUPS: &str = "groups";
-const WORLDS: [&str; 6] = [
+const WORLDS: [&str; 7] = [
     "replication",
     "balancer",
     "damage",
     "mirror",
     GROUPS,
+    "shares",
     "transactions",
 ];
 
-/// Seeded simulation of replication and elections, of mirrors, of consumer groups, and of
+/// Seeded simulation of replication and elections, of mirrors, of consumer and share groups, and of
 /// transactions.
 #[derive(Debug, Parser)]
 struct Arguments {
@@ -87,6 +88,7 @@ fn main() -> ExitCode {
                 && replay("balancer", replication::run_with_balancer, seed, &arguments)
                 && replay("mirror", replication::run_with_mirror, seed, &arguments)
                 && replay(GROUPS, groups::run, seed, &arguments)
+                && replay("shares", shares::run, seed, &arguments)
                 && replay("transactions", transactions::run, seed, &arguments)
         }
         None => search(&arguments),
@@ -157,6 +159,7 @@ fn search(arguments: &Arguments) -> bool {
             + search_world("balancer", replication::run_with_balancer, arguments)
             + search_world("mirror", replication::run_with_mirror, arguments)
             + search_world(GROUPS, groups::run, arguments)
+            + search_world("shares", shares::run, arguments)
             + search_world("transactions", transactions::run, arguments);
         (failed, explored.join())
     });

@@ -7,7 +7,7 @@ use kuorum_replication::{Mutation, mutation};
 use kuorum_sim::checkers::{self, Checkers};
 use kuorum_sim::groups::{self, orders};
 use kuorum_sim::replication::{run, run_with_balancer, run_with_damage, run_with_mirror};
-use kuorum_sim::{Options, transactions};
+use kuorum_sim::{Options, shares, transactions};
 
 /// A mutation, the number of seeds to try, and the checkers that may detect it.
 type Row = (Mutation, u64, &'static [&'static str]);
@@ -339,6 +339,55 @@ const OF_TRANSACTIONS: &[Row] = &[
     (Mutation::LateEndsCount, 60, &["all-or-nothing"]),
 ];
 
+/// Mutations that the share world must detect.
+const OF_SHARES: &[Row] = &[
+    (
+        Mutation::ShareConfirmsBeforeWrite,
+        200,
+        &["confirmed-is-committed"],
+    ),
+    (
+        Mutation::ShareLeadersUnfenced,
+        200,
+        &["confirmed-is-committed"],
+    ),
+    (
+        Mutation::ShareLateWritesCount,
+        200,
+        &["confirmed-is-committed"],
+    ),
+    (
+        Mutation::ShareStateEpochIgnored,
+        200,
+        &["finished-for-a-reason"],
+    ),
+    (
+        Mutation::ShareDropsFailedLetters,
+        200,
+        &["finished-for-a-reason"],
+    ),
+    (
+        Mutation::ShareSkipsStoredGaps,
+        200,
+        &["finished-for-a-reason"],
+    ),
+    (
+        Mutation::ShareIgnoresTruncation,
+        200,
+        &["finished-for-a-reason"],
+    ),
+    (Mutation::ShareIgnoresKeyOrder, 200, &["keys-in-order"]),
+    (Mutation::ShareDeliversBeforeWrite, 200, &["keys-in-order"]),
+    (Mutation::ShareForgetsHolders, 200, &["one-holder-per-key"]),
+    (Mutation::ShareRemovalFreesKey, 200, &["one-holder-per-key"]),
+    (Mutation::ShareWindowUnbounded, 200, &["bounded-memory"]),
+    (
+        Mutation::ShareRereadsWhileWaiting,
+        200,
+        &["waiting-reads-nothing"],
+    ),
+];
+
 /// Mutations of redundant rules, which must cause no violation. `HighWatermarkIgnoresElr` matters
 /// only if `min.insync.replicas` changes during a run, which the metadata's property test covers.
 const SPARE: &[Mutation] = &[
@@ -462,6 +511,15 @@ fn every_rule_of_transactions_is_missed() {
 }
 
 #[test]
+fn every_rule_of_share_groups_is_missed() {
+    for (rule, seeds, guards) in OF_SHARES {
+        let mut found = (1..=*seeds).filter_map(|seed| shares::run(seed, without(*rule)).violation);
+        let found = found.find(|violation| guards.contains(&violation.checker));
+        assert!(found.is_some(), "{rule:?}: no seed misses it");
+    }
+}
+
+#[test]
 fn an_order_of_events_misses_a_rule() {
     let rule = Some(Mutation::AnswerOutlivesCoordinator);
     let explored = mutation::without(rule, || orders::explore(0));
@@ -482,6 +540,7 @@ fn every_rule_has_a_row() {
         .chain(OF_BALANCER)
         .chain(OF_MIRRORS)
         .chain(OF_GROUPS)
+        .chain(OF_SHARES)
         .chain(OF_TRANSACTIONS)
         .map(|(rule, ..)| *rule)
         .chain(OF_REPAIRS)

@@ -2,7 +2,7 @@
 
 use kuorum_sim::groups::{self, orders};
 use kuorum_sim::replication::{Tally, run, run_with_balancer, run_with_damage, run_with_mirror};
-use kuorum_sim::{Options, transactions};
+use kuorum_sim::{Options, shares, transactions};
 
 /// Enough seeds to cover every kind of fault, and few enough for every build.
 const SEEDS: std::ops::RangeInclusive<u64> = 33..=58;
@@ -134,6 +134,25 @@ fn nothing_is_found_in_consumer_groups() {
     assert!(total.generations > 500, "{total}");
     assert!(total.failovers > 100, "{total}");
     assert!(total.given_up > 5, "{total}");
+}
+
+#[test]
+fn nothing_is_found_in_share_groups() {
+    let mut total = shares::Tally::default();
+    for seed in SEEDS {
+        let outcome = shares::run(seed, Options::default());
+        total += outcome.tally;
+        if let Some(violation) = outcome.violation {
+            panic!("{violation}\nreplay with: make sim SEED={seed}");
+        }
+    }
+    assert!(total.confirmed > 3_000, "{total}");
+    assert!(total.letters > 100, "{total}");
+    assert!(total.resolved > 30, "{total}");
+    assert!(total.fenced > 100, "{total}");
+    assert!(total.truncations > 10, "{total}");
+    let [first, again] = [1, 1].map(|seed| shares::run(seed, Options::default()).digest);
+    assert_eq!(first, again);
 }
 
 #[test]
