@@ -39,8 +39,12 @@ These requests behave in a way that is specific to Kuorum:
 - **AddOffsetsToTxn**: the broker closes the connection of a client that sends nothing for a second
   between this request and EndTxn, because it may be waiting for a dead coordinator
   ([why](adr/0019-a-silent-client-is-woken.md)).
-- **UpdateFeatures** knows `kuorum.version`, `transaction.version` and `metadata.version`.
-  [Upgrading](upgrading.md) lists their levels.
+- **UpdateFeatures** knows `kuorum.version`, `transaction.version`, `share.version` and
+  `metadata.version`. [Upgrading](upgrading.md) lists their levels.
+- **ShareFetch** sends an [ordered group](queues.md) only the acquired records, uncompressed.
+- **Share state** requests (83–87) are for other nodes. Tagged fields from 19317 on carry what only
+  Kuorum stores, such as the holder of an ordered record.
+- **DescribeLogDirs** never reports a directory as cordoned.
 - **UnregisterBroker** succeeds only for a broker that is stopped and holds no replica.
 - **AddRaftVoter, RemoveRaftVoter** go to a broker (`--bootstrap-server`), because controllers do not
   speak this protocol. A removal that would cost the [quorum](quorum.md) its majority fails with
