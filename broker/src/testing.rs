@@ -1,6 +1,9 @@
 //! A broker without a cluster, for testing handlers and listeners. The test supplies the metadata,
 //! and the logs are in a temporary directory.
 
+pub(crate) mod appends;
+pub(crate) mod client;
+
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::Path;

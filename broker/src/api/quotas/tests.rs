@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use kuorum_metadata::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use kuorum_metadata::record::MetadataRecord;
-use kuorum_protocol::frame::{self, RequestHeader};
-use kuorum_protocol::message::{Message, RequestMessage};
+use kuorum_protocol::message::Message;
 use kuorum_protocol::messages::Request;
 use kuorum_protocol::messages::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest,
@@ -15,12 +14,13 @@ use kuorum_protocol::messages::describe_client_quotas::{
 use kuorum_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use kuorum_protocol::messages::metadata::MetadataRequest;
 use kuorum_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use kuorum_transport::{Instant, Outcome, Peer, Service};
+use kuorum_transport::{Instant, Service};
 use tokio::time::{advance, pause};
 
 use super::{Pause, timed};
-use crate::api::dispatch::{Dispatch, Session};
+use crate::api::dispatch::Dispatch;
 use crate::config::{CLIENT, INTERNAL};
+use crate::testing::client::Client;
 use crate::testing::{TestBroker, Topic, batch, fetch_request};
 
 use QuotaKey::{ConnectionCreationRate, ConsumerByteRate, ProducerByteRate, RequestPercentage};
@@ -60,65 +60,6 @@ fn produce(acks: i16, bytes: usize) -> ProduceRequest {
             ..TopicProduceData::default()
         }],
         ..ProduceRequest::default()
-    }
-}
-
-struct Client {
-    dispatch: Dispatch,
-    session: Session,
-    id: &'static str,
-}
-
-impl Client {
-    fn new(broker: &TestBroker, listener: &str, id: &'static str) -> Self {
-        let dispatch = Dispatch::new(broker.services.clone());
-        let session = dispatch.connected(&Peer {
-            address: ([127, 0, 0, 1], 1).into(),
-            listener: listener.into(),
-            number: 0,
-            subject: None,
-            encrypted: false,
-            is_own_process: false,
-        });
-        Self {
-            dispatch,
-            session,
-            id,
-        }
-    }
-
-    fn frame<Q: RequestMessage>(&self, version: i16, request: &Q) -> Bytes {
-        let header = RequestHeader {
-            api_key: Q::API,
-            api_version: version,
-            correlation_id: 1,
-            client_id: Some(self.id.to_owned()),
-        };
-        frame::encode_request(&header, request).unwrap().slice(4..)
-    }
-
-    async fn call<Q: RequestMessage>(&mut self, version: i16, request: &Q) -> Option<Q::Response> {
-        let frame = self.frame(version, request);
-        let mut outcome = self.dispatch.handle(&mut self.session, frame).await;
-        if let Outcome::Later(pending) = outcome {
-            outcome = pending.await;
-        }
-        let mut bytes: BytesMut = match outcome {
-            Outcome::Reply(response) => response.parts.into_iter().flatten().collect(),
-            Outcome::Silent => return None,
-            other => panic!("{other:?}"),
-        };
-        bytes.advance(4);
-        let mut bytes = bytes.freeze();
-        frame::decode_response_header(Q::API, version, &mut bytes).unwrap();
-        Some(frame::decode_body(version, bytes).unwrap())
-    }
-
-    fn paused_ms(&self) -> u128 {
-        let until = self.dispatch.limits(&self.session).paused_until;
-        until.map_or(0, |at| {
-            at.saturating_duration_since(Instant::now()).as_millis()
-        })
     }
 }
 

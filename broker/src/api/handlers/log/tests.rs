@@ -36,7 +36,6 @@ use kuorum_protocol::{
     TopicId,
 };
 use kuorum_replication::IsrReply;
-use kuorum_storage::AnyDir;
 use uuid::Uuid;
 
 use super::delete_records::delete_records;

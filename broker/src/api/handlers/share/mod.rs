@@ -4,3 +4,6 @@ pub mod acknowledge;
 pub mod fetch;
 mod member;
 mod waiting;
+
+#[cfg(test)]
+mod tests;

@@ -7,57 +7,11 @@ use kuorum_protocol::messages::fetch::AbortedTransaction;
 use kuorum_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
-use kuorum_protocol::record::TransactionEnd;
-use tokio::sync::oneshot;
 
 use super::*;
 use crate::api::handlers::log::describe_producers::describe_producers;
 use crate::api::handlers::log::write_txn_markers::write_txn_markers;
-use kuorum_partition::{Appended, Effects, Partition, ProduceError};
-
-/// Appends to `orders`, and waits until consumers may see it.
-async fn append(
-    broker: &TestBroker,
-    act: impl FnOnce(&mut Partition<AnyDir>, &mut Effects) -> Result<Appended, ProduceError>,
-) -> i64 {
-    let hosted = broker.services.replicas.get(topic_id("orders"), 0).unwrap();
-    let deadline = broker.services.clock.now().monotonic + Duration::from_secs(10);
-    let (sender, receiver) = oneshot::channel();
-    let appended = hosted.with(|partition, fx| {
-        let appended = act(partition, fx).expect("appended");
-        partition.park(appended.until, deadline, sender, fx);
-        appended
-    });
-    receiver.await.expect("an answer").expect("replicated");
-    appended.base_offset.0
-}
-
-async fn write(broker: &TestBroker, producer: i64, sequence: i32) -> i64 {
-    let now = broker.services.clock.now();
-    let batch = BatchBuilder::new(Codec::None)
-        .producer(ProducerId(producer), ProducerEpoch(0), Sequence(sequence))
-        .transactional()
-        .push(now.wall, None, Some(b"v"), &[])
-        .build();
-    append(broker, |it, fx| {
-        let view = BatchView::parse(&batch).expect("a batch");
-        let guard = it.to_verify(&view, false, now);
-        it.append_verified(&mut batch.to_vec(), guard, now, fx)
-    })
-    .await
-}
-
-async fn end(broker: &TestBroker, producer: i64, committed: bool) -> i64 {
-    let now = broker.services.clock.now();
-    let end = TransactionEnd {
-        producer_id: ProducerId(producer),
-        producer_epoch: ProducerEpoch(0),
-        committed,
-        coordinator_epoch: 0,
-        transaction_version: 1,
-    };
-    append(broker, |it, fx| it.end_transaction(&end, now, fx)).await
-}
+use crate::testing::appends::{end, write};
 
 fn committed_fetch(fetch_offset: i64) -> FetchRequest {
     FetchRequest {
