@@ -3,12 +3,14 @@
 //! Decoding accepts every version that Kafka has written, and skips fields that newer versions add.
 
 pub mod consumer;
+pub mod share;
 
 use bytes::Bytes;
 use kuorum_protocol::wire::{Decoder, Encoder, Tagged, WireError};
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use consumer::ConsumerRecord;
+use share::ShareRecord;
 
 /// The version number at the start of a record's key. In `__consumer_offsets` it identifies the
 /// record type.
@@ -113,6 +115,8 @@ pub enum Entry {
         group: String,
         record: ConsumerRecord,
     },
+    /// A record of a share group.
+    Share { group: String, record: ShareRecord },
 }
 
 /// The stored state of a classic group, as it was when a generation was assigned or when the last
@@ -157,7 +161,8 @@ impl Entry {
         match self {
             Self::Offset { group, .. }
             | Self::Group { group, .. }
-            | Self::Consumer { group, .. } => group,
+            | Self::Consumer { group, .. }
+            | Self::Share { group, .. } => group,
         }
     }
 
@@ -186,6 +191,7 @@ impl Entry {
                 value.as_ref().map(encode_group).transpose()?
             }
             Self::Consumer { group, record } => return record.encode(group),
+            Self::Share { group, record } => return record.encode(group),
         };
         Ok((key.finish(), value))
     }
@@ -209,6 +215,9 @@ impl Entry {
                 value: value.map(decode_group).transpose()?,
             })),
             _ => {
+                if let Some((group, record)) = ShareRecord::decode(kind, &mut input, value)? {
+                    return Ok(Some(Self::Share { group, record }));
+                }
                 let found = ConsumerRecord::decode(kind, &mut input, value)?;
                 Ok(found.map(|(group, record)| Self::Consumer { group, record }))
             }

@@ -1,7 +1,6 @@
 //! Group coordinator configuration.
 
 use std::borrow::Cow;
-use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -90,18 +89,6 @@ pub struct GroupOverrides {
     pub session_timeout: Option<Duration>,
     /// `consumer.heartbeat.interval.ms`
     pub heartbeat_interval: Option<Duration>,
-}
-
-/// A snapshot of the per-group config overrides of all groups.
-pub trait GroupConfigs: Debug + Send + Sync {
-    fn overrides(&self, group: &str) -> GroupOverrides;
-}
-
-/// The same overrides for every group.
-impl GroupConfigs for GroupOverrides {
-    fn overrides(&self, _: &str) -> GroupOverrides {
-        *self
-    }
 }
 
 impl Settings {

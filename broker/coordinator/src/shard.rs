@@ -8,10 +8,11 @@ mod machine;
 pub mod mirror;
 pub mod offsets;
 mod restore;
+mod share;
 pub mod transactions;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,10 +24,12 @@ use crate::group::classic::{Join, Leaving, State, Sync};
 use crate::group::consumer::Changes;
 use crate::group::consumer::topics::Topics;
 use crate::group::members::{Kind, Members};
+use crate::group::share::ShareGroup;
 use crate::group::{Committer, Group};
+use crate::group_configs::GroupConfigs;
 use crate::machine::Write;
 use crate::records::Entry;
-use crate::settings::{GroupConfigs, GroupOverrides, Settings};
+use crate::settings::{GroupOverrides, Settings};
 use crate::step::{Effects, Outcome, Response, Step, Then};
 use crate::transaction::Producer;
 
@@ -91,6 +94,7 @@ pub struct Shard<T> {
     configs: Arc<dyn GroupConfigs>,
     topics: Arc<dyn Topics>,
     pub(crate) groups: HashMap<String, Group<T>>,
+    shares: BTreeMap<String, ShareGroup>,
     pending: VecDeque<Pending<T>>,
     /// For each producer, the groups in which its open transaction has offsets.
     staging: HashMap<ProducerId, BTreeSet<String>>,
@@ -113,6 +117,7 @@ impl<T> Shard<T> {
             configs: Arc::new(GroupOverrides::default()),
             topics: Arc::new(()),
             groups: HashMap::new(),
+            shares: BTreeMap::new(),
             pending: VecDeque::new(),
             staging: HashMap::new(),
             next_write: 0,
@@ -158,7 +163,7 @@ impl<T> Shard<T> {
                     group.members = Members::new(&id, now);
                 }
             }
-            Entry::Group { .. } | Entry::Consumer { .. } => {}
+            Entry::Group { .. } | Entry::Consumer { .. } | Entry::Share { .. } => {}
         }
         self.forget_if_idle(&id);
     }
@@ -242,7 +247,9 @@ impl<T> Shard<T> {
         if entries.is_empty() {
             match then {
                 Then::Response(token) => fx.responses.push((token, Ok(Response::Done))),
-                Then::Applied { responses, .. } => self.respond_in_order(id, responses, fx),
+                Then::Applied { responses, .. } | Then::ShareApplied { responses, .. } => {
+                    self.respond_in_order(id, responses, fx)
+                }
                 Then::Find { .. } | Then::Assign { .. } | Then::Return { .. } | Then::Nothing => {}
             }
             return;
@@ -297,6 +304,8 @@ impl<T> Shard<T> {
             Some(ErrorCode::InvalidGroupId)
         } else if !range.contains(&join.session_timeout) {
             Some(ErrorCode::InvalidSessionTimeout)
+        } else if self.shares.contains_key(group) {
+            Some(ErrorCode::InconsistentGroupProtocol)
         } else if !self.groups.contains_key(group) && !join.member_id.is_empty() {
             Some(ErrorCode::UnknownMemberId)
         } else {
@@ -391,18 +400,26 @@ impl<T> Shard<T> {
 
     /// Every group.
     pub fn list(&self) -> impl Iterator<Item = ListedGroup> {
-        self.groups.values().map(|group| ListedGroup {
+        let shares = self.shares.iter().map(|(id, group)| ListedGroup {
+            group: id.clone(),
+            protocol_type: Kind::Share.name().to_owned(),
+            state: group.state(),
+            kind: Kind::Share,
+        });
+        let others = self.groups.values().map(|group| ListedGroup {
             group: group.id.clone(),
             protocol_type: group.members.protocol_type().unwrap_or_default().to_owned(),
             state: group.members.state(),
             kind: group.members.kind(),
-        })
+        });
+        others.chain(shares)
     }
 
     /// Returns a group's protocol, or `None` if this `__consumer_offsets` partition does not have
     /// the group.
     pub fn kind(&self, group: &str) -> Option<Kind> {
-        self.groups.get(group).map(|group| group.members.kind())
+        let kind = self.groups.get(group).map(|group| group.members.kind());
+        kind.or_else(|| self.shares.get(group).map(|_| Kind::Share))
     }
 
     /// Describes a group, or returns `None` if this `__consumer_offsets` partition does not have
@@ -446,7 +463,7 @@ fn refuse<T>(then: Then<T>, error: ErrorCode, fx: &mut Effects<T>) {
         Then::Response(token) | Then::Find { token, .. } | Then::Return { token, .. } => {
             fx.responses.push((token, outcome));
         }
-        Then::Applied { responses, .. } => {
+        Then::Applied { responses, .. } | Then::ShareApplied { responses, .. } => {
             let tokens = responses.into_iter().map(|(token, _)| token);
             fx.responses
                 .extend(tokens.map(|token| (token, outcome.clone())));

@@ -8,6 +8,7 @@ use crate::group::members::Members;
 use crate::group::rebalance_history::Rebalance;
 use crate::machine;
 use crate::records::consumer::ConsumerRecord;
+use crate::records::share::ShareRecord;
 use crate::records::{CommittedOffset, Entry};
 use crate::transaction::Partitions;
 
@@ -23,7 +24,7 @@ pub enum Response {
     MemberIdRequired(String),
     /// The member's assignment.
     Synced(Synced),
-    /// A KIP-848 member's epoch and assignment.
+    /// The epoch and assignment of a member of a KIP-848 group or share group.
     Heartbeat(HeartbeatResponse),
     /// The group's committed offsets.
     Offsets(FoundOffsets),
@@ -101,6 +102,11 @@ pub(crate) enum Then<T> {
         /// classic and KIP-848. If the write fails, this membership is restored, and then `undo` is
         /// applied to it.
         previous: Option<Box<Members<T>>>,
+    },
+    /// Like `Applied`, for a share group.
+    ShareApplied {
+        responses: Vec<(T, Response)>,
+        undo: Vec<ShareRecord>,
     },
     /// Do nothing, because no request is waiting for the write.
     Nothing,

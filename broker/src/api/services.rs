@@ -22,6 +22,7 @@ use crate::config::BrokerConfig;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
 use crate::coordinators::services::CoordinatorServices;
+use crate::coordinators::shares::groups::ShareGroups;
 use crate::coordinators::shares::partitions::SharePartitions;
 use crate::coordinators::shares::state_client::StateClient;
 use crate::coordinators::transactions::Transactions;
@@ -41,6 +42,7 @@ pub struct BrokerServices {
     pub replicas: Arc<ReplicaManager>,
     pub controllers: ControllerClient,
     pub coordinators: Arc<Coordinators<Groups>>,
+    pub share_groups: Arc<ShareGroups>,
     pub transactions: Arc<Coordinators<Transactions>>,
     pub share_state: Arc<StateClient>,
     pub shares: Arc<SharePartitions>,
@@ -134,6 +136,7 @@ impl BrokerServices {
             replicas: Arc::clone(&replicas.manager),
             controllers: cluster.controllers.clone(),
             coordinators: Arc::clone(&coordinators.groups),
+            share_groups: Arc::clone(&coordinators.share_groups),
             transactions: Arc::clone(&coordinators.transactions),
             share_state: Arc::clone(&coordinators.share_state),
             shares: Arc::new(shares),

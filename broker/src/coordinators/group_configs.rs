@@ -1,25 +1,23 @@
 //! Per-group configs: reads them from the metadata image and checks them against this broker's
 //! limits.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_coordinator::share::settings::{OffsetReset, OnFailure, Ordering, ShareSettings};
 use kuorum_coordinator::{ConsumerSettings, GroupConfigs, GroupOverrides};
 use kuorum_metadata::config_def::ShareConfig;
 use kuorum_metadata::config_def::group::{self as keys, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
-use kuorum_metadata::control::command::Outcome;
 use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::record::ConfigResource;
-use kuorum_protocol::error_code::ErrorCode;
-
-use super::topics::KnownTopics;
 
 /// Returns a group's config overrides.
 pub fn stored(image: &MetadataImage, group: &str) -> GroupOverrides {
     let mut overrides = GroupOverrides::default();
     let values = image.configs_of(&ConfigResource::Group(group.to_owned()));
     for (name, value) in values.into_iter().flatten() {
-        set(&mut overrides, name, Some(value));
+        set(&mut overrides, name, value);
     }
     overrides
 }
@@ -69,27 +67,40 @@ pub fn share_settings(config: &ShareConfig, image: &MetadataImage, group: &str) 
     }
 }
 
-/// Checks a group's configs, with `changes` applied, against the limits in this broker's config
-/// file. The controllers do not know these limits, but perform all other validation.
-pub fn check_limits<'a>(
-    settings: &ConsumerSettings,
-    mut overrides: GroupOverrides,
-    changes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-) -> Result<(), Outcome> {
-    for (name, value) in changes {
+/// Checks all of a group's configs against the limits in this broker's config file. The controllers
+/// do not know these limits, but perform all other validation.
+pub fn check_limits(
+    consumer: &ConsumerSettings,
+    share: &ShareConfig,
+    values: &BTreeMap<&str, &str>,
+) -> Result<(), String> {
+    let mut overrides = GroupOverrides::default();
+    for (name, value) in values {
         set(&mut overrides, name, value);
     }
-    settings.check(overrides).map_err(|message| Outcome {
-        error: ErrorCode::InvalidConfig.code(),
-        message: Some(message),
-    })
+    consumer.check(overrides)?;
+    let number = |name: &str| values.get(name)?.parse::<u32>().ok();
+    for (name, bounds) in &share.bounds {
+        if number(name).is_some_and(|it| !bounds.limits.contains(&it)) {
+            let (min, max) = (bounds.limits.start(), bounds.limits.end());
+            return Err(format!(
+                "{name} must be in the range {min} to {max} inclusive."
+            ));
+        }
+    }
+    let (session, heartbeat) = ("share.session.timeout.ms", "share.heartbeat.interval.ms");
+    let effective = |name: &str| share.bounds[name].apply(number(name));
+    match effective(session) > effective(heartbeat) {
+        true => Ok(()),
+        false => Err(format!("{session} must be greater than {heartbeat}")),
+    }
 }
 
 /// Sets or unsets the group config `name` in `overrides`. Only the session timeout and the
 /// heartbeat interval have an effect; other configs are ignored. A value that is not a number
 /// unsets the config.
-fn set(overrides: &mut GroupOverrides, name: &str, value: Option<&str>) {
-    let millis = value.and_then(|value| value.trim().parse().ok());
+fn set(overrides: &mut GroupOverrides, name: &str, value: &str) {
+    let millis = value.trim().parse().ok();
     match name {
         SESSION_TIMEOUT => overrides.session_timeout = millis.map(Duration::from_millis),
         HEARTBEAT_INTERVAL => overrides.heartbeat_interval = millis.map(Duration::from_millis),
@@ -97,8 +108,16 @@ fn set(overrides: &mut GroupOverrides, name: &str, value: Option<&str>) {
     }
 }
 
-impl GroupConfigs for KnownTopics {
+/// The group configs of one image, with the broker's defaults for share groups.
+#[derive(Debug)]
+pub(super) struct KnownConfigs(pub Arc<MetadataImage>, pub Arc<ShareConfig>);
+
+impl GroupConfigs for KnownConfigs {
     fn overrides(&self, group: &str) -> GroupOverrides {
         stored(&self.0, group)
+    }
+
+    fn share(&self, group: &str) -> ShareSettings {
+        share_settings(&self.1, &self.0, group)
     }
 }

@@ -9,6 +9,7 @@ use kuorum_coordinator::transaction::Producer;
 use kuorum_coordinator::{
     Commit, Committer, Effects, Overview, Rebalance, Response, Settings, Shard,
 };
+use kuorum_metadata::config_def::ShareConfig;
 use kuorum_metadata::control::reports::MAX_TEXT_BYTES;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
 use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION, MetadataImage};
@@ -19,6 +20,7 @@ use kuorum_protocol::{LeaderEpoch, Now, PartitionIndex};
 use tokio::sync::oneshot;
 use tracing::info;
 
+use super::group_configs::KnownConfigs;
 use super::led_shard::Verification;
 use super::topics::KnownTopics;
 use super::{Coordinated, Coordinators, Token};
@@ -32,6 +34,7 @@ pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Groups {
     pub settings: Settings,
+    pub share: Arc<ShareConfig>,
 }
 
 impl Coordinated for Groups {
@@ -51,9 +54,9 @@ impl Coordinated for Groups {
         shard.store_origins(image.feature(KUORUM_VERSION) >= INTEGRITY_LEVEL);
         let own = self.settings.offsets_retention;
         shard.set_offsets_retention(image.longest_retention("offsets.retention.minutes", own));
-        let known = Arc::new(KnownTopics(image));
-        shard.learn_configs(known.clone());
-        shard.learn(known);
+        let configs = KnownConfigs(Arc::clone(&image), Arc::clone(&self.share));
+        shard.learn_configs(Arc::new(configs));
+        shard.learn(Arc::new(KnownTopics(image)));
     }
 
     fn forget(

@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Coordinators;
 use super::groups::Groups;
+use super::shares::groups::ShareGroups;
 use super::shares::state_client::StateClient;
 use super::shares::states::ShareStates;
 use super::transactions::Transactions;
@@ -21,6 +22,7 @@ use crate::replicas::replica_manager::ReplicaManager;
 #[derive(Debug)]
 pub(crate) struct CoordinatorServices {
     pub groups: Arc<Coordinators<Groups>>,
+    pub share_groups: Arc<ShareGroups>,
     pub transactions: Arc<Coordinators<Transactions>>,
     pub share_state: Arc<StateClient>,
     pub verifier: Arc<Verifier>,
@@ -41,6 +43,7 @@ impl CoordinatorServices {
         let metadata = || Arc::clone(&cluster.metadata);
         let groups = Groups {
             settings: config.groups(),
+            share: Arc::new(config.share.clone()),
         };
         let groups = Coordinators::new(me, clock.clone(), groups, metadata(), Arc::clone(replicas));
         let groups = Arc::new(groups);
@@ -65,6 +68,7 @@ impl CoordinatorServices {
                 producer_ids: Arc::clone(&cluster.producer_ids),
                 peers: Arc::clone(&cluster.peers),
             }),
+            share_groups: Arc::new(ShareGroups::new(&groups, &share_state, &cluster.peers)),
             markers: Arc::new(MarkerSender {
                 me,
                 metadata: metadata(),

@@ -25,6 +25,8 @@ pub enum Kind {
     Classic,
     /// The coordinator computes the assignment (KIP-848).
     Consumer,
+    /// Members share partitions, and acknowledge single records (KIP-932).
+    Share,
 }
 
 impl Kind {
@@ -34,6 +36,7 @@ impl Kind {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 }

@@ -7,6 +7,7 @@ pub mod members;
 pub mod migration;
 pub mod offsets;
 pub mod rebalance_history;
+pub mod share;
 
 use std::time::Duration;
 

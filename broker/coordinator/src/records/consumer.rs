@@ -370,7 +370,7 @@ fn get_current(mut input: Decoder) -> Result<Current, WireError> {
     })
 }
 
-fn put_strings<'a>(
+pub(super) fn put_strings<'a>(
     strings: impl Iterator<Item = &'a String>,
     count: usize,
     out: &mut Encoder,
@@ -382,12 +382,12 @@ fn put_strings<'a>(
     Ok(())
 }
 
-fn get_strings(input: &mut Decoder) -> Result<BTreeSet<String>, WireError> {
+pub(super) fn get_strings(input: &mut Decoder) -> Result<BTreeSet<String>, WireError> {
     let count = input.get_count(1, size_of::<String>())?;
     (0..count.unwrap_or(0)).map(|_| string(input)).collect()
 }
 
-fn put_partitions(
+pub(super) fn put_partitions(
     value: Option<&Partitions>,
     epochs: Option<&AssignmentEpochs>,
     out: &mut Encoder,
@@ -416,7 +416,7 @@ fn put_partitions(
 
 /// Decodes a set of partitions. For each partition, calls `note` with the partition and the epoch
 /// in which it was assigned, or `None` if the record does not store that epoch.
-fn get_partitions(
+pub(super) fn get_partitions(
     input: &mut Decoder,
     mut note: impl FnMut((TopicId, PartitionIndex), Option<i32>),
 ) -> Result<Partitions, WireError> {
@@ -441,7 +441,7 @@ fn get_partitions(
     Ok(all)
 }
 
-fn get_numbers(input: &mut Decoder) -> Result<Vec<i32>, WireError> {
+pub(super) fn get_numbers(input: &mut Decoder) -> Result<Vec<i32>, WireError> {
     let count = input.get_count(4, size_of::<i32>())?;
     (0..count.unwrap_or(0)).map(|_| input.get_i32()).collect()
 }

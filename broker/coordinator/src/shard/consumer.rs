@@ -89,6 +89,7 @@ impl<T> Shard<T> {
             {
                 Some(ErrorCode::UnsupportedAssignor)
             }
+            _ if self.shares.contains_key(group) => Some(ErrorCode::GroupIdNotFound),
             _ if beat.epoch == JOIN_EPOCH => None,
             Some(Members::Consumer(_)) => None,
             _ => Some(ErrorCode::GroupIdNotFound),
@@ -127,7 +128,9 @@ impl<T> Shard<T> {
         let of_group = self.pending.iter_mut().rev();
         let mut of_group = of_group.filter(|pending| pending.group == group);
         let last = of_group.find_map(|pending| match &mut pending.then {
-            Then::Applied { responses, .. } => Some(responses),
+            Then::Applied { responses, .. } | Then::ShareApplied { responses, .. } => {
+                Some(responses)
+            }
             _ => None,
         });
         match last {

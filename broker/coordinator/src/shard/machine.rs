@@ -38,6 +38,7 @@ impl<T> Machine for Shard<T> {
                 self.forget_if_idle(&group);
             }
             Some(Entry::Consumer { group, record }) => self.replay_consumer(&group, record, now),
+            Some(Entry::Share { group, record }) => self.apply_share(&group, [record], now),
             Some(offset) => self.apply(offset, None, now),
             None => {}
         }
@@ -70,6 +71,7 @@ impl<T> Machine for Shard<T> {
     /// Starts the members' sessions.
     fn loaded(&mut self, now: Now, _: &mut Effects<T>) {
         let now = self.session_clock(now);
+        self.begin_share_sessions(now);
         let ids: Vec<_> = self.groups.keys().cloned().collect();
         for id in ids {
             if let Some(group) = self.groups.get_mut(&id) {
@@ -130,6 +132,12 @@ impl<T> Machine for Shard<T> {
                 let tokens = responses.into_iter().map(|(token, _)| token);
                 fx.responses.extend(tokens.map(|token| (token, Err(error))));
             }
+            (Then::ShareApplied { responses, undo }, Err(error)) => {
+                self.apply_share(&group, undo.into_iter().rev(), now);
+                self.schedule_share(&group);
+                let tokens = responses.into_iter().map(|(token, _)| token);
+                fx.responses.extend(tokens.map(|token| (token, Err(error))));
+            }
             (then, Err(error)) => refuse(then, error, fx),
             (Then::Response(token), Ok(())) => fx.responses.push((token, Ok(Response::Done))),
             (Then::Find { token, wanted }, Ok(())) => {
@@ -139,7 +147,9 @@ impl<T> Machine for Shard<T> {
             (Then::Return { token, joined }, Ok(())) => {
                 fx.responses.push((token, Ok(Response::Joined(joined))));
             }
-            (Then::Applied { responses, .. }, Ok(())) => respond_all(responses, fx),
+            (Then::Applied { responses, .. } | Then::ShareApplied { responses, .. }, Ok(())) => {
+                respond_all(responses, fx)
+            }
             (Then::Nothing, Ok(())) => {}
         }
     }
@@ -155,6 +165,7 @@ impl<T> Machine for Shard<T> {
             due.extend(self.timers.pop());
         }
         for Reverse((at, id)) in due {
+            self.tick_share(&id, at, now, fx);
             let Some(group) = self.groups.get_mut(&id) else {
                 continue;
             };
@@ -187,7 +198,7 @@ impl<T> Machine for Shard<T> {
     }
 
     fn len(&self) -> usize {
-        self.groups.len()
+        self.groups.len() + self.shares.len()
     }
 }
 

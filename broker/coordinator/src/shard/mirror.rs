@@ -81,8 +81,9 @@ impl<T> Shard<T> {
         offsets: &[SourceOffset],
         now: Now,
     ) -> Result<CopyPlan, ErrorCode> {
-        let has_members =
-            (self.groups.get(group)).is_some_and(|it| it.members.state() != State::Empty);
+        // A share group with this id must not get a consumer group beside it.
+        let has_members = self.shares.contains_key(group)
+            || (self.groups.get(group)).is_some_and(|it| it.members.state() != State::Empty);
         let in_flight = self.commits_in_flight(group)?;
         let is_changing = |topic: &str, partition| {
             in_flight.contains(&(topic, partition)) || self.is_unstable(group, topic, partition)

@@ -33,7 +33,9 @@ impl<T> Shard<T> {
         fx: &mut Effects<T>,
     ) {
         let now = self.session_clock(now);
-        let refused = if !self.groups.contains_key(group) && who.generation >= 0 {
+        let refused = if self.shares.contains_key(group) {
+            Some(ErrorCode::GroupIdNotFound)
+        } else if !self.groups.contains_key(group) && who.generation >= 0 {
             Some(match who.classic_only {
                 true => ErrorCode::IllegalGeneration,
                 false => ErrorCode::GroupIdNotFound,

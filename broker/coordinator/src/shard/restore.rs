@@ -119,6 +119,7 @@ impl<T> Shard<T> {
     /// Removes the members of every group. In a restored cluster they would delay the first
     /// rebalance by a session timeout or, if they still run, commit offsets of lost records.
     pub fn remove_all_members(&mut self, now: Now, fx: &mut Effects<T>) {
+        self.remove_all_share_members(now, fx);
         let mut groups = Vec::from_iter(self.groups.keys().cloned());
         groups.sort();
         for group in groups {

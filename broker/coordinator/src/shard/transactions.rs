@@ -34,7 +34,9 @@ impl<T> Shard<T> {
         let now = self.session_clock(now);
         let refused = if group.is_empty() {
             Some(ErrorCode::InvalidGroupId)
-        } else if !self.groups.contains_key(group) && who.generation >= 0 {
+        } else if self.shares.contains_key(group)
+            || (!self.groups.contains_key(group) && who.generation >= 0)
+        {
             Some(ErrorCode::GroupIdNotFound)
         } else if self.commits_stale_positions(&commits) {
             Some(ErrorCode::UnknownMemberId)

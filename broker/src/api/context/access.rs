@@ -27,6 +27,7 @@ use crate::api::services::BrokerServices;
 use crate::cluster::ControllerError;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::coordinators::Token;
+use crate::coordinators::shares::groups::ShareGroups;
 use crate::coordinators::shares::led_partition::LedPartition;
 use crate::coordinators::transactions::marker_writer::{PendingMarker, write_marker};
 use crate::coordinators::transactions::verifier::{Verdicts, VerifyMode};
@@ -271,6 +272,11 @@ impl GroupAccess<'_> {
         self.services
             .shares
             .open(&ShareKey::new(*self.id, topic, index))
+    }
+
+    /// Returns the operations on share groups, to be called with this group's id.
+    pub fn share_groups(&self) -> &ShareGroups {
+        &self.services.share_groups
     }
 
     /// Commits this group's offsets as part of a transaction. `is_open` is awaited first, and must

@@ -142,6 +142,16 @@ api_table! {
     DescribeGroups: group::describe_groups::describe_groups, Needs::groups(Describe), NotAudited;
     ListGroups: group::list_groups::list_groups, Needs::groups(Describe), NotAudited;
     DeleteGroups: group::delete_groups::delete_groups, Needs::groups(Delete), Audited;
+    AlterShareGroupOffsets: group::alter_share_group_offsets::alter_share_group_offsets,
+        Needs::groups(Read), Audited;
+    DeleteShareGroupOffsets: group::delete_share_group_offsets::delete_share_group_offsets,
+        Needs::groups(Delete), Audited;
+    DescribeShareGroupOffsets: group::describe_share_group_offsets::describe_share_group_offsets,
+        Needs::groups(Describe), NotAudited;
+    ShareGroupDescribe: group::share_group_describe::share_group_describe,
+        Needs::groups(Describe), NotAudited;
+    ShareGroupHeartbeat: group::share_group_heartbeat::share_group_heartbeat,
+        Needs::groups(Read), NotAudited;
     DescribeCluster: cluster::describe_cluster::describe_cluster, Needs::NOTHING, NotAudited;
     DescribeQuorum: cluster::describe_quorum::describe_quorum, Needs::cluster(Describe), NotAudited;
     AddRaftVoter: cluster::raft_voters::add_raft_voter, Needs::cluster(Alter), Audited;

@@ -211,7 +211,9 @@ fn first_grant(row: &Row) -> Option<Grant> {
 fn further_grants(api: ApiKey) -> &'static [Grant] {
     match api {
         ApiKey::OffsetCommit | ApiKey::OffsetDelete => &[(Read, TOPIC)],
-        ApiKey::OffsetFetch | ApiKey::ConsumerGroupHeartbeat => &[(Describe, TOPIC)],
+        ApiKey::OffsetFetch | ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat => {
+            &[(Describe, TOPIC)]
+        }
         // The ConsumerGroupHeartbeat sample runs first and gets the topic assigned to its member.
         // Describing that group therefore requires Describe on the topic too.
         ApiKey::ConsumerGroupDescribe => &[(Describe, TOPIC)],

@@ -2,7 +2,6 @@
 
 mod cache;
 pub mod dead_letters;
-pub mod failures;
 pub mod groups;
 pub mod led_partition;
 pub mod partitions;

@@ -36,7 +36,7 @@ impl Coordinated for ShareStates {
     }
 
     fn set_image(&self, shard: &mut Self::Shard, image: Arc<MetadataImage>) {
-        shard.learn(Arc::new(KnownTopics(image, Arc::clone(&self.config))));
+        shard.learn(Arc::new(KnownTopics(image)));
     }
 
     fn forget(

@@ -129,7 +129,7 @@ pub(super) fn matching(
 }
 
 /// Hashes the topics' ids and partition counts, to detect metadata changes.
-pub(super) fn fingerprint<'a>(names: impl Iterator<Item = &'a String>, topics: &dyn Topics) -> i64 {
+pub(crate) fn fingerprint<'a>(names: impl Iterator<Item = &'a String>, topics: &dyn Topics) -> i64 {
     /// The initial value of FNV-1a, a hash that is the same on every machine and in every release.
     const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01b3;

@@ -410,6 +410,40 @@ impl Audited for m::offset_delete::OffsetDeleteRequest {
     }
 }
 
+impl Audited for m::alter_share_group_offsets::AlterShareGroupOffsetsRequest {
+    fn describe(&self, _: &Context, response: Option<&Self::Response>, lines: &mut Lines<'_>) {
+        let mut results = by_partition!(response.responses, topic_name);
+        for topic in &self.topics {
+            for it in &topic.partitions {
+                let (name, index, offset) =
+                    (&topic.topic_name, it.partition_index, it.start_offset);
+                let details = || json!({ "topic": name, "partition": index, "new_offset": offset });
+                lines.push(
+                    "GROUP",
+                    &self.group_id,
+                    results.take(&(name, index)),
+                    details,
+                );
+            }
+        }
+    }
+}
+
+impl Audited for m::delete_share_group_offsets::DeleteShareGroupOffsetsRequest {
+    fn describe(&self, _: &Context, response: Option<&Self::Response>, lines: &mut Lines<'_>) {
+        let mut results = Results::new(response, |response| {
+            response
+                .responses
+                .iter()
+                .map(|it| (&it.topic_name, it.error_code))
+        });
+        for name in self.topics.iter().map(|it| &it.topic_name) {
+            let details = || json!({ "topic": name });
+            lines.push("GROUP", &self.group_id, results.take(&name), details);
+        }
+    }
+}
+
 impl Audited for m::offset_commit::OffsetCommitRequest {
     fn is_administrative(&self, cx: &Context) -> bool {
         self.generation_id_or_member_epoch < 0 && is_admin_client(cx)

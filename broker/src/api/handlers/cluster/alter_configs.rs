@@ -1,18 +1,16 @@
 //! Legacy AlterConfigs (API 33): the given values replace all of a resource's configs.
 
-use kuorum_coordinator::GroupOverrides;
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::control::command::{
     Command, Outcome, ReplaceConfigs, ReplaceConfigsResource as Wanted,
 };
-use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
 use super::config_changes::{ResourceChange, change, check_keys, shows_value, target};
+use super::group_config_checks::{Edit, Values};
 use crate::api::context::Context;
-use crate::coordinators::group_configs;
 
 /// Forwards the valid resources to the controller and returns a result for each resource.
 pub async fn alter_configs(
@@ -24,7 +22,7 @@ pub async fn alter_configs(
     let asked = request.resources.iter().map(|resource| ResourceChange {
         kind: resource.resource_type,
         name: &resource.resource_name,
-        wanted: read(resource).and_then(|wanted| within_limits(cx, wanted)),
+        wanted: read(resource),
     });
     let command = |resources| {
         Command::ReplaceConfigs(ReplaceConfigs {
@@ -60,14 +58,13 @@ fn read(resource: &AlterConfigsResource) -> Result<Wanted, Outcome> {
     })
 }
 
-fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
-    if let ConfigResource::Group(_) = &wanted.resource {
-        let values = wanted.values.iter();
-        let values = values.map(|(name, value)| (name.as_str(), value.as_deref()));
-        let settings = &cx.group_settings().consumer;
-        group_configs::check_limits(settings, GroupOverrides::default(), values)?;
+impl Edit for Wanted {
+    fn apply<'a>(&'a self, _: Values<'a>) -> Values<'a> {
+        let values = self.values.iter();
+        values
+            .filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?.trim())))
+            .collect()
     }
-    Ok(wanted)
 }
 
 fn shows(image: &MetadataImage, changed: &Wanted) -> bool {

@@ -15,6 +15,7 @@ use kuorum_protocol::BrokerId;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::describe_configs::acl_resource;
+use super::group_config_checks::{self, Edit};
 use super::view;
 use crate::api::authorizer::Operation;
 use crate::api::context::{Allowed, Context};
@@ -39,7 +40,7 @@ pub struct ResourceChange<'a, W> {
 /// Applies the config changes in `asked`, and returns an outcome for each. `command` builds one
 /// controller command from the valid changes. `shows` tells whether a metadata image reflects a
 /// change, and is used to wait until this broker sees it.
-pub async fn change<W: Clone>(
+pub async fn change<W: Clone + Edit>(
     cx: &Context,
     asked: Vec<ResourceChange<'_, W>>,
     validate_only: bool,
@@ -50,16 +51,13 @@ pub async fn change<W: Clone>(
     let kinds: Vec<i8> = asked.iter().map(|one| one.kind).collect();
     let mut seen = HashSet::new();
     let twice: HashSet<(i8, &str)> = names.filter(|name| !seen.insert(*name)).collect();
-    let judged: Vec<Result<Allowed<W>, Outcome>> = asked
-        .into_iter()
-        .map(|one| match twice.contains(&(one.kind, one.name)) {
+    let mut judged: Vec<Result<Allowed<W>, Outcome>> = Vec::new();
+    for one in asked {
+        judged.push(match twice.contains(&(one.kind, one.name)) {
             true => Err(refusal("the request names this resource twice")),
-            false => cx
-                .authorize(Operation::AlterConfigs, acl_resource(one.kind, one.name))
-                .map_err(forward::denied)
-                .and_then(|allowed| Ok(allowed.with(one.wanted?))),
-        })
-        .collect();
+            false => admit(cx, one).await,
+        });
+    }
     let (wanted, decided) = match Allowed::all(judged.iter().flatten().cloned()) {
         None => (Vec::new(), Vec::new()),
         Some(allowed) => {
@@ -91,6 +89,15 @@ pub async fn change<W: Clone>(
             Err(outcome) => outcome,
         })
         .collect()
+}
+
+async fn admit<W: Edit>(cx: &Context, one: ResourceChange<'_, W>) -> Result<Allowed<W>, Outcome> {
+    let allowed = cx.authorize(Operation::AlterConfigs, acl_resource(one.kind, one.name));
+    let wanted = allowed.map_err(forward::denied)?.with(one.wanted?);
+    if one.kind == resource_type::GROUP {
+        group_config_checks::check(cx, one.name, &*wanted).await?;
+    }
+    Ok(wanted)
 }
 
 /// Adjusts the error code to the resource type. Kafka reports a bad broker setting as

@@ -5,7 +5,6 @@ use kuorum_metadata::config_def::cluster_key;
 use kuorum_metadata::control::command::{
     AlterConfigs, AlterConfigsResource as Wanted, Command, ConfigOp, ConfigOpKind, Outcome,
 };
-use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
@@ -13,9 +12,9 @@ use kuorum_protocol::messages::incremental_alter_configs::{
 };
 
 use super::config_changes::{ResourceChange, change, check_keys, refusal, shows_value, target};
+use super::group_config_checks::{Edit, Values};
 use crate::api::context::Context;
 use crate::api::handlers::resource_type;
-use crate::coordinators::group_configs;
 
 /// Forwards the valid resources to the controller and returns a result for each resource.
 pub async fn incremental_alter_configs(
@@ -32,7 +31,7 @@ pub async fn incremental_alter_configs(
             // controller. Returning `Err` prevents the forwarding. The `Err` holds a successful
             // outcome, which tells the code below to apply the levels if the caller is authorized.
             resource_type::BROKER_LOGGER => Err(Outcome::ok()),
-            _ => read(resource).and_then(|wanted| within_limits(cx, wanted)),
+            _ => read(resource),
         },
     });
     let command = |resources| {
@@ -128,17 +127,16 @@ fn read(resource: &AlterConfigsResource) -> Result<Wanted, Outcome> {
     })
 }
 
-fn within_limits(cx: &Context, wanted: Wanted) -> Result<Wanted, Outcome> {
-    if let ConfigResource::Group(group) = &wanted.resource {
-        let stored = group_configs::stored(&cx.metadata.image(), group);
-        let changes = wanted.ops.iter().map(|op| {
-            let value = op.value.as_deref().filter(|_| op.kind == ConfigOpKind::Set);
-            (op.name.as_str(), value)
-        });
-        let settings = &cx.group_settings().consumer;
-        group_configs::check_limits(settings, stored, changes)?;
+impl Edit for Wanted {
+    fn apply<'a>(&'a self, mut values: Values<'a>) -> Values<'a> {
+        for op in &self.ops {
+            match op.value.as_deref().filter(|_| op.kind == ConfigOpKind::Set) {
+                Some(value) => values.insert(&op.name, value.trim()),
+                None => values.remove(op.name.as_str()),
+            };
+        }
+        values
     }
-    Ok(wanted)
 }
 
 /// Whether the metadata image already shows the requested config changes. Only set and delete

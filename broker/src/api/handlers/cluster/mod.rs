@@ -21,6 +21,7 @@ pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_topics;
 pub mod elect_leaders;
+mod group_config_checks;
 pub mod incremental_alter_configs;
 pub mod raft_voters;
 pub mod unregister_broker;

@@ -107,7 +107,7 @@ fn describe_member(image: &MetadataImage, member: ConsumerMember) -> Member {
 }
 
 /// Adds topic names to an assignment, omitting deleted topics.
-fn named(image: &MetadataImage, partitions: Partitions) -> Assignment {
+pub(super) fn named(image: &MetadataImage, partitions: Partitions) -> Assignment {
     let topics = partitions.into_iter().filter_map(|(id, partitions)| {
         Some(TopicPartitions {
             topic_id: id.0,

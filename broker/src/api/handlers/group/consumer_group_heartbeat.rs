@@ -125,7 +125,7 @@ fn partitions(topics: Vec<TopicPartitions>) -> Partitions {
     all
 }
 
-fn write(partitions: Partitions) -> Vec<TopicPartitions> {
+pub(super) fn write(partitions: Partitions) -> Vec<TopicPartitions> {
     let topics = partitions.into_iter();
     topics
         .map(|(topic, partitions)| TopicPartitions {
@@ -144,7 +144,7 @@ fn refusal(error: ErrorCode, error_text: &str) -> ConsumerGroupHeartbeatResponse
 }
 
 /// Returns the error message for an error code.
-fn error_text(error: ErrorCode) -> &'static str {
+pub(super) fn error_text(error: ErrorCode) -> &'static str {
     match error {
         ErrorCode::UnknownMemberId => "The group does not have this member.",
         ErrorCode::FencedMemberEpoch => {
@@ -157,7 +157,7 @@ fn error_text(error: ErrorCode) -> &'static str {
         }
         ErrorCode::InvalidRegularExpression => "The regular expression is not valid.",
         ErrorCode::GroupMaxSizeReached => "The group has group.consumer.max.size members.",
-        ErrorCode::GroupIdNotFound => "The group does not exist, or uses the classic protocol.",
+        ErrorCode::GroupIdNotFound => "The group does not exist, or is a classic or share group.",
         ErrorCode::UnsupportedVersion => {
             "group.coordinator.rebalance.protocols of the broker does not have the consumer protocol."
         }

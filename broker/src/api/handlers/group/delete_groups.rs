@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use kuorum_protocol::ErrorCode;
 use kuorum_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
@@ -20,15 +21,7 @@ pub async fn delete_groups(
     let mut groups = request.groups_names;
     groups.retain(|group| seen.insert(group.clone()));
     let deletions = groups.into_iter().map(|group| async move {
-        let deleted = match cx.group(Operation::Delete, &group) {
-            Err(error) => Err(error),
-            Ok(access) => access
-                .request(Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
-                    shard.delete(&group, token, fx);
-                })
-                .await
-                .map(drop),
-        };
+        let deleted = delete(cx, &group).await;
         DeletableGroupResult {
             error_code: code(&deleted),
             error_message: None,
@@ -39,4 +32,15 @@ pub async fn delete_groups(
         results: futures_util::future::join_all(deletions).await,
         ..DeleteGroupsResponse::default()
     }
+}
+
+async fn delete(cx: &Context, group: &str) -> Result<(), ErrorCode> {
+    let access = cx.group(Operation::Delete, group)?;
+    if access.act(|shard, _, _| shard.share_group(group).is_some())? {
+        return access.share_groups().delete(group).await;
+    }
+    let deleted = access.request(Some(COMMIT_TIMEOUT), |shard, token, _, fx| {
+        shard.delete(group, token, fx);
+    });
+    deleted.await.map(drop)
 }

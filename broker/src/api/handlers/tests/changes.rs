@@ -42,6 +42,7 @@ async fn every_changing_api_leaves_a_line_and_no_other_does() {
                 continue;
             };
             let is_change = !matches!(operation, Read | Write | Describe | DescribeConfigs)
+                || api == ApiKey::AlterShareGroupOffsets
                 || (DUAL_USE.contains(&api) && client_id != "app");
             denials(&cx, sample(api)).await;
             let lines = lines(&cx, api);

@@ -124,6 +124,35 @@ pub(super) fn sample(api: ApiKey) -> Sample {
             add(&mut r.members).member_id = "member".to_owned();
         }),
         ApiKey::ConsumerGroupHeartbeat => Sample::new(&consumer_heartbeat(), 1),
+        ApiKey::ShareGroupHeartbeat => {
+            edit!(m::share_group_heartbeat::ShareGroupHeartbeatRequest, |r| {
+                (r.group_id, r.member_id) = (group, "member".to_owned());
+                r.subscribed_topic_names = Some(vec![topic]);
+            })
+        }
+        ApiKey::ShareGroupDescribe => {
+            edit!(m::share_group_describe::ShareGroupDescribeRequest, |r| r
+                .group_ids
+                .push(group))
+        }
+        ApiKey::DescribeShareGroupOffsets => edit!(
+            m::describe_share_group_offsets::DescribeShareGroupOffsetsRequest,
+            |r| add(&mut r.groups).group_id = group
+        ),
+        ApiKey::AlterShareGroupOffsets => edit!(
+            m::alter_share_group_offsets::AlterShareGroupOffsetsRequest,
+            |r| {
+                r.group_id = group;
+                add_partition!(&mut r.topics, topic_name, partitions);
+            }
+        ),
+        ApiKey::DeleteShareGroupOffsets => edit!(
+            m::delete_share_group_offsets::DeleteShareGroupOffsetsRequest,
+            |r| {
+                r.group_id = group;
+                add(&mut r.topics).topic_name = topic;
+            }
+        ),
         ApiKey::ConsumerGroupDescribe => edit!(
             m::consumer_group_describe::ConsumerGroupDescribeRequest,
             |r| r.group_ids.push(group)

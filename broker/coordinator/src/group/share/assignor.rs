@@ -1,0 +1,111 @@
+//! The `simple` assignor of share groups.
+//!
+//! Invariant: every partition has a member, and every member whose topics have partitions has one.
+//! Partitions are shared only if the members outnumber them, and then by equally many.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kuorum_protocol::{PartitionIndex, TopicId};
+
+use crate::records::consumer::Partitions;
+
+/// The assignor's name in Kafka.
+pub const NAME: &str = "simple";
+
+/// A member's topics, and the partitions that it keeps as far as the balance allows.
+#[derive(Debug)]
+pub(crate) struct Subscriber<'a> {
+    pub topics: BTreeSet<TopicId>,
+    pub previous: &'a Partitions,
+}
+
+/// Returns the assignment of each member, in the order of `members`.
+pub(crate) fn assign(partitions: &Partitions, members: &[Subscriber<'_>]) -> Vec<Partitions> {
+    // Topics with the same subscribers are balanced together.
+    let mut pools: BTreeMap<Vec<usize>, Vec<(TopicId, PartitionIndex)>> = BTreeMap::new();
+    for (topic, indexes) in partitions {
+        let subscribers = (0..members.len()).filter(|at| members[*at].topics.contains(topic));
+        let pool = pools.entry(subscribers.collect()).or_default();
+        pool.extend(indexes.iter().map(|index| (*topic, *index)));
+    }
+    let mut assignments = vec![Partitions::new(); members.len()];
+    for (subscribers, pool) in pools.iter().filter(|it| !it.0.is_empty()) {
+        let had = |member: usize, partition: usize| {
+            let (topic, index) = &pool[partition];
+            let previous = members[subscribers[member]].previous.get(topic);
+            previous.is_some_and(|it| it.contains(index))
+        };
+        let readers = balance(subscribers.len(), pool.len(), had);
+        for ((topic, index), readers) in pool.iter().zip(readers) {
+            for member in readers {
+                let assignment = &mut assignments[subscribers[member]];
+                assignment.entry(*topic).or_default().insert(*index);
+            }
+        }
+    }
+    assignments
+}
+
+/// Returns the members of each partition. Both are numbered from 0, and there is at least one of
+/// each.
+fn balance(
+    members: usize,
+    partitions: usize,
+    had: impl Fn(usize, usize) -> bool,
+) -> Vec<BTreeSet<usize>> {
+    let sharing = members.div_ceil(partitions);
+    let total = sharing * partitions;
+    let (quota, mut extra) = (total / members, total % members);
+    let mut readers = vec![BTreeSet::new(); partitions];
+    let mut loads = vec![0_usize; members];
+    for (partition, readers) in readers.iter_mut().enumerate() {
+        for (member, load) in loads.iter_mut().enumerate() {
+            let has_room = *load < quota || (*load == quota && extra > 0);
+            if has_room && readers.len() < sharing && had(member, partition) {
+                extra -= usize::from(*load == quota);
+                *load += 1;
+                readers.insert(member);
+            }
+        }
+    }
+    for readers in readers.iter_mut().filter(|it| it.len() < sharing) {
+        let mut others = Vec::from_iter((0..members).filter(|it| !readers.contains(it)));
+        others.sort_by_key(|member| loads[*member]);
+        others.truncate(sharing - readers.len());
+        for member in others {
+            loads[member] += 1;
+            readers.insert(member);
+        }
+    }
+    readers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn assignments_stay_even_and_stable_as_a_group_grows_and_shrinks() {
+        for partitions in 1..=12 {
+            let mut before = vec![BTreeSet::<usize>::new(); partitions];
+            for members in (1..=30).chain((1..30).rev()) {
+                let case = format!("{members} members, {partitions} partitions");
+                let after = balance(members, partitions, |member, at| {
+                    before[at].contains(&member)
+                });
+                let sharing = members.div_ceil(partitions);
+                assert!(after.iter().all(|it| it.len() == sharing), "{case}");
+                let quota = sharing * partitions / members;
+                for member in 0..members {
+                    let load = after.iter().filter(|it| it.contains(&member)).count();
+                    assert!((quota..=quota + 1).contains(&load), "{case}: {after:?}");
+                }
+                let again = balance(members, partitions, |member, at| {
+                    after[at].contains(&member)
+                });
+                assert_eq!(again, after, "{case}");
+                before = after;
+            }
+        }
+    }
+}
