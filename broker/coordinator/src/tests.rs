@@ -11,5 +11,6 @@ mod mirror;
 mod offsets;
 mod records;
 mod restore;
+mod share;
 mod transactions;
 mod world;

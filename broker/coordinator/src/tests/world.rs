@@ -161,7 +161,7 @@ impl World {
         self.responses.extend(fx.responses);
     }
 
-    fn token(&mut self) -> u32 {
+    pub fn token(&mut self) -> u32 {
         self.next += 1;
         self.next
     }

@@ -2,6 +2,7 @@
 
 mod changes;
 mod samples;
+mod share_groups;
 
 use std::future::IntoFuture;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::acl::{AclBinding, PatternType, Permission};
 use kuorum_metadata::control::command::{self, Command, CommandReply, DeleteAclsResult};
-use kuorum_metadata::image::{KUORUM_VERSION, SECURITY_LEVEL};
+use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION, SHARE_VERSION};
 use kuorum_metadata::record::Actor;
 use kuorum_metadata::rpc::{self, CommandQuery, RpcError};
 use kuorum_protocol::error_code::ErrorCode;
@@ -88,6 +89,7 @@ impl Fixture {
             "payroll",
             "__consumer_offsets",
             "__transaction_state",
+            "__share_group_state",
         ];
         let topics = topics.map(|name| Topic {
             name,
@@ -96,11 +98,12 @@ impl Fixture {
         let settings = format!("controller.quorum.voters=1@{address}\n{settings}");
         let broker = TestBroker::configured(&settings, &topics).await;
         broker.services.producer_ids.stock(1000..2000).await;
-        let feature = MetadataRecord::FeatureLevel {
-            name: KUORUM_VERSION.to_owned(),
-            level: SECURITY_LEVEL,
-        };
-        broker.apply_metadata(vec![feature]).await;
+        let features = [(KUORUM_VERSION, INTEGRITY_LEVEL), (SHARE_VERSION, 2)];
+        let records = features.map(|(name, level)| MetadataRecord::FeatureLevel {
+            name: name.to_owned(),
+            level,
+        });
+        broker.apply_metadata(records.into()).await;
         Self {
             broker,
             commands: Mutex::new(commands),
@@ -123,6 +126,7 @@ impl Fixture {
         let (services, stop) = (&self.broker.services, CancellationToken::new());
         tokio::spawn(Arc::clone(&services.coordinators).run(stop.clone()));
         tokio::spawn(Arc::clone(&services.transactions).run(stop.clone()));
+        tokio::spawn(Arc::clone(&services.share_state.shards).run(stop.clone()));
         while services.coordinators.act("", |_, _, _| ()).is_err()
             || services.transactions.act("", |_, _, _| ()).is_err()
         {
