@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kuorum_coordinator::transaction::Producer;
-use kuorum_coordinator::{
-    Commit, Committer, Effects, Overview, Rebalance, Response, Settings, Shard,
-};
+use kuorum_coordinator::{Commit, Committer, Effects, Rebalance, Response, Settings, Shard};
 use kuorum_metadata::config_def::ShareConfig;
 use kuorum_metadata::control::reports::MAX_TEXT_BYTES;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
@@ -167,13 +165,5 @@ impl Coordinators<Groups> {
             Ok(Err(_)) => Err(ErrorCode::NotLeaderOrFollower),
             Err(_) => Err(ErrorCode::RequestTimedOut),
         }
-    }
-
-    /// Returns an overview of each group on this broker, and the loaded partitions of
-    /// `__consumer_offsets`.
-    pub fn overview(&self) -> (Vec<Overview>, Vec<PartitionIndex>) {
-        let mut groups = Vec::new();
-        let partitions = self.for_each_loaded(|shard| groups.extend(shard.overview()));
-        (groups, partitions)
     }
 }

@@ -1,4 +1,4 @@
-//! Monitors the consumer groups that this broker coordinates. For each group it reports the
+//! Monitors the groups that this broker coordinates. For each group it reports the
 //! members, the lag, and the age of the oldest unread record.
 //!
 //! The coordinator knows the committed offsets, and partition leaders know the end offsets and
@@ -12,6 +12,7 @@ mod copy;
 pub mod http;
 mod leaders;
 mod report;
+mod shares;
 #[cfg(test)]
 mod tests;
 
@@ -30,11 +31,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::MetadataCache;
+use crate::api::services::BrokerServices;
 use crate::coordinators::Coordinators;
 use crate::coordinators::groups::Groups;
-use crate::replicas::archive::reader::RemoteReader;
-use crate::replicas::replica_manager::ReplicaManager;
+use crate::coordinators::shares::groups::ShareGroups;
+use crate::coordinators::shares::partitions::SharePartitions;
+use crate::coordinators::shares::state_client::StateClient;
 use leaders::{Leaders, OffsetsQuery};
 use report::Report;
 
@@ -59,11 +61,14 @@ pub struct Survey {
     pub silent: BTreeSet<BrokerId>,
 }
 
-/// Reports on and administers the consumer groups that this broker coordinates.
+/// Reports on and administers the groups that this broker coordinates.
 #[derive(Debug)]
 pub struct GroupWatch {
     clock: Clock,
     coordinators: Arc<Coordinators<Groups>>,
+    share_groups: Arc<ShareGroups>,
+    share_state: Arc<StateClient>,
+    shares: Arc<SharePartitions>,
     leaders: Leaders,
     /// Signals that a caller wants a fresh snapshot of the groups.
     wake: Notify,
@@ -73,48 +78,46 @@ pub struct GroupWatch {
 impl GroupWatch {
     /// Creates a monitor that has no snapshot of the groups yet. Other brokers are queried through
     /// `http`.
-    pub fn new(
-        me: BrokerId,
-        clock: Clock,
-        metadata: Arc<MetadataCache>,
-        replicas: Arc<ReplicaManager>,
-        remote: Arc<RemoteReader>,
-        coordinators: Arc<Coordinators<Groups>>,
-        http: Client,
-    ) -> Self {
+    pub fn new(services: &BrokerServices, http: Client) -> Self {
         Self {
             leaders: Leaders {
-                me,
-                clock: clock.clone(),
-                metadata,
-                replicas,
-                remote,
+                me: services.membership.id,
+                clock: services.clock.clone(),
+                metadata: Arc::clone(&services.metadata),
+                replicas: Arc::clone(&services.replicas),
+                remote: Arc::clone(&services.remote),
                 http,
                 backlogs: Arc::default(),
             },
-            clock,
-            coordinators,
+            clock: services.clock.clone(),
+            coordinators: Arc::clone(&services.coordinators),
+            share_groups: Arc::clone(&services.share_groups),
+            share_state: Arc::clone(&services.share_state),
+            shares: Arc::clone(&services.shares),
             wake: Notify::new(),
             last: watch::Sender::default(),
         }
     }
 
-    /// Takes snapshots of the groups on demand until `stop` is cancelled. Concurrent callers share
-    /// one snapshot.
+    /// Runs until `stop` is cancelled.
     pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = Box::pin(self.take_surveys()) => {}
+            () = Box::pin(self.resume_letters()) => {}
+        }
+    }
+
+    /// Takes snapshots of the groups on demand. Concurrent callers share one snapshot.
+    async fn take_surveys(&self) {
         loop {
-            tokio::select! {
-                () = stop.cancelled() => return,
-                () = self.wake.notified() => {}
-            }
+            self.wake.notified().await;
             let now = self.clock.now().monotonic;
             if is_fresh(self.last.borrow().as_ref(), now) {
                 continue;
             }
-            let survey = tokio::select! {
-                () = stop.cancelled() => return,
-                survey = self.take_survey() => survey,
-            };
+            let survey = self.take_survey().await;
             self.last.send_replace(Some(Arc::new(survey)));
         }
     }
@@ -146,9 +149,22 @@ impl GroupWatch {
 
     async fn take_survey(&self) -> Survey {
         let at = self.clock.now().monotonic;
-        let (overviews, partitions) = self.coordinators.overview();
+        let (mut overviews, mut share_groups) = (Vec::new(), Vec::new());
+        let partitions = self.coordinators.for_each_loaded(|shard| {
+            overviews.extend(shard.overview());
+            share_groups.extend(
+                shard
+                    .share_groups()
+                    .map(|(id, it)| (id.to_owned(), it.clone())),
+            );
+        });
         let queries: Vec<OffsetsQuery> = overviews.iter().flat_map(report::queries).collect();
-        let answers = self.leaders.ask(&queries).await;
+        let (answers, (shares, mut silent)) = tokio::join!(
+            self.leaders.ask(&queries),
+            self.share_reports(&share_groups)
+        );
+        silent.extend(answers.silent);
+        let shares = shares.into_iter().map(|it| (it.summary.name.clone(), it));
         let now = self.clock.now().wall;
         // The partition leaders' answers are in the same order as the queries, so each group's
         // report can take the next ones from this iterator.
@@ -160,8 +176,8 @@ impl GroupWatch {
         Survey {
             at,
             partitions,
-            groups: groups.collect(),
-            silent: answers.silent,
+            groups: groups.chain(shares).collect(),
+            silent,
         }
     }
 
@@ -171,6 +187,9 @@ impl GroupWatch {
     /// GROUP_ID_NOT_FOUND, or a coordinator error such as NOT_COORDINATOR if the caller should
     /// retry elsewhere or later.
     pub async fn describe(&self, group: &str) -> Result<GroupDetail, RpcError> {
+        if let Some(share) = self.share_group(group) {
+            return Ok(Box::pin(self.describe_share(group, share)).await);
+        }
         let (description, overview) = self.find(group)?;
         let queries = report::queries(&overview);
         let answers = self.leaders.ask(&queries).await;

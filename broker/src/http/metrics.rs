@@ -4,6 +4,7 @@
 
 mod groups;
 pub mod partitions;
+mod shares;
 
 use std::collections::HashSet;
 use std::sync::atomic::AtomicU64;
@@ -69,6 +70,8 @@ metric_table! {
             "Fetch sessions evicted from the cache";
         fetch_memory: Gauge = "kuorum_broker_fetch_memory_bytes",
             "Bytes of Fetch responses that consumers have not read yet";
+        share_sessions: Gauge = "kafka_server_sharesessioncache_sharesessionscount", "Share sessions";
+        share_memory: Gauge = "kuorum_broker_share_memory_bytes", "The part of share.memory.max.bytes that is in use";
         purgatory: Family<Label, Gauge> = "kafka_server_delayedoperationpurgatory_purgatorysize",
             "Delayed requests: produces waiting for the high watermark, and fetches waiting for records";
         metadata_offset: Gauge = "kafka_server_brokermetadatametrics_last_applied_record_offset",
@@ -115,6 +118,12 @@ pub fn scrape(services: &BrokerServices, format: MetricsFormat) -> String {
     let image = services.metadata.image();
     let gauges = Gauges::default();
     gauges.collect(services, &image);
+    gauges
+        .share_sessions
+        .set(services.share_sessions.count() as i64);
+    gauges
+        .share_memory
+        .set(services.shares.memory_bytes() as i64);
     for (code, count) in super::security_report(services).counts(services.clock.wall()) {
         gauges
             .security_findings

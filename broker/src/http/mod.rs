@@ -67,15 +67,7 @@ pub(crate) fn start<L: Accepting>(
     shutdown: &CancellationToken,
     stop: &CancellationToken,
 ) -> JoinHandle<()> {
-    let group_watch = Arc::new(GroupWatch::new(
-        services.membership.id,
-        services.clock.clone(),
-        Arc::clone(&services.metadata),
-        Arc::clone(&services.replicas),
-        Arc::clone(&services.remote),
-        Arc::clone(&services.coordinators),
-        http,
-    ));
+    let group_watch = Arc::new(GroupWatch::new(services, http));
     let task = Arc::clone(&group_watch).run(stop.clone());
     supervisor.spawn("consumer group monitor", task);
     let services = Arc::new(HttpServices {

@@ -117,6 +117,8 @@ metric_table! {
             "Permission checks that denied a request or one of its items";
         pub authorization_would_deny: Counter = "kuorum_broker_authorization_would_deny",
             "Permission checks that passed only because authorizer.mode is audit";
+        pub share_acknowledgements: Family<[(&'static str, &'static str); 1], Counter> =
+            "kafka_server_sharegroupmetrics_recordacknowledgements", "Offsets that share consumers acknowledged";
         pub transaction_timeouts: Counter = "kuorum_broker_transaction_timeouts",
             "Transactions that this coordinator aborted because they timed out";
     }

@@ -1,4 +1,4 @@
-//! Resets a consumer group's offsets, and deletes groups.
+//! Resets a consumer group's offsets or a share group's start offsets, and deletes groups.
 //!
 //! An offset outside the log is clamped to the nearest valid one, with a remark in the result.
 //!
@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kuorum_admin_api::{OffsetReset, ResetPartition, ResetTo};
+use kuorum_coordinator::group::share::ShareGroup;
 use kuorum_coordinator::{Commit, Committer, GroupDescription, State};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::rpc::RpcError;
@@ -104,6 +105,24 @@ fn empty(group: &str, description: &GroupDescription) -> Result<(), RpcError> {
     Err(RpcError::new(ErrorCode::NonEmptyGroup, sentence))
 }
 
+/// Like [`empty`], for a share group.
+fn empty_share(group: &str, share: &ShareGroup) -> Result<(), RpcError> {
+    let names = share.members().take(NAMED).map(|(id, member, _)| {
+        let host = member.client_host.trim_start_matches('/');
+        format!("{} on {host} ({id})", member.client_id)
+    });
+    let names = Vec::from_iter(names).join(", ");
+    match share.members().count() {
+        0 => Ok(()),
+        count => Err(RpcError::new(
+            ErrorCode::NonEmptyGroup,
+            format!(
+                "group {group:?} is in use, and nothing was changed. Stop its {count} member(s) first: {names}"
+            ),
+        )),
+    }
+}
+
 impl GroupWatch {
     /// Plans an offset reset and, unless it is a dry run, commits the new offsets.
     ///
@@ -113,6 +132,9 @@ impl GroupWatch {
     /// otherwise as [`Self::describe`].
     pub(super) async fn reset(&self, reset: &Reset) -> Result<Vec<OffsetReset>, RpcError> {
         let group = reset.group.as_str();
+        if let Some(share) = self.share_group(group) {
+            return Box::pin(self.reset_share(reset, share)).await;
+        }
         let found = self.coordinators.act(group, |shard, _, _| {
             shard.describe(group).zip(shard.overview_of(group))
         });
@@ -131,6 +153,55 @@ impl GroupWatch {
                     .collect()
             }
         };
+        let mut steps = self.plan(reset, &committed).await?;
+        self.count_unread(&mut steps).await;
+        if !reset.dry_run {
+            self.commit_reset(group, &steps).await?;
+        }
+        Ok(steps)
+    }
+
+    async fn reset_share(
+        &self,
+        reset: &Reset,
+        share: ShareGroup,
+    ) -> Result<Vec<OffsetReset>, RpcError> {
+        let group = reset.group.as_str();
+        empty_share(group, &share)?;
+        let mut starts = BTreeMap::new();
+        for at in self.describe_share(group, share).await.partitions {
+            if at.share.is_none() {
+                return Err(elsewhere(group, ErrorCode::CoordinatorLoadInProgress));
+            }
+            starts.extend(
+                at.committed_offset
+                    .map(|start| ((at.topic, at.partition), start)),
+            );
+        }
+        let steps = self.plan(reset, &starts).await?;
+        let image = self.leaders.metadata.image();
+        let offsets = Vec::from_iter(steps.iter().filter_map(|step| {
+            Some((
+                image.topic(&step.topic)?.id,
+                step.partition,
+                Offset(step.new_offset?),
+            ))
+        }));
+        if !reset.dry_run {
+            let results = self.share_groups.reset_offsets(group, &offsets).await;
+            self.invalidate();
+            let done = results.and_then(|each| each.into_iter().collect::<Result<(), _>>());
+            done.map_err(|error| self.refused(group, error))?;
+        }
+        Ok(steps)
+    }
+
+    /// Computes the new offsets from the group's current ones and the leaders' logs.
+    async fn plan(
+        &self,
+        reset: &Reset,
+        committed: &BTreeMap<(String, PartitionIndex), i64>,
+    ) -> Result<Vec<OffsetReset>, RpcError> {
         let image = self.leaders.metadata.image();
         let selected_partitions =
             selected_partitions(&image, reset.topics.as_deref(), committed.keys().cloned())?;
@@ -172,10 +243,6 @@ impl GroupWatch {
                 lag: new_offset.map(|offset| place.unread_from(Offset(offset)).records),
                 remark,
             });
-        }
-        self.count_unread(&mut steps).await;
-        if !reset.dry_run {
-            self.commit_reset(group, &steps).await?;
         }
         Ok(steps)
     }
@@ -238,6 +305,12 @@ impl GroupWatch {
     /// # Errors
     /// As [`Self::reset`].
     pub(super) async fn delete(&self, group: &str) -> Result<(), RpcError> {
+        if let Some(share) = self.share_group(group) {
+            empty_share(group, &share)?;
+            let deleted = self.share_groups.delete(group).await;
+            self.invalidate();
+            return deleted.map_err(|error| self.refused(group, error));
+        }
         let (description, _) = self.find(group)?;
         empty(group, &description)?;
         let deleted = self

@@ -13,18 +13,21 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use kuorum_metadata::rpc::internal::{
     CoordinatorPage, GroupRequest, ListQuery, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS,
-    PATH_OFFSETS, PATH_RESET_GROUP,
+    PATH_OFFSETS, PATH_RESET_GROUP, PATH_SHARE_PROBLEMS, PATH_UNBLOCK_KEYS, UnblockRequest,
 };
 use kuorum_metadata::rpc::mirror_sync::{CopyOffsets, PATH_COPY_OFFSETS};
 
 use super::change::Reset;
 use super::leaders::OffsetsQuery;
+use super::shares::live::{LiveQuery, PATH_LIVE};
 use crate::http::common::{
     HttpServices, WeakServices, has_cluster_id, reply, shutting_down, wrong_cluster,
 };
 
 /// Maximum number of groups per response.
 const GROUPS: usize = 1_001;
+/// Maximum number of share-partitions in a list of problems.
+const MAX_PROBLEMS: usize = 5_000;
 /// Maximum size of a request body. The largest bodies are other brokers' lists of partition offset
 /// queries.
 const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
@@ -38,6 +41,9 @@ pub fn routes() -> Router<Weak<HttpServices>> {
         .route(PATH_COPY_OFFSETS, post(copy_offsets))
         .route(PATH_DELETE_GROUP, post(delete))
         .route(PATH_OFFSETS, post(places))
+        .route(PATH_LIVE, post(share_partitions))
+        .route(PATH_SHARE_PROBLEMS, get(share_problems))
+        .route(PATH_UNBLOCK_KEYS, post(unblock))
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
 }
 
@@ -55,11 +61,7 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
         return shutting_down();
     };
     let Some(survey) = services.group_watch.survey().await else {
-        return (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "collecting the groups' lag timed out\n",
-        )
-            .into_response();
+        return survey_timed_out();
     };
     let limit = query.limit.unwrap_or(GROUPS).min(GROUPS);
     let wanted = survey
@@ -74,6 +76,70 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
         unreachable_brokers: survey.silent.iter().copied().collect(),
     })
     .into_response()
+}
+
+fn survey_timed_out() -> Response {
+    let reason = "collecting the groups' lag timed out\n";
+    (StatusCode::SERVICE_UNAVAILABLE, reason).into_response()
+}
+
+async fn share_problems(State(services): WeakServices) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    let Some(survey) = services.group_watch.survey().await else {
+        return survey_timed_out();
+    };
+    let mut items = Vec::new();
+    for (name, group) in survey
+        .groups
+        .iter()
+        .filter(|it| it.1.summary.share.is_some())
+    {
+        for mut at in group.partitions.iter().cloned() {
+            let is_fine = at.share.as_mut().is_some_and(|it| {
+                it.blocked.truncate(1);
+                it.in_flight.is_some()
+                    && it.blocked_keys == 0
+                    && it.dead_letter_error.is_none()
+                    && it.full_window.is_none()
+            });
+            if !is_fine && items.len() < MAX_PROBLEMS {
+                items.push((name, at));
+            }
+        }
+    }
+    Json(CoordinatorPage {
+        items,
+        partitions: survey.partitions.clone(),
+        unreachable_brokers: survey.silent.iter().copied().collect(),
+    })
+    .into_response()
+}
+
+async fn share_partitions(
+    State(services): WeakServices,
+    Json(queries): Json<Vec<LiveQuery>>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    let queries: Vec<&LiveQuery> = queries.iter().collect();
+    Json(services.group_watch.answer_live(&queries).await).into_response()
+}
+
+async fn unblock(
+    State(services): WeakServices,
+    headers: HeaderMap,
+    Json(request): Json<UnblockRequest>,
+) -> Response {
+    let Some(services) = services.upgrade() else {
+        return shutting_down();
+    };
+    match has_cluster_id(&services, &headers) {
+        true => reply(services.group_watch.unblock(&request).await),
+        false => wrong_cluster(),
+    }
 }
 
 async fn describe(State(services): WeakServices, Json(request): Json<GroupRequest>) -> Response {

@@ -15,6 +15,7 @@ use kuorum_protocol::{BrokerId, Offset, PartitionIndex, Timestamp};
 use kuorum_storage::Backlog;
 use kuorum_transport::Clock;
 use kuorum_transport::http::client::{Client, read_body};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -192,8 +193,25 @@ impl Leaders {
         if leader == self.me {
             return Some(self.answer(queries).await);
         }
+        let mut search = Duration::ZERO;
+        if queries.iter().any(|it| it.time.is_some()) && image.remote_logs().next().is_some() {
+            search = SEARCH_TIMEOUT;
+        }
+        self.post(image, leader, PATH_OFFSETS, queries, search)
+            .await
+    }
+
+    /// Sends queries to another broker, and waits `extra` longer than their number warrants.
+    pub async fn post<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        image: &MetadataImage,
+        leader: BrokerId,
+        path: &str,
+        queries: &[Q],
+        extra: Duration,
+    ) -> Option<Vec<A>> {
         let address = &image.broker(leader)?.http;
-        let request = self.http.post(address, PATH_OFFSETS).json(queries);
+        let request = self.http.post(address, path).json(queries);
         let exchange = async {
             let answer = request.send().await.ok()?;
             if !answer.status().is_success() {
@@ -205,10 +223,7 @@ impl Leaders {
             let places: Vec<_> = serde_json::from_slice(&body).ok()?;
             (places.len() == queries.len()).then_some(places)
         };
-        let mut deadline = DEADLINE + TIMEOUT_PER_QUERY * queries.len() as u32;
-        if queries.iter().any(|it| it.time.is_some()) && image.remote_logs().next().is_some() {
-            deadline += SEARCH_TIMEOUT;
-        }
+        let deadline = DEADLINE + TIMEOUT_PER_QUERY * queries.len() as u32 + extra;
         timeout(deadline, exchange).await.ok()?
     }
 

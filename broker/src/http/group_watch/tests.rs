@@ -15,7 +15,7 @@ use kuorum_transport::http::client::{self, Body, Transport};
 use super::change::{Chosen, Reset};
 use super::*;
 use crate::coordinators::groups::COMMIT_TIMEOUT;
-use crate::testing::{ME, TestBroker, Topic, batch_at, topic_id};
+use crate::testing::{TestBroker, Topic, batch_at, topic_id};
 
 const GROUP: &str = "billing";
 
@@ -69,12 +69,7 @@ impl Fixture {
         let services = &broker.services;
         let silence = FailingTransport::default();
         let watch = Arc::new(GroupWatch::new(
-            ME,
-            services.clock.clone(),
-            Arc::clone(&services.metadata),
-            Arc::clone(&services.replicas),
-            Arc::clone(&services.remote),
-            Arc::clone(&services.coordinators),
+            services,
             Client::with_transport(silence.clone()),
         ));
         let stop = CancellationToken::new();

@@ -18,7 +18,7 @@ use crate::metrics::metric_table;
 /// count only in the per-topic totals.
 const MAX_PARTITIONS: usize = 10_000;
 /// Maximum number of groups with their own series.
-const MAX_GROUPS: usize = 10_000;
+pub(super) const MAX_GROUPS: usize = 10_000;
 
 const STATES: [State; 6] = [
     State::Empty,
@@ -94,7 +94,11 @@ pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: O
     let series = GroupSeries::default();
     series.register(registry);
     let mut exported = 0;
-    for (index, (name, group)) in survey.groups.iter().enumerate() {
+    let groups = survey
+        .groups
+        .iter()
+        .filter(|it| it.1.summary.share.is_none());
+    for (index, (name, group)) in groups.enumerate() {
         let labels = [("consumergroup", name.clone())];
         let has_series = index < MAX_GROUPS;
         if has_series {

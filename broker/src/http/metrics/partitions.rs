@@ -161,6 +161,7 @@ pub fn scrape(
     register_traffic(&mut page.registry, topics.into_values());
     if let Some(groups) = groups {
         super::groups::register_series(&mut page.registry, groups, topic);
+        super::shares::register_series(&mut page.registry, groups, topic);
     }
     format.encode(&page.registry)
 }

@@ -116,6 +116,7 @@ impl<'a> Member<'a> {
                 .share_partition(allowed)
                 .ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let ticket = partition.acknowledge(self.id, batches)??;
+            self.count_acknowledged(batches);
             if renews && partition.is_ordered() {
                 session.hold_ordered(&partition, Instant::now() + self.settings.lock_duration);
             }
@@ -124,6 +125,25 @@ impl<'a> Member<'a> {
         all.iter()
             .map(|(key, batches)| (*key, apply(*key, batches)))
             .collect()
+    }
+
+    fn count_acknowledged(&self, batches: &[Acknowledgement<'_>]) {
+        for (kind, name) in [
+            (Acknowledgement::ACCEPT, "Accept"),
+            (Acknowledgement::RELEASE, "Release"),
+            (Acknowledgement::REJECT, "Reject"),
+            (Acknowledgement::RENEW, "Renew"),
+        ] {
+            let offsets = batches.iter().map(|batch| match batch.types {
+                [all] if *all == kind => batch.last.0.abs_diff(batch.first.0).saturating_add(1),
+                each => each.iter().filter(|it| **it == kind).count() as u64,
+            });
+            let offsets = offsets.fold(0, u64::saturating_add);
+            if offsets > 0 {
+                let counters = &self.cx.metrics.share_acknowledgements;
+                counters.get_or_create(&[("ackType", name)]).inc_by(offsets);
+            }
+        }
     }
 
     /// Closes the session, and waits until the release of its records is stored.

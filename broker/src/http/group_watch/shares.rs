@@ -1,0 +1,197 @@
+//! Reports on share groups.
+//!
+//! Start offsets, blocked keys and due letters come from the stored state, so they are known with
+//! no member connected, and even without a leader. Leaders add what they keep only in memory.
+
+pub(super) mod live;
+mod progress;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_admin_api::{AssignedTopic, Group, GroupDetail, GroupMember};
+use kuorum_coordinator::group::share::{ShareGroup, assignor};
+use kuorum_coordinator::share::state::{DeliveryState, ShareKey};
+use kuorum_metadata::MetadataImage;
+use kuorum_metadata::config_def::group::ORDERING;
+use kuorum_metadata::record::ConfigResource;
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{BrokerId, LeaderEpoch};
+use tokio::time::{Instant, timeout_at};
+
+use super::GroupWatch;
+use super::leaders::OffsetsQuery;
+use super::report::Report;
+use live::LiveQuery;
+use progress::Stored;
+
+/// How long a report waits for the share coordinators.
+const STATE_TIMEOUT: Duration = Duration::from_millis(600);
+/// Added to that for each share-partition.
+const TIMEOUT_PER_STATE: Duration = Duration::from_micros(200);
+/// How often leaders are told to load the share-partitions that have dead letters due.
+const LETTER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+impl GroupWatch {
+    /// Returns a share group, if this broker coordinates one with that name.
+    pub(super) fn share_group(&self, name: &str) -> Option<ShareGroup> {
+        let found = self
+            .coordinators
+            .act(name, |shard, _, _| shard.share_group(name).cloned());
+        found.ok().flatten()
+    }
+
+    pub(super) async fn describe_share(&self, name: &str, group: ShareGroup) -> GroupDetail {
+        let member_details = members(&self.leaders.metadata.image(), &group);
+        let (mut reports, silent) = self.share_reports(&[(name.to_owned(), group)]).await;
+        let report = reports.pop().expect("each group has a report");
+        GroupDetail {
+            group: report.summary,
+            protocol: assignor::NAME.to_owned(),
+            member_details,
+            partitions: report.partitions,
+            unreachable_brokers: silent.iter().map(|broker| broker.0).collect(),
+            filtered: false,
+        }
+    }
+
+    /// Returns a report for each group, and the leaders that did not respond.
+    pub(super) async fn share_reports(
+        &self,
+        groups: &[(String, ShareGroup)],
+    ) -> (Vec<Report>, BTreeSet<BrokerId>) {
+        let image = self.leaders.metadata.image();
+        let mut wanted = Vec::new();
+        for (index, (name, group)) in groups.iter().enumerate() {
+            for (topic_id, partitions) in group.initialized() {
+                let Some(topic) = image.topic_by_id(topic_id) else {
+                    continue;
+                };
+                for partition in partitions {
+                    wanted.push((index, &topic.name, ShareKey::new(name, topic_id, partition)));
+                }
+            }
+        }
+        wanted.sort();
+        let deadline = Instant::now() + STATE_TIMEOUT + TIMEOUT_PER_STATE * wanted.len() as u32;
+        let reads = Vec::from_iter(wanted.iter().map(|(_, _, key)| self.stored(key, deadline)));
+        let states = join_all(reads).await;
+        let (mut of_logs, mut of_memory) = (Vec::new(), Vec::new());
+        for ((_, topic, key), stored) in wanted.iter().zip(&states) {
+            of_logs.push(OffsetsQuery {
+                next: stored.as_ref().and_then(|it| it.start),
+                ..OffsetsQuery::new(topic, key.partition)
+            });
+            of_memory.push(LiveQuery::new(
+                key,
+                stored.as_ref().is_some_and(|it| it.is_active),
+            ));
+        }
+        let (logs, live) = tokio::join!(self.leaders.ask(&of_logs), self.ask_live(&of_memory));
+        let now = self.clock.wall();
+        let mut partitions = vec![Vec::new(); groups.len()];
+        let found = states.into_iter().zip(logs.places).zip(live);
+        for ((index, topic, key), ((stored, log), live)) in wanted.iter().zip(found) {
+            let retention = retention_ms(&image, topic);
+            let at = progress::partition(topic, key.partition, stored, log, live, retention, now);
+            partitions[*index].push(at);
+        }
+        let reports = groups
+            .iter()
+            .zip(partitions)
+            .map(|((name, group), partitions)| {
+                let configs = image.configs_of(&ConfigResource::Group(name.clone()));
+                let ordered = configs
+                    .and_then(|it| it.get(ORDERING))
+                    .is_some_and(|it| it == "key");
+                let lags = || partitions.iter().filter_map(|at| at.lag);
+                let summary = Group {
+                    name: name.clone(),
+                    state: group.state().name().to_owned(),
+                    coordinator: None,
+                    kind: Some("share".to_owned()),
+                    protocol_type: "share".to_owned(),
+                    members: group.members().count(),
+                    generation: group.epoch(),
+                    rebalances: 0,
+                    lag: lags().next().map(|_| lags().sum()),
+                    lag_estimated: false,
+                    lag_ms: partitions.iter().filter_map(|at| at.lag_ms).max(),
+                    unknown_partitions: partitions.len() - lags().count(),
+                    last_commit_ms: None,
+                    stuck: progress::stuck(&partitions),
+                    share: Some(progress::totals(&partitions, ordered)),
+                };
+                Report {
+                    summary,
+                    partitions,
+                }
+            });
+        (reports.collect(), logs.silent)
+    }
+
+    /// Reads a stored state without fencing its leader. Returns `None` if that fails.
+    async fn stored(&self, key: &ShareKey, deadline: Instant) -> Option<Stored> {
+        let read = self.share_state.load(key, LeaderEpoch::UNKNOWN);
+        match timeout_at(deadline, read).await.ok()? {
+            Ok(state) => Some(Stored::from(&state)),
+            // The state has just been deleted.
+            Err(ErrorCode::InvalidRequest | ErrorCode::UnknownTopicOrPartition) => {
+                Some(Stored::default())
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// Makes leaders write the due letters of the states that this broker stores. Otherwise a new
+    /// leader would not learn of them until a member fetches.
+    pub(super) async fn resume_letters(&self) {
+        loop {
+            self.clock.sleep(LETTER_CHECK_INTERVAL).await;
+            let mut due = Vec::new();
+            self.share_state.shards.for_each_loaded(|shard| {
+                for (key, state) in shard.states() {
+                    if state
+                        .ranges
+                        .iter()
+                        .any(|it| it.state == DeliveryState::Archiving)
+                    {
+                        due.push(LiveQuery::new(key, true));
+                    }
+                }
+            });
+            self.ask_live(&due).await;
+        }
+    }
+}
+
+/// Returns how long a topic keeps its records, or `None` if it does not delete them by age.
+fn retention_ms(image: &MetadataImage, topic: &str) -> Option<i64> {
+    let value = |name| image.effective_topic_value(topic, name);
+    let millis: i64 = value("retention.ms")?.parse().ok()?;
+    (millis >= 0 && value("cleanup.policy")?.contains("delete")).then_some(millis)
+}
+
+fn members(image: &MetadataImage, group: &ShareGroup) -> Vec<GroupMember> {
+    let members = group.members().map(|(id, member, current)| {
+        let assigned = current
+            .assigned
+            .iter()
+            .filter_map(|(topic_id, partitions)| {
+                Some(AssignedTopic {
+                    topic: image.topic_by_id(*topic_id)?.name.clone(),
+                    partitions: partitions.iter().copied().collect(),
+                })
+            });
+        GroupMember {
+            member_id: id.to_owned(),
+            instance_id: None,
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.trim_start_matches('/').to_owned(),
+            kind: Some("share".to_owned()),
+            assignment: Some(assigned.collect()),
+        }
+    });
+    members.collect()
+}

@@ -1,0 +1,149 @@
+//! Requests to the leaders of share-partitions: their state in memory, retries and skips.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kuorum_admin_api::FullWindow;
+use kuorum_coordinator::share::partition::Resolution;
+use kuorum_coordinator::share::state::ShareKey;
+use kuorum_metadata::rpc::RpcError;
+use kuorum_metadata::rpc::internal::{UnblockAction, UnblockRequest};
+use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{BrokerId, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use tracing::info;
+
+use crate::coordinators::shares::partitions::ShareStatus;
+use crate::http::group_watch::GroupWatch;
+
+/// POST an array of [`LiveQuery`] → a [`Live`] or `null` for each. Only brokers call this.
+pub(crate) const PATH_LIVE: &str = "/internal/v1/groups/share-partitions";
+/// How long a query waits for its share-partition to load.
+const LOAD_TIMEOUT: Duration = Duration::from_millis(400);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LiveQuery {
+    group: String,
+    topic_id: TopicId,
+    partition: PartitionIndex,
+    /// Whether to load the share-partition. Monitoring must not keep idle ones in memory.
+    load: bool,
+}
+
+impl LiveQuery {
+    pub(super) fn new(key: &ShareKey, load: bool) -> Self {
+        Self {
+            group: key.group.to_string(),
+            topic_id: key.topic_id,
+            partition: key.partition,
+            load,
+        }
+    }
+}
+
+/// What only the leader knows. The default describes a share-partition that is not loaded.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Live {
+    pub in_flight: u64,
+    pub full_window: Option<FullWindow>,
+    pub letter_error: Option<String>,
+}
+
+impl From<ShareStatus> for Live {
+    fn from(loaded: ShareStatus) -> Self {
+        Self {
+            in_flight: loaded.status.acquired,
+            full_window: loaded.status.window_full.map(|key| FullWindow {
+                head_offset: key.head.0,
+                records: key.records,
+            }),
+            letter_error: loaded.letter_error,
+        }
+    }
+}
+
+impl GroupWatch {
+    /// Sends each query to its partition's leader, and returns the results in order.
+    pub(super) async fn ask_live(&self, queries: &[LiveQuery]) -> Vec<Option<Live>> {
+        let image = &*self.leaders.metadata.image();
+        let mut led: BTreeMap<BrokerId, (Vec<usize>, Vec<&LiveQuery>)> = BTreeMap::new();
+        for (index, query) in queries.iter().enumerate() {
+            let partition = image.partition(query.topic_id, query.partition);
+            if let Some(leader) = partition.and_then(|it| it.leader) {
+                let (indexes, theirs) = led.entry(leader).or_default();
+                indexes.push(index);
+                theirs.push(query);
+            }
+        }
+        let mut requests = Vec::new();
+        for (leader, (indexes, theirs)) in led {
+            requests.push(async move {
+                let answers = match leader == self.leaders.me {
+                    true => Some(self.answer_live(&theirs).await),
+                    false => {
+                        self.leaders
+                            .post(image, leader, PATH_LIVE, &theirs, Duration::ZERO)
+                            .await
+                    }
+                };
+                indexes.into_iter().zip(answers.unwrap_or_default())
+            });
+        }
+        let answers = join_all(requests).await;
+        let mut results = Vec::from_iter(queries.iter().map(|_| None));
+        for (index, answer) in answers.into_iter().flatten() {
+            results[index] = answer;
+        }
+        results
+    }
+
+    /// Answers queries as the leader, with `None` where a share-partition did not load in time.
+    pub(crate) async fn answer_live(&self, queries: &[&LiveQuery]) -> Vec<Option<Live>> {
+        let mut loaded = HashMap::new();
+        for status in self.shares.statuses() {
+            loaded.insert(status.key.clone(), status);
+        }
+        let mut answers = Vec::with_capacity(queries.len());
+        for query in queries {
+            let key = ShareKey::new(&query.group, query.topic_id, query.partition);
+            let known = loaded.remove(&key).map(Live::from).unwrap_or_default();
+            // Loading also notices a reset, which would have ended these problems.
+            let load = query.load || known.full_window.is_some() || known.letter_error.is_some();
+            answers.push(async move {
+                if !load {
+                    return Some(known);
+                }
+                let status = timeout(LOAD_TIMEOUT, Box::pin(self.shares.load(&key))).await;
+                status.ok()?.ok().map(Live::from)
+            });
+        }
+        join_all(answers).await
+    }
+
+    /// Retries or skips blocked records of a partition that this broker leads. Returns their number
+    /// once the change is stored.
+    pub(crate) async fn unblock(&self, request: &UnblockRequest) -> Result<u64, RpcError> {
+        let key = ShareKey::new(&request.group, request.topic_id, request.partition);
+        let resolution = match request.action {
+            UnblockAction::Retry => Resolution::Retry,
+            UnblockAction::Skip => Resolution::Skip,
+        };
+        let resolved = self.shares.resolve(&key, resolution, request.offset).await;
+        self.invalidate();
+        info!(
+            ?request,
+            ?resolved,
+            "an operator resolved blocked records of a share group"
+        );
+        resolved.map_err(|error| {
+            let message = format!(
+                "the leader could not confirm the change ({}): it may have been applied, so check \
+                 before retrying",
+                error.name()
+            );
+            RpcError::new(ErrorCode::RequestTimedOut, message)
+        })
+    }
+}

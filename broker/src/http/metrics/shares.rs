@@ -1,0 +1,76 @@
+//! Share group metrics, by group and topic.
+//!
+//! Invariant: only a group's coordinator reports it, so a sum over the brokers counts it once.
+
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use super::groups::MAX_GROUPS;
+use crate::http::group_watch::Survey;
+use crate::metrics::metric_table;
+
+type ByTopic = Family<[(&'static str, String); 2], Gauge>;
+
+metric_table! {
+    /// The share groups' series of one scrape.
+    struct ShareSeries {
+        members: Family<[(&'static str, String); 1], Gauge> = "kuorum_sharegroup_members", "Members";
+        lag: ByTopic = "kuorum_sharegroup_lag", "Unfinished offsets, as in Kafka";
+        age: ByTopic = "kuorum_sharegroup_unfinished_age_seconds",
+            "The age of the oldest unfinished record, 0 if there is none";
+        waiting: ByTopic = "kuorum_sharegroup_waiting_records", "Records that are neither in flight nor failed";
+        in_flight: ByTopic = "kuorum_sharegroup_in_flight_records", "Records that members hold";
+        blocked: ByTopic = "kuorum_sharegroup_blocked_keys", "Keys that wait for a retry or skip";
+        letters: ByTopic = "kuorum_sharegroup_failing_dead_letters",
+            "Dead letters that are due in partitions whose last attempt to write some failed";
+        windows: ByTopic = "kuorum_sharegroup_full_windows", "Partitions whose ordering window is full";
+        unknown: ByTopic = "kuorum_sharegroup_unknown_partitions",
+            "Partitions that some of the other series leave out, because a figure is unknown";
+    }
+}
+
+/// Registers the series of each share group in `survey`, for one topic or all.
+pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: Option<&str>) {
+    let series = ShareSeries::default();
+    series.register(registry);
+    let groups = survey.groups.iter();
+    for (name, group) in groups
+        .filter(|(_, it)| it.summary.share.is_some())
+        .take(MAX_GROUPS)
+    {
+        let members = group.summary.members as i64;
+        series
+            .members
+            .get_or_create(&[("group", name.clone())])
+            .set(members);
+        let partitions = group.partitions.iter();
+        for at in partitions.filter(|at| topic.is_none_or(|topic| topic == at.topic)) {
+            let labels = [("group", name.clone()), ("topic", at.topic.clone())];
+            let add = |family: &ByTopic, value: Option<u64>| {
+                if let Some(value) = value {
+                    family.get_or_create(&labels).inc_by(value.cast_signed());
+                }
+            };
+            let share = at.share.as_ref();
+            let waiting = share.and_then(|it| it.waiting);
+            add(&series.lag, at.lag.map(i64::unsigned_abs));
+            add(&series.waiting, waiting);
+            add(&series.unknown, Some(waiting.is_none().into()));
+            add(&series.blocked, share.map(|it| it.blocked_keys));
+            if let Some(share) = share.filter(|it| it.in_flight.is_some()) {
+                let error = share.dead_letter_error.as_ref();
+                add(&series.in_flight, share.in_flight);
+                add(
+                    &series.letters,
+                    Some(error.map_or(0, |_| share.pending_dead_letters)),
+                );
+                add(&series.windows, Some(share.full_window.is_some().into()));
+            }
+            if let Some(age) = at.lag_ms {
+                let oldest = series.age.get_or_create(&labels);
+                oldest.set(oldest.get().max(age / 1_000));
+            }
+        }
+    }
+}
