@@ -313,9 +313,10 @@ cluster_is_healthy() {
     done
     for n in "${NODES[@]}"; do
         body=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/cluster/health 2>/dev/null | tr -d ' \r\n') || continue
-        # ACLs without certificates are the caller's choice, and waiting does not change it.
-        [[ $body == *'"healthy":true'* ]] ||
-            [ "$(grep -o '"code":"[A-Z_]*"' <<<"${body%%\"notes\":*}")" = '"code":"NODE_PORTS_OPEN"' ] || continue
+        # Waiting cures neither ACLs without certificates nor a share group's failed records.
+        [[ $body == *'"healthy":'* ]] || continue
+        grep -o '"code":"[A-Z_]*"' <<<"${body%%\"notes\":*}" |
+            grep -Ev 'NODE_PORTS_OPEN|SHARE_KEYS_BLOCKED|DEAD_LETTERS_FAILING' >/dev/null && continue
         body=$(http_get "$(host "$n")" "$(admin_port "$n")" /api/v1/brokers 2>/dev/null | tr -d ' \r\n') || continue
         [ "$(grep -o '"state":"active"' <<<"$body" | wc -l)" -ge "$(members | grep -c broker)" ] && return 0
     done

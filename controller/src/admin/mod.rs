@@ -52,10 +52,10 @@ use http::problem::{ApiError, ProblemCode};
 use http::{context, ignored_input, openapi, relay, web_page};
 use routes::mirrors::{checks, follow, rejoin, switch};
 use routes::{
-    acls, annotations, archive, audit, balancer, brokers, clients, configs, elections, epochs,
-    events, features, groups, health, incidents, index, matrix, metrics, mirrors, partitions,
-    probes, quorum, quotas, rates, reassignments, records, recovery, restore, salvage, scrub,
-    sizes, stop_checks, topics, transactions, truncation, user_imports, users,
+    acls, annotations, archive, audit, balancer, blocked_keys, brokers, clients, configs,
+    elections, epochs, events, features, groups, health, incidents, index, matrix, metrics,
+    mirrors, partitions, probes, quorum, quotas, rates, reassignments, records, recovery, restore,
+    salvage, scrub, sizes, stop_checks, topics, transactions, truncation, user_imports, users,
 };
 
 /// The largest body of an admin request.
@@ -281,6 +281,8 @@ paths! {
     get "/groups/{group}" groups::get, Group(Describe);
     delete "/groups/{group}" groups::delete, Group(Delete), Changes(objects::group);
     put "/groups/{group}/offsets" groups::reset, Group(Read), ChangesOrDryRun(objects::group);
+    post "/groups/{group}/retry" blocked_keys::retry, Group(Read), Changes(objects::blocked_keys);
+    post "/groups/{group}/skip" blocked_keys::skip, Group(Read), Changes(objects::blocked_keys);
     get "/transactions" transactions::list, Filtered("DESCRIBE on the transactional id");
     get "/transactions/{id}" transactions::get, TransactionalId(Describe);
     post "/transactions/{id}/abort" transactions::abort, TransactionalId(Write),

@@ -1,20 +1,23 @@
-//! Consumer groups, which only their coordinators know.
+//! Consumer groups and share groups, which only their coordinators know.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kuorum_admin_api::{Group, GroupDetail, MAX_PAGE_SIZE, OffsetReset, ResetOffsets};
+use kuorum_admin_api::{
+    Group, GroupDetail, GroupPartition, MAX_PAGE_SIZE, OffsetReset, ResetOffsets,
+};
 use kuorum_metadata::MetadataImage;
 use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
-use kuorum_metadata::rpc::RpcError;
 use kuorum_metadata::rpc::internal::{
     GroupRequest, ListQuery, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS, PATH_RESET_GROUP,
+    PATH_SHARE_PROBLEMS, PATH_UNBLOCK_KEYS, UnblockAction, UnblockRequest,
 };
-use kuorum_protocol::BrokerId;
+use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, RpcError};
 use kuorum_protocol::error_code::ErrorCode;
+use kuorum_protocol::{BrokerId, Offset, PartitionIndex};
 use serde::Serialize;
 
 use super::BrokerClient;
-use super::coordinated::{Coordinated, Merged};
+use super::coordinated::{CHANGE_TIMEOUT, Coordinated, Merged, partitions_of};
 
 impl Coordinated for Group {
     const TOPIC: &str = CONSUMER_OFFSETS;
@@ -105,6 +108,65 @@ impl BrokerClient {
         let reset = Reset { group, reset };
         self.changed::<Group, _>(image, cluster_id, group, PATH_RESET_GROUP, &reset)
             .await
+    }
+
+    /// Returns the share groups' partitions that need an operator or whose state is unknown, and
+    /// the partitions of `__consumer_offsets` that no coordinator reported on.
+    pub async fn share_problems(
+        &self,
+        image: &MetadataImage,
+    ) -> (Vec<(String, GroupPartition)>, BTreeSet<PartitionIndex>) {
+        let request = |http: &str| self.client.get(http, PATH_SHARE_PROBLEMS);
+        let pages =
+            self.query_coordinators::<(String, GroupPartition)>(image, CONSUMER_OFFSETS, request);
+        let (mut found, mut missing) = (Vec::new(), partitions_of(image, CONSUMER_OFFSETS));
+        for page in pages.await.into_iter().filter_map(|(_, page)| page) {
+            missing.retain(|index| !page.partitions.contains(index));
+            found.extend(page.items);
+        }
+        (found, missing)
+    }
+
+    /// Asks a partition's leader to retry or skip the blocked record at `offset`, or all of them.
+    /// Returns their number.
+    ///
+    /// # Errors
+    /// LEADER_NOT_AVAILABLE, or REQUEST_TIMED_OUT if the outcome is unknown.
+    pub async fn unblock_keys(
+        &self,
+        image: &MetadataImage,
+        cluster_id: &str,
+        group: &str,
+        at: &GroupPartition,
+        offset: Option<i64>,
+        action: UnblockAction,
+    ) -> Result<u64, RpcError> {
+        let name = format!("{}-{}", at.topic, at.partition);
+        let topic = image.topic(&at.topic);
+        let leader = topic.and_then(|it| image.broker(it.partition(at.partition)?.leader?));
+        let Some((topic, leader)) = topic.zip(leader) else {
+            let message = format!("{name} has no leader");
+            return Err(RpcError::new(ErrorCode::LeaderNotAvailable, message));
+        };
+        let body = UnblockRequest {
+            group: group.to_owned(),
+            topic_id: topic.id,
+            partition: at.partition,
+            offset: offset.map(Offset),
+            action,
+        };
+        let request = self
+            .client
+            .post(&leader.http, PATH_UNBLOCK_KEYS)
+            .json(&body);
+        let request = request.header(HEADER_CLUSTER_ID, cluster_id);
+        self.reply(request, CHANGE_TIMEOUT).await.unwrap_or_else(|| {
+            let message = format!(
+                "the leader of {name} did not respond: the change may have been applied, so check \
+                 before retrying"
+            );
+            Err(RpcError::new(ErrorCode::RequestTimedOut, message))
+        })
     }
 
     /// Deletes a group without members.

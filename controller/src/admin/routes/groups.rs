@@ -39,7 +39,7 @@ const STATES: [&str; 7] = [
     "Dead",
 ];
 
-/// Lists consumer groups, sorted by name, with each group's lag and the age of its oldest unread
+/// Lists groups, sorted by name, with each group's lag and the age of its oldest unread
 /// record. Each coordinator is queried once.
 #[utoipa::path(get, operation_id = "listGroups", tag = "groups", path = "/api/v1/groups", params(GroupQuery), responses(
     (status = 200, body = GroupPage)))]
@@ -76,7 +76,7 @@ pub(crate) async fn list(
     }))
 }
 
-/// Lists all consumer groups, furthest behind first. Groups are sorted by the age of their oldest
+/// Lists all groups, furthest behind first. Groups are sorted by the age of their oldest
 /// unread record, and then by their number of unread records. Each coordinator is queried once per
 /// 1,000 of its groups.
 #[utoipa::path(get, operation_id = "listLag", tag = "groups", path = "/api/v1/lag", params(LagQuery),

@@ -5,6 +5,7 @@ pub(super) mod annotations;
 pub(super) mod archive;
 pub(super) mod audit;
 pub(super) mod balancer;
+pub(super) mod blocked_keys;
 pub(super) mod brokers;
 pub(super) mod clients;
 pub(super) mod configs;

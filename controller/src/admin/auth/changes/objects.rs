@@ -193,6 +193,27 @@ pub(crate) fn partitions(call: &Exchange<'_>, lines: &mut Lines<'_>) {
     }
 }
 
+pub(crate) fn blocked_keys(call: &Exchange<'_>, lines: &mut Lines<'_>) {
+    let items = list(call.output("items"));
+    if items.is_empty() || call.input["all"] != true {
+        return call.push(
+            lines,
+            "GROUP",
+            "group",
+            &["topic", "partition", "offset", "all"],
+        );
+    }
+    for item in items {
+        let status = match item["records"] {
+            Value::Null => Status::Unanswered,
+            _ => Status::Done,
+        };
+        lines.push("GROUP", &text(&call.input["group"]), status, || {
+            pick(item, &["topic", "partition", "records"])
+        });
+    }
+}
+
 pub(crate) fn group(call: &Exchange<'_>, lines: &mut Lines<'_>) {
     let items = list(call.output("items"));
     if items.is_empty() {

@@ -21,6 +21,10 @@ pub(super) enum Subject {
     /// Text that may contain the name of any topic, even a deleted one.
     AnyTopic,
     Group(String),
+    GroupInTopic {
+        group: String,
+        topic: String,
+    },
     /// An open transaction in a topic. Its id is unknown if no coordinator tracks it.
     Transaction {
         topic: String,

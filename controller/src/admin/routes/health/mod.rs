@@ -26,6 +26,7 @@ mod quorum;
 mod rebuilt_files;
 mod replication;
 mod security;
+mod share_groups;
 mod stuck_groups;
 #[cfg(test)]
 mod tests;
@@ -77,6 +78,7 @@ const CHECKS: &[Check] = &[
     |cx| Box::pin(balancer::check(cx)),
     |cx| Box::pin(mirrors::check(cx)),
     |cx| Box::pin(archive::findings(cx.admin, cx.image)),
+    |cx| Box::pin(share_groups::check(cx)),
     |cx| Box::pin(stuck_groups::check(cx)),
 ];
 

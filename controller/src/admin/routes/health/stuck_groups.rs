@@ -24,6 +24,7 @@ pub(super) fn finding(groups: Merged<Group>) -> Finding {
     let stuck: Vec<Item> = groups
         .items
         .into_values()
+        .filter(|group| group.share.is_none())
         .filter_map(|group| Some(Item::group(&group.name).detail(format!("({})", group.stuck?))))
         .collect();
     let meaning = format!(

@@ -28,6 +28,9 @@ fn is_visible(
         Subject::Topic(name) => allows(Describe, Resource::topic(name)),
         Subject::AnyTopic => !hides_topics,
         Subject::Group(name) => allows(Describe, Resource::group(name)),
+        Subject::GroupInTopic { group, topic } => {
+            allows(Describe, Resource::group(group)) && allows(Describe, Resource::topic(topic))
+        }
         // A partition's producers need READ, as in Kafka's DescribeProducers.
         Subject::Transaction { topic, id } => {
             let may_describe = |id| allows(Describe, Resource::transactional_id(id));
@@ -51,6 +54,13 @@ mod tests {
             ("topic", Subject::Topic(name())),
             ("path", Subject::AnyTopic),
             ("group", Subject::Group(name())),
+            (
+                "share",
+                Subject::GroupInTopic {
+                    group: name(),
+                    topic: name(),
+                },
+            ),
             ("untracked", transaction(None)),
             ("tracked", transaction(Some(name()))),
         ];
@@ -58,10 +68,10 @@ mod tests {
             (
                 Describe,
                 ResourceType::Topic,
-                "topic path untracked tracked",
+                "topic path share untracked tracked",
             ),
             (Read, ResourceType::Topic, "untracked tracked"),
-            (Describe, ResourceType::Group, "group"),
+            (Describe, ResourceType::Group, "group share"),
             (Describe, ResourceType::TransactionalId, "tracked"),
         ] {
             let denied = (operation, kind);

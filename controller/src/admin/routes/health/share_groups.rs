@@ -1,0 +1,136 @@
+//! Reports share groups that need an operator. Failed records make the cluster unhealthy, because
+//! retention eventually deletes the records that are held up.
+
+use kuorum_admin_api::GroupPartition;
+use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+use kuorum_protocol::PartitionIndex;
+
+use super::Context;
+use super::finding::{Finding, Item, Subject};
+
+pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
+    if !cx.admin.active.may_decide() || cx.image.topic(SHARE_GROUP_STATE).is_none() {
+        return Vec::new();
+    }
+    let (partitions, missing) = cx.admin.broker_client.share_problems(cx.image).await;
+    findings(&partitions, missing)
+}
+
+/// `missing` are the partitions of `__consumer_offsets` whose groups nobody reported.
+fn findings(
+    partitions: &[(String, GroupPartition)],
+    missing: impl IntoIterator<Item = PartitionIndex>,
+) -> Vec<Finding> {
+    let (mut blocked, mut failing, mut full) = (Vec::new(), Vec::new(), Vec::new());
+    let unreported = |index| Item::cluster(format!("the groups in {CONSUMER_OFFSETS}-{index}"));
+    let mut unknown = Vec::from_iter(missing.into_iter().map(unreported));
+    for (group, at) in partitions {
+        let item = || {
+            let subject = Subject::GroupInTopic {
+                group: group.clone(),
+                topic: at.topic.clone(),
+            };
+            Item::new(subject, format!("{group} in {}-{}", at.topic, at.partition))
+        };
+        let Some(share) = &at.share else {
+            unknown.push(item());
+            continue;
+        };
+        if share.in_flight.is_none() {
+            unknown.push(item());
+        }
+        let left = share.retention_left_ms.map_or_else(String::new, time_left);
+        if let Some(first) = share.blocked.first() {
+            let (keys, offset) = (share.blocked_keys, first.offset);
+            blocked.push(item().detail(format!(
+                "({keys} key(s), the first at offset {offset}{left})"
+            )));
+        }
+        if let Some(error) = &share.dead_letter_error {
+            let letters = share.pending_dead_letters;
+            failing.push(item().detail(format!("({letters} letter(s): {error}{left})")));
+        }
+        if let Some(window) = share.full_window {
+            let (offset, records) = (window.head_offset, window.records);
+            full.push(item().detail(format!(
+                "(the key at offset {offset} has {records} records)"
+            )));
+        }
+    }
+    vec![
+        Finding::problem(
+            "SHARE_KEYS_BLOCKED",
+            blocked,
+            "a record of an ordered share group was rejected or reached the delivery limit, so the \
+             later records of its key are not delivered",
+            "`kuorum groups describe GROUP` lists the records. Fix the cause and run `kuorum groups \
+             retry GROUP --all`, or give a record up with `kuorum groups skip`",
+        ),
+        Finding::problem(
+            "DEAD_LETTERS_FAILING",
+            failing,
+            "a share group's dead letters cannot be written, so their records stay unfinished",
+            "correct the dead-letter topic or the group's errors.deadletterqueue.topic.name; the \
+             letters are retried automatically",
+        ),
+        // Only a note, because a group that works off a backlog fills its window too.
+        Finding::note(
+            "SHARE_WINDOW_FULL",
+            full,
+            "an ordered share group has share.ordering.window.records unfinished records in a \
+             partition, so no key gets newer ones. If the record at that offset is blocked, retry or \
+             skip it. Otherwise its key has a backlog, which is processed one record at a time",
+        ),
+        Finding::problem(
+            "SHARE_GROUPS_UNKNOWN",
+            unknown,
+            "a coordinator or a partition's leader did not report in time, so share groups may have \
+             problems that are not shown",
+            "this passes within seconds after a failover. Otherwise check the brokers",
+        ),
+    ]
+}
+
+fn time_left(millis: i64) -> String {
+    match millis / 60_000 {
+        0 => "; retention may delete records now".to_owned(),
+        minutes @ ..120 => format!("; {minutes} min left before retention"),
+        minutes => format!("; {} h left before retention", minutes / 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::finding::unfiltered;
+    use super::*;
+
+    #[test]
+    fn each_problem_names_its_partition_and_an_unknown_state_is_not_healthy() {
+        let partitions = json!([
+            ["g", { "topic": "t", "partition": 0, "share": {
+                "in_flight": 0, "blocked_keys": 2, "retention_left_ms": 7_200_000,
+                "blocked": [{ "offset": 7, "deliveries": 1, "rejected": true }],
+                "pending_dead_letters": 3, "dead_letter_error": "no topic",
+                "full_window": { "head_offset": 9, "records": 500 },
+            }}],
+            ["g", { "topic": "t", "partition": 1 }],
+        ]);
+        let partitions: Vec<(String, GroupPartition)> = serde_json::from_value(partitions).unwrap();
+        let health = unfiltered(findings(&partitions, [4]));
+        assert_eq!(
+            health.notes[0].sample,
+            ["g in t-0 (the key at offset 9 has 500 records)"]
+        );
+        assert_eq!(
+            Vec::from_iter(health.reasons.iter().map(|it| it.sample.join(", "))),
+            [
+                "g in t-0 (2 key(s), the first at offset 7; 2 h left before retention)",
+                "g in t-0 (3 letter(s): no topic; 2 h left before retention)",
+                "the groups in __consumer_offsets-4, g in t-1",
+            ]
+        );
+        assert!(unfiltered(findings(&[], [])).healthy);
+    }
+}
