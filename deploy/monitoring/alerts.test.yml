@@ -340,6 +340,66 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: kuorum_sharegroup_unfinished_age_seconds{job="kuorum",instance="a",group="g",topic="t"}
+        values: 900x9 901x20
+    alert_rule_test:
+      - {alertname: KuorumShareGroupBehind, eval_time: 14m}
+      - alertname: KuorumShareGroupBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, group: g, topic: t}
+            exp_annotations:
+              summary: Share group g is more than 15 minutes behind on t.
+              description: Run `kuorum groups describe`, and read the workers' logs.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_sharegroup_blocked_keys{job="kuorum",instance="a",group="g",topic="t"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumShareKeysBlocked, eval_time: 14m}
+      - alertname: KuorumShareKeysBlocked
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, group: g, topic: t}
+            exp_annotations:
+              summary: Share group g has blocked keys in t.
+              description: Run `kuorum groups describe`, then `kuorum groups retry` or `skip`.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_sharegroup_failing_dead_letters{job="kuorum",instance="a",group="g",topic="t"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumDeadLettersFailing, eval_time: 14m}
+      - alertname: KuorumDeadLettersFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, group: g, topic: t}
+            exp_annotations:
+              summary: Share group g cannot write dead letters for t.
+              description: Run `kuorum status` for the cause.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
+      - series: kuorum_sharegroup_full_windows{job="kuorum",instance="a",group="g",topic="t"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumShareWindowFull, eval_time: 14m}
+      - alertname: KuorumShareWindowFull
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, group: g, topic: t}
+            exp_annotations:
+              summary: Share group g gets no new records from a partition of t.
+              description: Run `kuorum groups describe` to find the key that fills the window.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
       - series: kuorum_broker_connections{job="kuorum",instance="a",listener="CLIENT"}
         values: 90x9 91x20
       - series: kuorum_broker_connections_limit{job="kuorum",instance="a",listener="CLIENT",set_by="max.connections"}

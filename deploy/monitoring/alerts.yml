@@ -173,6 +173,42 @@ groups:
           description: Run `kuorum groups describe`, and read the consumers' logs.
           runbook: docs/operations.md#when-something-breaks
 
+      - alert: KuorumShareGroupBehind
+        expr: max by (job, group, topic) (kuorum_sharegroup_unfinished_age_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} is more than 15 minutes behind on {{ $labels.topic }}.
+          description: Run `kuorum groups describe`, and read the workers' logs.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumShareKeysBlocked
+        expr: max by (job, group, topic) (kuorum_sharegroup_blocked_keys) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} has blocked keys in {{ $labels.topic }}.
+          description: Run `kuorum groups describe`, then `kuorum groups retry` or `skip`.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumDeadLettersFailing
+        expr: max by (job, group, topic) (kuorum_sharegroup_failing_dead_letters) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} cannot write dead letters for {{ $labels.topic }}.
+          description: Run `kuorum status` for the cause.
+          runbook: docs/operations.md#when-something-breaks
+
+      - alert: KuorumShareWindowFull
+        expr: max by (job, group, topic) (kuorum_sharegroup_full_windows) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Share group {{ $labels.group }} gets no new records from a partition of {{ $labels.topic }}.
+          description: Run `kuorum groups describe` to find the key that fills the window.
+          runbook: docs/operations.md#when-something-breaks
+
       - alert: KuorumConnectionLimitNear
         expr: kuorum_broker_connections / ignoring (set_by) kuorum_broker_connections_limit > 0.9
         for: 5m

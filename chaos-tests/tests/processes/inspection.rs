@@ -14,6 +14,10 @@ use kuorum_chaos_tests::brokers::Brokers;
 use kuorum_chaos_tests::cluster::{LocalCluster, Process};
 use kuorum_chaos_tests::transactional_producer::TransactionalProducer;
 use kuorum_client::{Producer, ProducerRecord};
+use kuorum_protocol::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic,
+};
 use serde_json::json;
 
 const SETTLE: Duration = Duration::from_secs(60);
@@ -230,18 +234,31 @@ async fn every_monitored_metric_exists(cluster: &LocalCluster, admin: &Admin) ->
     // The metrics of groups and of errors appear only once there is one.
     let brokers = Arc::new(Brokers::new(cluster.clients()?));
     assert!(brokers.create("not a name", 1).await.is_err());
-    TransactionalProducer::begin(brokers, Some("group"), "ledger", 1)
+    TransactionalProducer::begin(Arc::clone(&brokers), Some("group"), "ledger", 1)
         .await?
         .add_offsets("billing")
         .await?;
     let reset = json!({"to": "earliest", "topics": [{"topic": "orders"}]});
+    let share = AlterShareGroupOffsetsRequest {
+        group_id: "tellers".to_owned(),
+        topics: vec![AlterShareGroupOffsetsRequestTopic {
+            topic_name: "orders".to_owned(),
+            partitions: vec![AlterShareGroupOffsetsRequestPartition::default()],
+        }],
+    };
     let lags = async || {
+        let link = brokers
+            .link(&brokers.coordinator("tellers").await?.1)
+            .await?;
+        link.call(0, &share, tokio::time::Instant::now() + SETTLE)
+            .await?;
         admin.put("/api/v1/groups/billing/offsets", &reset).await?;
         let lags: GroupLags = admin.get("/api/v1/lag").await?;
-        Ok(lags
-            .items
-            .first()
-            .is_some_and(|group| group.lag == Some(30) && group.lag_ms.is_some()))
+        let known = || lags.items.iter().filter(|group| group.lag_ms.is_some());
+        Ok(
+            known().any(|group| group.name == "billing" && group.lag == Some(30))
+                && known().any(|group| group.share.is_some()),
+        )
     };
     admin.wait_until(SETTLE, "the group lags", lags).await?;
 
