@@ -2,12 +2,13 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
+import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { request } from 'playwright-core'
 
 const run = promisify(execFile)
-const { BIN_DIR } = process.env
+const { BIN_DIR, CONFORMANCE_DIR = '.conformance' } = process.env
 const DEADLINE_MS = 60_000
 
 /** Returns the first truthy result of `probe`. */
@@ -100,8 +101,24 @@ export class Cluster {
 
   /** Creates a group without members, at the start of `topic`. */
   idleGroup(name, topic) {
-    const words = ['groups', 'reset', name, '--topic', topic, '--to-earliest', '--execute']
+    return this.kuorum('groups', 'reset', name, '--topic', topic, '--to-earliest', '--execute')
+  }
+
+  kuorum(...words) {
     return run(`${BIN_DIR}/kuorum`, words, { env: this.#env })
+  }
+
+  /** Starts share_members.py, and returns a function that sends it a command. */
+  shareConsumers() {
+    const words = ['-B', 'chaos-tests/conformance/python/share_members.py']
+    const child = spawn(`${CONFORMANCE_DIR}/python/bin/python`, words, { env: this.#env })
+    this.#children.push(child)
+    child.stderr.pipe(process.stderr)
+    const replies = createInterface(child.stdout)[Symbol.asyncIterator]()
+    return async command => {
+      child.stdin.write(`${command}\n`)
+      return JSON.parse((await replies.next()).value)
+    }
   }
 
   healthy() {

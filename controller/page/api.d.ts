@@ -159,6 +159,11 @@ declare namespace Api {
     state: string
     topic: string
   }
+  type BlockedRecord = {
+    deliveries: number
+    offset: number
+    rejected: boolean
+  }
   type Broker = {
     broker_epoch: number
     decommissioning?: boolean
@@ -372,6 +377,10 @@ declare namespace Api {
     confirm?: string | null
     groups: Array<string>
   }
+  type FullWindow = {
+    head_offset: number
+    records: number
+  }
   type Group = {
     coordinator?: number | null
     generation: number
@@ -383,6 +392,7 @@ declare namespace Api {
     name: string
     protocol_type: string
     rebalances: number
+    share?: null | ShareSummary
     state: string
     stuck?: string | null
     type?: string | null
@@ -430,6 +440,7 @@ declare namespace Api {
     offset_lag?: number | null
     partition: number
     past_end?: boolean
+    share?: null | ShareProgress
     topic: string
     unsubscribed?: boolean
   }
@@ -492,6 +503,10 @@ declare namespace Api {
   type KafkaError = {
     code: number
     name: string
+  }
+  type KeysUnblocked = {
+    group: string
+    items: Array<UnblockedPartition>
   }
   type ListenerAddress = {
     host: string
@@ -1082,6 +1097,23 @@ declare namespace Api {
     mechanism?: string | null
     password: Password
   }
+  type ShareProgress = {
+    blocked: Array<BlockedRecord>
+    blocked_keys: number
+    dead_letter_error?: string | null
+    delivery_error?: string | null
+    full_window?: null | FullWindow
+    in_flight?: number | null
+    pending_dead_letters: number
+    retention_left_ms?: number | null
+    waiting?: number | null
+  }
+  type ShareSummary = {
+    blocked_keys: number
+    in_flight: number
+    ordered: boolean
+    pending_dead_letters: number
+  }
   type Sizes = {
     brokers: Array<BrokerSize>
     filtered?: boolean
@@ -1205,6 +1237,18 @@ declare namespace Api {
     confirm?: string | null
     dry_run?: boolean
     partition?: number | null
+  }
+  type UnblockKeys = {
+    all?: boolean
+    offset?: number | null
+    partition?: number | null
+    topic?: string | null
+  }
+  type UnblockedPartition = {
+    error?: string | null
+    partition: number
+    records?: number | null
+    topic: string
   }
   type UncleanElection = {
     at_ms: number

@@ -62,7 +62,10 @@ export function groupColumns(groups) {
       name: 'Group',
       kind: 'wide',
       sort: ({ name }) => name,
-      cell: ({ name }) => h('a', { href: path`#/groups/${name}` }, name),
+      cell: ({ name, share }) => [
+        h('a', { href: path`#/groups/${name}` }, name),
+        share && h('span.quiet', ' share group'),
+      ],
     },
     { name: 'Behind by', kind: 'number', sort: ({ lag_ms }) => lag_ms, cell: lagTime },
     {

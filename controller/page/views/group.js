@@ -8,6 +8,7 @@ import { groupState, lagRecords, lagTime, largest, meter, partitionLink } from '
 import { action } from '../parts/dialog.js'
 import { field, selectField } from '../parts/fields.js'
 import { badge, card, empty, gaps, heading, loaded, notice, prose, tiles } from '../parts/panel.js'
+import { blockedKeys, shareNotices, sharePartitions } from '../parts/share-group.js'
 import { table } from '../parts/table.js'
 
 /** @import { Change, Values } from '../parts/dialog.js' */
@@ -133,16 +134,20 @@ export default function group(name) {
     return [
       top,
       data.stuck && notice('warn', prose(data.stuck)),
+      shareNotices(data),
       tiles([
         ['State', groupState(data)],
         ['Behind by', lagTime(data)],
-        ['Unread records', lagRecords(data)],
+        [data.share ? 'Unfinished records' : 'Unread records', lagRecords(data)],
         ['Members', number(data.members)],
-        ['Last commit', moment(data.last_commit_ms)],
+        data.share ? ['Order', data.share.ordered ? 'By key' : 'None'] : ['Last commit', moment(data.last_commit_ms)],
       ]),
+      blockedKeys(data),
       card(
         'Partitions',
-        data.partitions.length ? partitionTable(data) : empty('No committed offsets to show'),
+        data.partitions.length
+          ? (data.share ? sharePartitions : partitionTable)(data)
+          : empty('No committed offsets to show'),
         gaps(data),
       ),
       card(

@@ -1,4 +1,4 @@
-// `#/groups`: all consumer groups, those that are furthest behind first.
+// `#/groups`: all consumer groups and share groups, those that are furthest behind first.
 
 import { get } from '../lib/api.js'
 import { counted, moment } from '../lib/format.js'
