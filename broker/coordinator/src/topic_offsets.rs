@@ -1,14 +1,19 @@
-//! Extracts the groups' offsets on one topic from a copy of a partition of `__consumer_offsets`.
+//! Extracts the groups' offsets on one topic from a copy of a partition of `__consumer_offsets` or
+//! `__share_group_state`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 use bytes::Bytes;
 use kuorum_protocol::record::{BatchView, DecompressLimit, EndMarker, RecordsReader};
-use kuorum_protocol::{Offset, ProducerId, TopicId};
+use kuorum_protocol::{Now, Offset, ProducerId, TopicId};
 
 use crate::group::offsets::Offsets;
+use crate::machine::Machine;
 use crate::records::{CommittedOffset, Entry};
+use crate::share::records::decode_key;
+use crate::share::shard::Shard;
+use crate::share::state::ShareKey;
 
 /// The offsets found so far. Unlike a coordinator, it holds nothing about other topics.
 #[derive(Debug)]
@@ -19,6 +24,7 @@ pub struct TopicOffsets {
     groups: BTreeMap<String, Offsets>,
     /// For each producer, the groups in which its open transaction has offsets.
     staging: BTreeMap<ProducerId, BTreeSet<String>>,
+    shares: Option<Shard<()>>,
 }
 
 impl TopicOffsets {
@@ -29,6 +35,16 @@ impl TopicOffsets {
             next: start,
             groups: BTreeMap::new(),
             staging: BTreeMap::new(),
+            shares: None,
+        }
+    }
+
+    /// Reads `__share_group_state` instead of `__consumer_offsets`.
+    #[must_use]
+    pub fn of_share_groups(self) -> Self {
+        Self {
+            shares: Some(Shard::new(0)),
+            ..self
         }
     }
 
@@ -56,9 +72,14 @@ impl TopicOffsets {
         }
         for record in RecordsReader::new(&bytes, DecompressLimit::CONSUMED)? {
             let record = record?;
-            if let Some(key) = &record.key
-                && let Some(entry) = Entry::decode(key, record.value.as_ref())?
-            {
+            let Some(key) = &record.key else {
+                continue;
+            };
+            if let Some(shares) = &mut self.shares {
+                if decode_key(key)?.is_some_and(|(it, _)| it.topic_id == self.topic_id) {
+                    shares.replay(key, record.value.as_ref(), Now::default())?;
+                }
+            } else if let Some(entry) = Entry::decode(key, record.value.as_ref())? {
                 self.apply(entry, batch.is_transactional().then_some(producer));
             }
         }
@@ -83,6 +104,12 @@ impl TopicOffsets {
                 (value, _) => offsets.replay(topic, partition, value),
             }
         }
+    }
+
+    /// Returns the start offset of each share-partition.
+    pub fn start_offsets(&self) -> impl Iterator<Item = (&ShareKey, Offset)> {
+        let states = self.shares.iter().flat_map(|it| it.states());
+        states.map(|(key, state)| (key, state.start_offset))
     }
 
     /// Returns the groups that have offsets in an open transaction.

@@ -36,6 +36,9 @@ pub struct GroupOffset {
 pub struct GroupOffsets {
     pub group: String,
     pub offsets: Vec<GroupOffset>,
+    /// Whether these are a share group's start offsets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_share: bool,
 }
 
 /// What one round read from the source.
@@ -167,6 +170,7 @@ impl Round {
         };
         let groups = self.groups.iter().map(|it| GroupOffsets {
             group: it.group.clone(),
+            is_share: it.is_share,
             offsets: it.offsets.iter().filter_map(copy).collect(),
         });
         Ok(groups.filter(|it| !it.offsets.is_empty()).collect())
@@ -260,6 +264,7 @@ mod tests {
         Round {
             read_at: Timestamp(0),
             groups: vec![GroupOffsets {
+                is_share: false,
                 group: "g".to_owned(),
                 offsets,
             }],

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kuorum_archive::{ArchiveError, ErrorKind, PointPartition, PointTopic, Store};
 use kuorum_coordinator::topic_offsets::TopicOffsets;
-use kuorum_metadata::image::configs::CONSUMER_OFFSETS;
+use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 use kuorum_metadata::mirror_offsets::{GroupOffset, GroupOffsets};
 use kuorum_metadata::restore::TopicRestore;
 use kuorum_metadata::rpc::mirror_sync::CopyResult;
@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use super::Archive;
 
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// How many partitions of `__consumer_offsets` are read at once.
+/// How many partitions of the internal topics are read at once.
 const CONCURRENT_PARTITIONS: usize = 8;
 /// How long removed members get to notice. Clients send heartbeats every three to five seconds.
 const REJOIN_DELAY: Duration = Duration::from_secs(6);
@@ -81,9 +81,17 @@ impl Archive {
         let (image, id) = (self.quorum.image(), restore.topic_id);
         let cluster_id = &self.quorum.identity().cluster_id;
         let brokers = &self.broker_client;
-        let failed = brokers
+        let mut failed = brokers
             .copy_offsets(&image, cluster_id, &found.remaining, false, Some(id))
             .await;
+        let other_type = CopyResult::Code(ErrorCode::GroupIdNotFound.code());
+        for (group, _) in failed.iter().filter(|(_, it)| **it == other_type) {
+            found.groups -= 1;
+            found.missing.push(format!(
+                "group {group} is now of another type, and got no offsets"
+            ));
+        }
+        failed.retain(|_, it| *it != other_type);
         found.remaining.retain(|it| failed.contains_key(&it.group));
         if let Some(CopyResult::Code(code)) = failed.values().next() {
             let (count, error) = (failed.len(), ErrorCode::from(*code));
@@ -112,20 +120,27 @@ impl Archive {
         match point.await {
             Ok(point) => {
                 let source = point.topics.iter().find(|it| it.id == restore.source);
-                let offsets = point.topics.iter().find(|it| it.name == CONSUMER_OFFSETS);
-                if let (Some(source), Some(offsets)) = (source, offsets) {
-                    is_last = point.deleting.contains(&source.name);
-                    let reads = offsets.partitions.iter();
-                    let reads = Vec::from_iter(reads.map(|it| read_offsets(&store, it, source)));
-                    results = stream::iter(reads)
-                        .buffered(CONCURRENT_PARTITIONS)
-                        .collect()
-                        .await;
-                } else if point.excluded.iter().any(|it| it == CONSUMER_OFFSETS) {
-                    found
-                        .missing
-                        .push(format!("{CONSUMER_OFFSETS} was not archived"));
+                let mut reads = Vec::new();
+                for name in [CONSUMER_OFFSETS, SHARE_GROUP_STATE] {
+                    let offsets = point.topics.iter().find(|it| it.name == name);
+                    if let (Some(source), Some(offsets)) = (source, offsets) {
+                        is_last = point.deleting.contains(&source.name);
+                        for partition in &offsets.partitions {
+                            reads.push(read_offsets(
+                                &store,
+                                partition,
+                                source,
+                                name == SHARE_GROUP_STATE,
+                            ));
+                        }
+                    } else if point.excluded.iter().any(|it| it == name) {
+                        found.missing.push(format!("{name} was not archived"));
+                    }
                 }
+                results = stream::iter(reads)
+                    .buffered(CONCURRENT_PARTITIONS)
+                    .collect()
+                    .await;
             }
             Err(error) => results.push(Err(error)),
         }
@@ -149,17 +164,27 @@ impl Archive {
             }
         }
         found.missing.dedup();
+        // A share group's states are spread over the partitions of `__share_group_state`.
+        found.remaining.sort_by(|a, b| a.group.cmp(&b.group));
+        found.remaining.dedup_by(|next, first| {
+            let is_same = next.group == first.group && next.is_share == first.is_share;
+            if is_same {
+                first.offsets.append(&mut next.offsets);
+            }
+            is_same
+        });
         found.groups = found.remaining.len();
         Ok(found)
     }
 }
 
-/// Returns the offsets on `source` that one partition of `__consumer_offsets` holds, and the
-/// groups that have further ones in open transactions.
+/// Returns the offsets on `source` that one partition of `__consumer_offsets` or
+/// `__share_group_state` holds, and the groups that have further ones in open transactions.
 async fn read_offsets(
     store: &Store,
     partition: &PointPartition,
     source: &PointTopic,
+    is_share: bool,
 ) -> Result<(Vec<GroupOffsets>, Vec<String>), ArchiveError> {
     let mut parts = Vec::new();
     let head = partition
@@ -177,6 +202,9 @@ async fn read_offsets(
         parts.push((tail.key.clone(), store.read_tail(tail)));
     }
     let mut offsets = TopicOffsets::new(&source.name, source.id, partition.start);
+    if is_share {
+        offsets = offsets.of_share_groups();
+    }
     for (key, mut pieces) in parts {
         while let Some(mut batches) = pieces.try_next().await? {
             while !batches.is_empty() {
@@ -205,8 +233,25 @@ async fn read_offsets(
         });
         GroupOffsets {
             group: group.to_owned(),
+            is_share,
             offsets: offsets.collect(),
         }
     });
-    Ok((groups.collect(), offsets.undecided().cloned().collect()))
+    let shares = offsets.start_offsets().filter_map(|(key, start)| {
+        let offset = GroupOffset {
+            topic: source.name.clone(),
+            partition: key.partition,
+            offset: start.min(source.partitions.get(key.partition as usize)?.end),
+            ..GroupOffset::default()
+        };
+        Some(GroupOffsets {
+            group: key.group.to_string(),
+            is_share,
+            offsets: vec![offset],
+        })
+    });
+    Ok((
+        groups.chain(shares).collect(),
+        offsets.undecided().cloned().collect(),
+    ))
 }

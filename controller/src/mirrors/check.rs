@@ -283,7 +283,8 @@ impl Findings {
             let (code, message) = match group.group_type.to_ascii_lowercase().as_str() {
                 "share" => (
                     "SHARE_GROUPS",
-                    "this cluster has no share groups, and their state is not copied",
+                    "only settings and start offsets are copied, so these groups repeat the records \
+                     that they have finished above their start",
                 ),
                 "streams" => (
                     "STREAMS_GROUPS",

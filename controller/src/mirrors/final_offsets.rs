@@ -112,6 +112,10 @@ impl Mirrors {
         });
         problems.extend(diverged(strays.map(|it| it.name.clone()).collect()));
         groups.retain(|it| image.group_follows(link, &it.name) && !it.offsets.is_empty());
+        problems.extend(
+            self.copy_share_settings(source, link, &mut groups, promoted.dry_run)
+                .await?,
+        );
         if groups.is_empty() || !promoted.accepts(&problems) {
             return Ok(problems);
         }
@@ -162,7 +166,7 @@ impl Mirrors {
 
 fn positions(groups: &[GroupOffsets]) -> BTreeSet<(&str, &str, PartitionIndex, Offset)> {
     let mut all = BTreeSet::new();
-    for GroupOffsets { group, offsets } in groups {
+    for GroupOffsets { group, offsets, .. } in groups {
         all.extend(
             offsets
                 .iter()

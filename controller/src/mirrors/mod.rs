@@ -10,6 +10,7 @@ mod final_offsets;
 mod follower;
 pub(crate) mod offsets;
 pub mod retention;
+mod share_settings;
 mod source;
 pub mod verify;
 

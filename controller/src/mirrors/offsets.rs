@@ -91,6 +91,10 @@ impl Mirrors {
             .iter()
             .filter(|it| it.commits_after_switch(&image, link));
         rounds.still_at_source = committing.map(|it| it.name.clone()).collect();
+        report.problems.extend(
+            self.copy_share_settings(source, link, &mut groups, false)
+                .await?,
+        );
         let mut round = self.read_round(source, link, groups, &mut rounds).await?;
         round.read_at = read_at;
         rounds.waiting = Some(match rounds.waiting.take() {
@@ -139,6 +143,7 @@ impl Mirrors {
             .groups
             .extend(groups.into_iter().map(|it| GroupOffsets {
                 group: it.name,
+                is_share: it.is_share,
                 offsets: it.offsets,
             }));
         Ok(round)
@@ -229,7 +234,7 @@ impl Mirrors {
         let [mut active, mut failed, mut kept, mut both]: [Vec<String>; 4] = Default::default();
         while !groups.is_empty() {
             let (image, brokers) = (self.quorum.image(), &self.broker_client);
-            groups.retain_mut(|GroupOffsets { group, offsets }| {
+            groups.retain_mut(|GroupOffsets { group, offsets, .. }| {
                 offsets.retain(|it| image.copies_offsets(group, &it.topic));
                 !offsets.is_empty()
             });

@@ -12,6 +12,7 @@ use kuorum_protocol::{LeaderEpoch, Now, Offset, Timestamp};
 use super::Shard;
 use crate::group::classic::State;
 use crate::records::{CommittedOffset, Entry, Origin};
+use crate::share::state::{LocalChange, StateVersion, Summary};
 use crate::step::{Effects, Then};
 
 /// An offset that the source still has is written again this often, so that it does not expire.
@@ -238,11 +239,35 @@ fn keeps(ours: &CommittedOffset, theirs: &SourceOffset, current: Timestamp) -> O
     if (ours.offset, &ours.metadata) == (theirs.offset, &theirs.metadata) {
         return Some(Relation::Same);
     }
-    let is_later = match origin(ours, theirs) {
+    keeps_different(ours.offset, origin(ours, theirs), theirs, current)
+}
+
+/// Returns how a share-partition's start offset relates to the source's, or `None` if the source's
+/// replaces its state. `current` is the group's term.
+pub fn keeps_start(ours: &Summary, theirs: &SourceOffset, current: Timestamp) -> Option<Relation> {
+    let origin = match ours.local_change {
+        None if ours.version != StateVersion::ABSENT => Origin::Source,
+        Some(LocalChange { term, at }) if term >= current => Origin::Local { term, at },
+        // Even with the same start, a rehearsal may have finished records above it.
+        _ => return None,
+    };
+    if ours.start_offset == theirs.offset {
+        return Some(Relation::Same);
+    }
+    keeps_different(ours.start_offset, origin, theirs, current)
+}
+
+fn keeps_different(
+    ours: Offset,
+    origin: Origin,
+    theirs: &SourceOffset,
+    current: Timestamp,
+) -> Option<Relation> {
+    let is_later = match origin {
         Origin::Local { term, at } if term >= current => theirs.changed_at > Some(at),
         _ => return None,
     };
-    match (theirs.offset > ours.offset, is_later) {
+    match (theirs.offset > ours, is_later) {
         (true, true) => None,
         (false, false) => Some(Relation::Moved),
         _ => Some(Relation::Diverged),

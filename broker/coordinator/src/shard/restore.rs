@@ -30,6 +30,9 @@ impl<T> Shard<T> {
         now: Now,
         fx: &mut Effects<T>,
     ) {
+        if self.shares.contains_key(group) {
+            return fx.responses.push((token, Err(ErrorCode::GroupIdNotFound)));
+        }
         let topic = self.topics.name(topic_id);
         let Some(topic) = topic.filter(|it| self.topics.awaits_offsets(it)) else {
             return fx.responses.push((token, Err(ErrorCode::UnknownTopicId)));

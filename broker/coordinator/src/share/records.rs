@@ -26,7 +26,7 @@ const VERSION_AND_DATA_EPOCH: u32 = 19_317;
 const LOCAL_CHANGE: u32 = 19_318;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Snapshot,
     /// The number of updates between the snapshot and this one.
     Update(u16),
@@ -58,7 +58,7 @@ pub(super) fn encode_key(key: &ShareKey, kind: Kind) -> Result<Bytes, WireError>
 }
 
 /// Returns `None` for a record type that this release does not know.
-pub(super) fn decode_key(bytes: &Bytes) -> Result<Option<(ShareKey, Kind)>, WireError> {
+pub(crate) fn decode_key(bytes: &Bytes) -> Result<Option<(ShareKey, Kind)>, WireError> {
     let mut input = Decoder::new(bytes.clone());
     let code = input.get_i16()?;
     if ![SNAPSHOT, UPDATE].contains(&code) {

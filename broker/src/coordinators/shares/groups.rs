@@ -4,6 +4,7 @@
 //! Invariant: they run one at a time for each group, and no member joins during a reset or a
 //! deletion. Each can be interrupted anywhere, and then repeated.
 
+mod copy;
 mod lookup;
 mod positions;
 

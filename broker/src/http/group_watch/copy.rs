@@ -44,6 +44,14 @@ impl GroupWatch {
             changed_at: it.changed_at,
         });
         let (group, offsets) = (copied.group.as_str(), Vec::from_iter(offsets));
+        if copied.is_share {
+            let groups = &self.share_groups;
+            let Some(topic_id) = restored else {
+                return groups.copy_offsets(group, &offsets, dry_run).await;
+            };
+            groups.restore_offsets(group, topic_id, &offsets).await?;
+            return Ok(Relation::Same);
+        }
         let mut relation = Relation::Same;
         let written =
             self.coordinators

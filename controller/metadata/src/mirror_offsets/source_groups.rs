@@ -26,6 +26,7 @@ const REMEMBERED_MS: i64 = 3_600_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceGroup {
     pub name: String,
+    pub is_share: bool,
     pub has_members: bool,
     /// Whether it never had a member.
     pub is_standalone: bool,

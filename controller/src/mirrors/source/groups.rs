@@ -30,7 +30,7 @@ impl Source {
         .await
     }
 
-    /// Returns the matching consumer groups with their committed offsets, which never include those
+    /// Returns the matching groups with their committed offsets, which never include those
     /// of an unfinished transaction. If `require_stable` is true, a partition that such a
     /// transaction may still change is reported as unstable instead, and the members'
     /// subscriptions are read too.
@@ -62,7 +62,9 @@ impl Source {
         require_stable: bool,
     ) -> Result<Vec<SourceGroup>, SourceError> {
         let mut listed = self.list_groups_at(broker).await?;
-        listed.retain(|group| commits_offsets(group) && matches(&group.group_id));
+        listed.retain(|group| matches(&group.group_id));
+        let shares = Vec::from_iter(listed.extract_if(.., |it| it.protocol_type == "share"));
+        listed.retain(commits_offsets);
         self.add_states(broker, &mut listed).await?;
         let version = self.link(broker).await?.version(ApiKey::OffsetFetch)?;
         let is_batched = version >= BATCHED_OFFSET_FETCH;
@@ -78,6 +80,7 @@ impl Source {
                 self.add_subscriptions(broker, groups).await?;
             }
         }
+        groups.extend(Box::pin(self.share_groups_at(broker, &shares)).await?);
         Ok(groups)
     }
 

@@ -8,6 +8,7 @@ mod commits;
 mod error;
 mod groups;
 mod security;
+mod share_groups;
 mod topics;
 
 use std::time::Duration;
@@ -18,6 +19,7 @@ use kuorum_protocol::RequestMessage;
 use kuorum_transport::{Backoff, Clock, Instant};
 
 pub use error::SourceError;
+pub(super) use share_groups::GroupSettings;
 #[cfg(test)]
 pub(super) use topics::Setting;
 pub(super) use topics::{Listing, Offsets, Settings};

@@ -23,7 +23,7 @@ use thiserror::Error;
 use super::follower::{is_expected_here, is_same_topic};
 use super::retention::{self, KEEPS_LESS, Retention};
 use super::source::Listing;
-use super::{Mirrors, Source, SourceError};
+use super::{Mirrors, Source, SourceError, share_settings};
 use compare::{Aborted, Comparison, Extent, Side, Step};
 
 /// After this long, a request returns what it has compared.
@@ -230,6 +230,13 @@ impl Run<'_> {
         for (code, messages) in [("OFFSETS_DIFFER", offsets), ("ACLS_DIFFER", acls)] {
             page.problems
                 .extend(messages.into_iter().map(|it| problem(code, None, it)));
+        }
+        let reported = mirrors.report(&link.name).unwrap_or_default().problems;
+        for it in reported
+            .into_iter()
+            .filter(|it| it.code == share_settings::NOT_COPIED)
+        {
+            page.problems.push(problem(it.code, None, it.message));
         }
         page.warnings = offsets::only_here(mirrors, source, link, &following).await?;
         Ok(page)

@@ -142,7 +142,8 @@ async fn at_source(
             let end = ends
                 .get(&it.topic)
                 .and_then(|(_, ends)| ends.get(it.partition as usize));
-            if let Some(end) = end {
+            // A share group has no start offset in a partition that it has not begun to read.
+            if let Some(end) = end.filter(|_| it.offset.0 >= 0) {
                 let commit = (it.offset.min(*end).0, it.metadata);
                 commits.insert((group.name.clone(), it.topic, it.partition), commit);
             }

@@ -1,8 +1,9 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use kuorum_protocol::TopicId;
+use kuorum_protocol::{PartitionIndex, Timestamp, TopicId};
 
 use super::*;
+use crate::shard::mirror::{Relation, SourceOffset, keeps_start};
 use crate::share::state::{Cause, DeliveryState, Holder, StateRange};
 
 type Outcome = Result<StateResponse, ErrorCode>;
@@ -304,6 +305,72 @@ fn damaged_records_are_refused_or_give_valid_ranges() {
         assert!(
             shard.states().all(|(_, it)| are_valid(&it.ranges)),
             "seed {seed}"
+        );
+    }
+}
+
+/// A cluster whose groups follow a mirror in term 0.
+#[derive(Debug)]
+struct Mirrored;
+
+impl Topics for Mirrored {
+    fn find(&self, _: &str) -> Option<(TopicId, PartitionIndex)> {
+        None
+    }
+
+    fn name(&self, _: TopicId) -> Option<&str> {
+        Some("t")
+    }
+
+    fn each(&self, _: &mut dyn FnMut(&str)) {}
+
+    fn mirror_term(&self, _: &str, _: &str) -> Option<Timestamp> {
+        Some(Timestamp(0))
+    }
+}
+
+#[test]
+fn a_mirror_replaces_its_own_copies_and_rehearsals_but_not_work_done_here() {
+    // After a copy of 5: the start that a leader writes, the source's start, when that changed,
+    // and the group's term.
+    for row @ (written, start, changed_at, term, expected) in [
+        (5, 5, None, 0, Some(Relation::Same)),
+        (5, 2, None, 0, None),
+        (8, 5, None, 0, Some(Relation::Moved)),
+        (8, 6, Some(99), 0, Some(Relation::Diverged)),
+        (8, 9, Some(99), 0, None),
+        (8, 8, None, 50, None),
+    ] {
+        let mut store = Store::new();
+        store.shard.learn(Arc::new(Mirrored));
+        let copy = Initialize {
+            start_offset: Offset(5),
+            ..RESET
+        };
+        assert_eq!(
+            store.call(StateRequest::Copy(copy, store.state().version)),
+            DONE
+        );
+        assert_eq!(
+            store.call(StateRequest::Write(store.update(written, Vec::new()))),
+            DONE
+        );
+        store.call(StateRequest::Load(LeaderEpoch(2))).unwrap();
+        store.fail_over();
+        let Ok(StateResponse::Summary(ours)) = store.call(StateRequest::Summary) else {
+            panic!("no summary");
+        };
+        let theirs = SourceOffset {
+            topic: "t".to_owned(),
+            partition: 0,
+            offset: Offset(start),
+            metadata: String::new(),
+            changed_at: changed_at.map(Timestamp),
+        };
+        assert_eq!(
+            keeps_start(&ours, &theirs, Timestamp(term)),
+            expected,
+            "{row:?}"
         );
     }
 }

@@ -378,6 +378,7 @@ impl World {
 
 fn round(groups: Vec<SourceGroup>, ends: &Ends) -> Round {
     let groups = groups.into_iter().map(|it| GroupOffsets {
+        is_share: it.is_share,
         group: it.name,
         offsets: it.offsets,
     });

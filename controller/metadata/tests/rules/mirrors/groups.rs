@@ -100,6 +100,7 @@ fn only_groups_that_read_the_topics_block_a_promotion() {
             name: "billing".to_owned(),
             has_members,
             is_standalone: false,
+            is_share: false,
             subscribed,
             offsets: committed.iter().map(|it| offset(it, 0)).collect(),
             unstable_topics,
