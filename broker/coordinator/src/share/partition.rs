@@ -15,6 +15,7 @@ mod status;
 mod stored;
 #[cfg(test)]
 mod tests;
+mod truncation;
 mod types;
 mod unordered;
 mod window;

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use kuorum_protocol::message::Field;
-use kuorum_protocol::messages::read_share_group_state::StateBatch;
+use kuorum_protocol::messages::read_share_group_state::{EpochStart, StateBatch};
 use kuorum_protocol::wire::{Decoder, Encoder, Tagged, WireError};
 use kuorum_protocol::{LeaderEpoch, Offset, Timestamp, TopicId};
 use uuid::Uuid;
@@ -24,6 +24,7 @@ const DELIVERY_COMPLETE_COUNT: u32 = 0;
 // These tags are specific to Kuorum. The high numbers avoid those that Kafka may add.
 const VERSION_AND_DATA_EPOCH: u32 = 19_317;
 const LOCAL_CHANGE: u32 = 19_318;
+const EPOCH_STARTS: u32 = 19_319;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -104,6 +105,9 @@ impl Value {
                 Ok(())
             })?;
         }
+        tagged.add(EPOCH_STARTS, |out| {
+            pack_epochs(&state.epoch_starts).put(VALUE_VERSION, out)
+        })?;
         tagged.write(&mut out);
         Ok(out.finish())
     }
@@ -134,6 +138,9 @@ impl Value {
                     let (term, at) = (Timestamp(input.get_i64()?), Timestamp(input.get_i64()?));
                     local_change = Some(LocalChange { term, at });
                 }
+                EPOCH_STARTS => {
+                    state.epoch_starts = unpack_epochs(Field::get(VALUE_VERSION, input)?)
+                }
                 _ => return Ok(false),
             }
             Ok(true)
@@ -144,6 +151,25 @@ impl Value {
             state,
         })
     }
+}
+
+/// Converts an epoch history to the form that it has in records and in requests.
+pub fn pack_epochs(starts: &[(LeaderEpoch, Offset)]) -> Vec<EpochStart> {
+    starts
+        .iter()
+        .map(|(epoch, start)| EpochStart {
+            leader_epoch: epoch.0,
+            start_offset: start.0,
+        })
+        .collect()
+}
+
+/// The reverse of [`pack_epochs`].
+pub fn unpack_epochs(starts: Vec<EpochStart>) -> Vec<(LeaderEpoch, Offset)> {
+    starts
+        .into_iter()
+        .map(|it| (LeaderEpoch(it.leader_epoch), Offset(it.start_offset.max(0))))
+        .collect()
 }
 
 /// Converts ranges to the form that they have in records and in requests.

@@ -288,6 +288,7 @@ fn decide(stored: Option<&Value>, request: StateRequest, now: Now) -> Result<Dec
         StateRequest::Load(leader_epoch) => Ok(Decision::Change(StoredState {
             leader_epoch,
             version: fencing_version(state, now),
+            epoch_starts: state.epoch_starts.clone(),
             ranges: Vec::new(),
             ..*state
         })),
@@ -304,6 +305,7 @@ fn reset(state: &StoredState, request: Initialize, now: Now) -> Result<Decision,
         leader_epoch: state.leader_epoch,
         version: version_after_reset(state, now),
         data_epoch: request.data_epoch,
+        epoch_starts: Vec::new(),
         start_offset: request.start_offset.max(Offset::UNKNOWN),
         ranges: Vec::new(),
     }))

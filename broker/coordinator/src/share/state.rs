@@ -69,6 +69,8 @@ pub struct StoredState {
     pub version: StateVersion,
     /// The leader epoch whose log the offsets refer to, if known. Loading does not change it.
     pub data_epoch: LeaderEpoch,
+    /// Where the data epoch and the last few before it start, for a log that lacks them.
+    pub epoch_starts: Vec<(LeaderEpoch, Offset)>,
     /// Everything below is finished. `UNKNOWN` until a leader applies `share.auto.offset.reset`.
     pub start_offset: Offset,
     /// Ascending, disjoint and not below the start. Offsets in no range are available.
@@ -84,6 +86,7 @@ pub struct StateUpdate {
     /// The version to change: first the loaded one, then [`StateVersion::next`] after each write.
     pub version: StateVersion,
     pub data_epoch: LeaderEpoch,
+    pub epoch_starts: Vec<(LeaderEpoch, Offset)>,
     /// Ignored if it is below the stored one, unless `replace` is set.
     pub start_offset: Offset,
     /// Ascending and disjoint. Each overwrites what is stored for its offsets.
@@ -224,6 +227,7 @@ impl StoredState {
             leader_epoch: LeaderEpoch(0),
             version: StateVersion::ABSENT,
             data_epoch: LeaderEpoch::UNKNOWN,
+            epoch_starts: Vec::new(),
             start_offset,
             ranges: Vec::new(),
         }
@@ -244,6 +248,7 @@ impl StoredState {
             leader_epoch: self.leader_epoch.max(update.leader_epoch),
             version: self.version.next(),
             data_epoch: update.data_epoch,
+            epoch_starts: update.epoch_starts,
             start_offset: match update.replace {
                 true => update.start_offset,
                 false => update.start_offset.max(self.start_offset),

@@ -64,6 +64,16 @@ message! {
         data_epoch: i32 [0..] tag 19318 = -1,
         /// The highest leader epoch that has loaded the state.
         leader_epoch: i32 [0..] tag 19319 = -1,
+        /// Where the data epoch and the last few before it start.
+        epoch_starts: Vec<EpochStart> [0..] tag 19320,
+    }
+
+    /// An entry of a log's leader epoch history.
+    EpochStart {
+        /// The leader epoch.
+        leader_epoch: i32 [0..],
+        /// Its first offset.
+        start_offset: i64 [0..],
     }
 
     /// Consecutive offsets in the same state.

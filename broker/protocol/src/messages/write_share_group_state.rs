@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-pub use super::read_share_group_state::StateBatch;
+pub use super::read_share_group_state::{EpochStart, StateBatch};
 use crate::message::message;
 
 message! {
@@ -42,6 +42,8 @@ message! {
         data_epoch: i32 [0..] tag 19318 = -1,
         /// Whether to drop the stored start offset and ranges first.
         replace: bool [0..] tag 19319,
+        /// Where the data epoch and the last few before it start.
+        epoch_starts: Vec<EpochStart> [0..] tag 19320,
     }
 
     /// A WriteShareGroupState response.

@@ -136,9 +136,11 @@ impl LogReader {
             true => self.initial_offset(reset, deadline).await?,
             false => stored.start_offset,
         };
-        let (local, log, part) = self.hosted.with(|it, _| {
+        let (local, log, part, epoch_starts) = self.hosted.with(|it, _| {
             let local = it.end_offset_for_epoch(Some(leader_epoch), data_epoch);
-            (local, it.log_view(), it.remote_part())
+            let epochs = it.log().leader_epochs().entries().iter();
+            let starts: Vec<_> = epochs.map(|entry| (entry.epoch, entry.start)).collect();
+            (local, it.log_view(), it.remote_part(), starts)
         });
         let mut data_epoch_end = local?.map_or(log.log_end, |(_, end)| end);
         if let Some(part) = part.filter(|it| it.hides_end_of(data_epoch)) {
@@ -148,7 +150,7 @@ impl LogReader {
         }
         Ok(LogPosition {
             leader_epoch,
-            latest_epoch: log.latest_epoch.unwrap_or(LeaderEpoch::UNKNOWN),
+            epoch_starts,
             data_epoch_end,
             initial_offset,
         })

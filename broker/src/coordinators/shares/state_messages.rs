@@ -1,6 +1,6 @@
 //! Converts between the share coordinator's requests and APIs 83 to 87, in both directions.
 
-use kuorum_coordinator::share::records::{from_batches, to_batches};
+use kuorum_coordinator::share::records::{from_batches, pack_epochs, to_batches, unpack_epochs};
 use kuorum_coordinator::share::state::{
     Initialize, LocalChange, ShareKey, StateRequest, StateResponse, StateUpdate, StateVersion,
     StoredState, Summary,
@@ -177,6 +177,7 @@ impl PartitionRequest for write::PartitionData {
             state_batches: to_batches(&update.ranges),
             state_version: update.version.0,
             data_epoch: update.data_epoch.0,
+            epoch_starts: pack_epochs(&update.epoch_starts),
             replace: update.replace,
         })
     }
@@ -189,6 +190,7 @@ impl PartitionRequest for write::PartitionData {
             data_epoch: LeaderEpoch(self.data_epoch),
             start_offset: Offset(self.start_offset).max(Offset::UNKNOWN),
             ranges: from_batches(self.state_batches.clone())?,
+            epoch_starts: unpack_epochs(self.epoch_starts.clone()),
             replace: self.replace,
         }))
     }
@@ -225,6 +227,7 @@ impl PartitionResponse for read::PartitionResult {
             state_batches: to_batches(&state.ranges),
             state_version: state.version.0,
             data_epoch: state.data_epoch.0,
+            epoch_starts: pack_epochs(&state.epoch_starts),
             leader_epoch: state.leader_epoch.0,
             ..Self::default()
         })
@@ -238,6 +241,7 @@ impl PartitionResponse for read::PartitionResult {
             data_epoch: LeaderEpoch(self.data_epoch),
             start_offset: Offset(self.start_offset),
             ranges: from_batches(self.state_batches)?,
+            epoch_starts: unpack_epochs(self.epoch_starts),
         }))
     }
 }

@@ -112,9 +112,10 @@ impl Log {
     }
 
     pub fn position(&self, data_epoch: LeaderEpoch) -> LogPosition {
+        let starts = std::iter::once(Offset::ZERO).chain(self.epoch_ends.iter().copied());
         LogPosition {
             leader_epoch: self.epoch(),
-            latest_epoch: self.epoch(),
+            epoch_starts: (0..).map(LeaderEpoch).zip(starts).collect(),
             data_epoch_end: self.end_of(data_epoch),
             initial_offset: self.start,
         }

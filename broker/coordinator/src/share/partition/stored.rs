@@ -6,6 +6,7 @@ use kuorum_protocol::{LeaderEpoch, Now, Offset};
 
 use super::SharePartition;
 use super::span::{Lock, Span, State};
+use super::truncation::{epochs_to_store, valid_end};
 use super::types::{LogPosition, Ticket};
 use super::window::Window;
 use crate::share::settings::ShareSettings;
@@ -18,6 +19,7 @@ pub(super) struct Writes {
     state_epoch: i32,
     leader_epoch: LeaderEpoch,
     version: StateVersion,
+    epoch_starts: Vec<(LeaderEpoch, Offset)>,
     /// The ranges for the next write. They may overlap.
     changed: Vec<(Offset, Offset)>,
     /// Whether the next write replaces the whole state.
@@ -57,7 +59,11 @@ impl Writes {
 impl SharePartition {
     /// Continues from the stored state, without what it says about records that were truncated.
     pub fn load(stored: &StoredState, log: LogPosition, settings: ShareSettings, now: Now) -> Self {
-        let valid_end = valid_end(log);
+        let valid_end = valid_end(stored, &log);
+        let latest_epoch = log
+            .epoch_starts
+            .last()
+            .map_or(LeaderEpoch::UNKNOWN, |entry| entry.0);
         let is_new = stored.start_offset < Offset::ZERO;
         let start = if is_new {
             log.initial_offset
@@ -69,7 +75,10 @@ impl SharePartition {
                 .ranges
                 .last()
                 .is_some_and(|range| range.last >= valid_end)
-            || !(LeaderEpoch(0)..=log.latest_epoch).contains(&stored.data_epoch);
+            || log
+                .epoch_starts
+                .iter()
+                .all(|entry| entry.0 != stored.data_epoch);
         let mut partition = Self {
             settings,
             window: Window::default(),
@@ -77,6 +86,7 @@ impl SharePartition {
                 state_epoch: stored.state_epoch,
                 leader_epoch: log.leader_epoch,
                 version: stored.version,
+                epoch_starts: log.epoch_starts,
                 changed: Vec::new(),
                 replace,
                 issued: Ticket(0),
@@ -84,9 +94,9 @@ impl SharePartition {
                 loaded: Ticket(0),
             },
             log_start: Offset::ZERO,
-            latest_epoch: log.latest_epoch,
+            latest_epoch,
             data_epoch: if replace {
-                log.latest_epoch
+                latest_epoch
             } else {
                 stored.data_epoch
             },
@@ -130,6 +140,7 @@ impl SharePartition {
             leader_epoch: self.writes.leader_epoch,
             version: self.writes.version,
             data_epoch: self.data_epoch,
+            epoch_starts: epochs_to_store(&self.writes.epoch_starts, self.data_epoch),
             start_offset,
             ranges,
             replace,
@@ -242,10 +253,4 @@ impl SharePartition {
             },
         }
     }
-}
-
-/// Returns the offset from which the log may have other records than the state describes.
-#[cfg_attr(feature = "mutations", without(ShareIgnoresTruncation => Offset(i64::MAX)))]
-fn valid_end(log: LogPosition) -> Offset {
-    log.data_epoch_end
 }

@@ -35,7 +35,14 @@ struct Queue {
 fn position(epoch: LeaderEpoch, data_epoch_end: i64) -> LogPosition {
     LogPosition {
         leader_epoch: epoch,
-        latest_epoch: epoch,
+        epoch_starts: (0..=epoch.0)
+            .map(|it| {
+                (
+                    LeaderEpoch(it),
+                    Offset(if it == 0 { 0 } else { data_epoch_end }),
+                )
+            })
+            .collect(),
         data_epoch_end: Offset(data_epoch_end),
         initial_offset: Offset::ZERO,
     }
@@ -468,4 +475,20 @@ fn records_that_replace_truncated_ones_are_delivered() {
             assert_eq!(queue.fetch("m", 9), expected);
         }
     }
+}
+
+// Otherwise the leader of that epoch could return, and take the state for one about its records.
+#[test]
+fn a_data_epoch_that_the_log_lacks_is_replaced() {
+    let mut stored = StoredState::new(Offset(5));
+    stored.data_epoch = LeaderEpoch(1);
+    let mut log = position(LeaderEpoch(2), 9);
+    log.epoch_starts.remove(1);
+    let mut partition =
+        SharePartition::load(&stored, log, ShareSettings::default(), Now::default());
+    let update = partition.take_write().unwrap();
+    assert_eq!(
+        (update.data_epoch, update.start_offset),
+        (LeaderEpoch(2), Offset(5))
+    );
 }

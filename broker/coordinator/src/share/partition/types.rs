@@ -6,12 +6,12 @@ use kuorum_protocol::{LeaderEpoch, Offset};
 use crate::share::state::Cause;
 
 /// The leader's log when a share-partition is loaded.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct LogPosition {
     /// The epoch in which this broker leads.
     pub leader_epoch: LeaderEpoch,
-    /// The newest epoch in the log's history.
-    pub latest_epoch: LeaderEpoch,
+    /// The log's leader epoch history, in ascending order.
+    pub epoch_starts: Vec<(LeaderEpoch, Offset)>,
     /// Where the stored data epoch ends in this log, or the log end offset if the log cannot tell.
     /// Never the high watermark, which lags after an election.
     pub data_epoch_end: Offset,

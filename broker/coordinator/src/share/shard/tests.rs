@@ -79,6 +79,7 @@ impl Store {
             leader_epoch: LeaderEpoch(1),
             version: self.state().version,
             data_epoch: LeaderEpoch(1),
+            epoch_starts: vec![(LeaderEpoch(1), Offset(3))],
             start_offset: Offset(start),
             ranges,
             replace: false,
@@ -212,6 +213,7 @@ fn loading_keeps_the_data_epoch_and_only_a_replacement_lowers_the_start() {
         (store.state().leader_epoch.0, store.state().data_epoch.0),
         (7, 1)
     );
+    assert_eq!(store.state().epoch_starts, [(LeaderEpoch(1), Offset(3))]);
 }
 
 #[test]
