@@ -44,6 +44,8 @@ pub struct SharePartition {
     data_epoch: LeaderEpoch,
     /// Blocked records from this offset on may have been compacted away.
     recheck_from: Option<Offset>,
+    /// Where the next attempt to write dead letters starts.
+    letters_from: Offset,
 }
 
 impl SharePartition {

@@ -8,8 +8,18 @@ use super::types::{DueLetter, Resolution, Ticket};
 use super::window::ranges_of;
 
 impl SharePartition {
-    /// Returns the lowest records whose dead letters can be written now, at most `max`.
+    /// Returns at most `max` ascending records whose dead letters can be written now. They follow
+    /// those of a failed attempt, so that a letter that keeps failing does not hold up the others.
     pub fn due_letters(&self, max: usize) -> Vec<DueLetter> {
+        let later = self.due_letters_from(self.letters_from, max);
+        if later.is_empty() {
+            self.due_letters_from(Offset::ZERO, max)
+        } else {
+            later
+        }
+    }
+
+    fn due_letters_from(&self, from: Offset, max: usize) -> Vec<DueLetter> {
         let due = self
             .window
             .letters_due()
@@ -20,7 +30,7 @@ impl SharePartition {
                 _ => None,
             });
         let letters = due.flat_map(|(span, cause)| {
-            (span.first.0..=span.last.0).map(move |offset| DueLetter {
+            (span.first.max(from).0..=span.last.0).map(move |offset| DueLetter {
                 offset: Offset(offset),
                 delivery_count: span.deliveries,
                 cause,
@@ -31,6 +41,8 @@ impl SharePartition {
 
     /// Finishes the records whose letters are committed. The other letters stay due.
     pub fn letters_attempted(&mut self, attempted: &[DueLetter], written: &[Offset]) {
+        let last_failed = attempted.last().filter(|_| written.len() < attempted.len());
+        self.letters_from = last_failed.map_or(Offset::ZERO, |letter| letter.offset.plus(1));
         for letter in attempted
             .iter()
             .filter(|letter| is_written(letter, written))

@@ -101,6 +101,7 @@ impl SharePartition {
                 stored.data_epoch
             },
             recheck_from: None,
+            letters_from: Offset::ZERO,
         };
         partition.window.extend_to(start);
         for range in &stored.ranges {

@@ -338,6 +338,18 @@ fn a_letter_and_its_cause_survive_the_leader() {
     }
 }
 
+#[test]
+fn a_letter_that_fills_an_attempt_and_fails_does_not_hold_up_the_others() {
+    for mut queue in both("abc", with_letters) {
+        assert_eq!(queue.fetch("m", 9), "0-2");
+        queue.ack("m", 0, 2, REJECT);
+        let oversized = queue.partition.due_letters(1);
+        queue.partition.letters_attempted(&oversized, &[]);
+        assert_eq!(queue.write_letters(&[1, 2]), [1, 2]);
+        assert_eq!(queue.write_letters(&[]), [0]);
+    }
+}
+
 // KAFKA-20771
 #[test]
 fn a_refused_letter_stays_due_even_after_retention() {
