@@ -96,10 +96,12 @@ impl SharePartition {
             return 0;
         }
         let first = std::mem::replace(&mut self.log_start, log_start);
-        let ordered = self.is_ordered();
+        let (ordered, copies) = (self.is_ordered(), self.settings.dead_letter_copy);
         let mut lost = 0;
         self.change(first, log_start.plus(-1), |span| {
             if span.is_letter_due() {
+                // The letter is still written, but it can no longer have a copy of the record.
+                lost += if copies { span.count() } else { 0 };
                 return span.after_removal();
             }
             lost += span.count();

@@ -350,6 +350,18 @@ fn a_letter_that_fills_an_attempt_and_fails_does_not_hold_up_the_others() {
     }
 }
 
+#[test]
+fn retention_counts_a_record_that_its_letter_was_to_copy() {
+    let mut queue = Queue::new("ab", |settings| {
+        with_letters(settings);
+        settings.dead_letter_copy = true;
+    });
+    assert_eq!(queue.fetch("m", 9), "0-1");
+    queue.ack("m", 0, 1, REJECT);
+    assert_eq!(queue.partition.advance_log_start(Offset(1)), 1);
+    assert_eq!(queue.write_letters(&[]), [0, 1]);
+}
+
 // KAFKA-20771
 #[test]
 fn a_refused_letter_stays_due_even_after_retention() {
