@@ -28,6 +28,8 @@ pub struct ShareProgress {
     pub pending_dead_letters: u64,
     /// Why the last attempt to write dead letters failed.
     pub dead_letter_error: Option<String>,
+    /// Why members have got no records in the last few seconds, if the broker is the cause.
+    pub delivery_error: Option<String>,
     /// Set if `share.ordering.window.records` is reached, so that no further record is read.
     pub full_window: Option<FullWindow>,
     /// The time until `retention.ms` allows deleting the oldest unfinished record; `null` if it is

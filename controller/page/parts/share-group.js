@@ -64,7 +64,9 @@ export function sharePartitions({ partitions }) {
 /** @param {Api.GroupDetail} group */
 export const shareNotices = ({ partitions }) =>
   partitions.map(({ topic, partition, share }) => [
-    share?.dead_letter_error && notice('bad', `${topic}-${partition}: ${share.dead_letter_error}.`),
+    [share?.dead_letter_error, share?.delivery_error].map(
+      why => why && notice('bad', `${topic}-${partition}: ${why}.`),
+    ),
     share?.full_window &&
       notice(
         'warn',

@@ -102,6 +102,7 @@ async fn share_problems(State(services): WeakServices) -> Response {
                 it.in_flight.is_some()
                     && it.blocked_keys == 0
                     && it.dead_letter_error.is_none()
+                    && it.delivery_error.is_none()
                     && it.full_window.is_none()
             });
             if !is_fine && items.len() < MAX_PROBLEMS {

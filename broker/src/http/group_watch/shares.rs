@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kuorum_admin_api::{AssignedTopic, Group, GroupDetail, GroupMember};
+use kuorum_admin_api::{
+    AssignedTopic, Group, GroupDetail, GroupMember, GroupPartition, ShareProgress,
+};
 use kuorum_coordinator::group::share::{ShareGroup, assignor};
 use kuorum_coordinator::share::state::{DeliveryState, ShareKey};
 use kuorum_metadata::MetadataImage;
@@ -90,7 +92,7 @@ impl GroupWatch {
         }
         let (logs, live) = tokio::join!(self.leaders.ask(&of_logs), self.ask_live(&of_memory));
         let now = self.clock.wall();
-        let mut partitions = vec![Vec::new(); groups.len()];
+        let mut partitions = Vec::from_iter(groups.iter().map(|(_, it)| uninitialized(&image, it)));
         let found = states.into_iter().zip(logs.places).zip(live);
         for ((index, topic, key), ((stored, log), live)) in wanted.iter().zip(found) {
             let retention = retention_ms(&image, topic);
@@ -164,6 +166,31 @@ impl GroupWatch {
             self.ask_live(&due).await;
         }
     }
+}
+
+/// Returns the partitions of subscribed topics that cannot be assigned, because they lack a state.
+fn uninitialized(image: &MetadataImage, group: &ShareGroup) -> Vec<GroupPartition> {
+    let subscribed = group.subscriptions();
+    let mut partitions = Vec::new();
+    for (id, known) in group.state_topics() {
+        let is_awaited = known.initialized.is_empty() && subscribed.contains(&known.name);
+        let Some(topic) = image.topic_by_id(*id).filter(|_| is_awaited) else {
+            continue;
+        };
+        partitions.extend(topic.partitions.keys().map(|index| GroupPartition {
+            topic: topic.name.clone(),
+            partition: *index,
+            share: Some(ShareProgress {
+                in_flight: Some(0),
+                delivery_error: Some(
+                    "the group's state in __share_group_state is not created yet".to_owned(),
+                ),
+                ..ShareProgress::default()
+            }),
+            ..GroupPartition::default()
+        }));
+    }
+    partitions
 }
 
 /// Returns how long a topic keeps its records, or `None` if it does not delete them by age.

@@ -49,6 +49,7 @@ pub(crate) struct Live {
     pub in_flight: u64,
     pub full_window: Option<FullWindow>,
     pub letter_error: Option<String>,
+    pub delivery_error: Option<String>,
 }
 
 impl From<ShareStatus> for Live {
@@ -60,6 +61,7 @@ impl From<ShareStatus> for Live {
                 records: key.records,
             }),
             letter_error: loaded.letter_error,
+            delivery_error: None,
         }
     }
 }
@@ -105,10 +107,12 @@ impl GroupWatch {
         for status in self.shares.statuses() {
             loaded.insert(status.key.clone(), status);
         }
+        let failures = BTreeMap::from_iter(self.shares.failures());
         let mut answers = Vec::with_capacity(queries.len());
         for query in queries {
             let key = ShareKey::new(&query.group, query.topic_id, query.partition);
-            let known = loaded.remove(&key).map(Live::from).unwrap_or_default();
+            let mut known = loaded.remove(&key).map(Live::from).unwrap_or_default();
+            known.delivery_error = failures.get(&key).map(ToString::to_string);
             // Loading also notices a reset, which would have ended these problems.
             let load = query.load || known.full_window.is_some() || known.letter_error.is_some();
             answers.push(async move {
@@ -116,7 +120,13 @@ impl GroupWatch {
                     return Some(known);
                 }
                 let status = timeout(LOAD_TIMEOUT, Box::pin(self.shares.load(&key))).await;
-                status.ok()?.ok().map(Live::from)
+                match status {
+                    Ok(Ok(status)) => Some(Live {
+                        delivery_error: known.delivery_error,
+                        ..Live::from(status)
+                    }),
+                    _ => known.delivery_error.is_some().then_some(known),
+                }
             });
         }
         join_all(answers).await

@@ -96,6 +96,7 @@ pub(super) fn partition(
             dead_letter_error: live
                 .letter_error
                 .filter(|_| progress.pending_dead_letters > 0),
+            delivery_error: live.delivery_error,
             full_window: live.full_window,
             retention_left_ms: retention_ms
                 .zip(age)
@@ -139,6 +140,7 @@ pub(super) fn stuck(partitions: &[GroupPartition]) -> Option<String> {
     if known().any(|it| it.dead_letter_error.is_some()) {
         reasons.push("its dead letters cannot be written".to_owned());
     }
+    reasons.extend(known().find_map(|it| it.delivery_error.clone()));
     (!reasons.is_empty()).then(|| reasons.join(", and "))
 }
 

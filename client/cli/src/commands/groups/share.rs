@@ -116,7 +116,7 @@ fn print_tables(group: &DescribedGroup, partitions: &[GroupPartition]) -> Result
                 "{name}: only the oldest blocked records are listed"
             ));
         }
-        if let Some(error) = &share.dead_letter_error {
+        for error in share.dead_letter_error.iter().chain(&share.delivery_error) {
             notes.push(format!("{name}: {error}"));
         }
         if let Some(window) = share.full_window {

@@ -9,7 +9,10 @@ use super::Context;
 use super::finding::{Finding, Item, Subject};
 
 pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
-    if !cx.admin.active.may_decide() || cx.image.topic(SHARE_GROUP_STATE).is_none() {
+    let (active, now) = (&cx.admin.active, cx.admin.clock.now().monotonic);
+    let are_used = cx.image.topic(SHARE_GROUP_STATE).is_some()
+        || active.demand().is_awaited(SHARE_GROUP_STATE, now);
+    if !active.may_decide() || !are_used {
         return Vec::new();
     }
     let (partitions, missing) = cx.admin.broker_client.share_problems(cx.image).await;
@@ -21,7 +24,7 @@ fn findings(
     partitions: &[(String, GroupPartition)],
     missing: impl IntoIterator<Item = PartitionIndex>,
 ) -> Vec<Finding> {
-    let (mut blocked, mut failing, mut full) = (Vec::new(), Vec::new(), Vec::new());
+    let [mut blocked, mut failing, mut stalled, mut full] = <[Vec<Item>; 4]>::default();
     let unreported = |index| Item::cluster(format!("the groups in {CONSUMER_OFFSETS}-{index}"));
     let mut unknown = Vec::from_iter(missing.into_iter().map(unreported));
     for (group, at) in partitions {
@@ -50,6 +53,9 @@ fn findings(
             let letters = share.pending_dead_letters;
             failing.push(item().detail(format!("({letters} letter(s): {error}{left})")));
         }
+        if let Some(error) = &share.delivery_error {
+            stalled.push(item().detail(format!("({error})")));
+        }
         if let Some(window) = share.full_window {
             let (offset, records) = (window.head_offset, window.records);
             full.push(item().detail(format!(
@@ -72,6 +78,12 @@ fn findings(
             "a share group's dead letters cannot be written, so their records stay unfinished",
             "correct the dead-letter topic or the group's errors.deadletterqueue.topic.name; the \
              letters are retried automatically",
+        ),
+        Finding::problem(
+            "SHARE_DELIVERY_FAILING",
+            stalled,
+            "the members of a share group get no records from a partition",
+            "resolve the cluster's other problems first, then read the log of the partition's leader",
         ),
         // Only a note, because a group that works off a backlog fills its window too.
         Finding::note(
@@ -112,7 +124,7 @@ mod tests {
             ["g", { "topic": "t", "partition": 0, "share": {
                 "in_flight": 0, "blocked_keys": 2, "retention_left_ms": 7_200_000,
                 "blocked": [{ "offset": 7, "deliveries": 1, "rejected": true }],
-                "pending_dead_letters": 3, "dead_letter_error": "no topic",
+                "pending_dead_letters": 3, "dead_letter_error": "no topic", "delivery_error": "full",
                 "full_window": { "head_offset": 9, "records": 500 },
             }}],
             ["g", { "topic": "t", "partition": 1 }],
@@ -128,6 +140,7 @@ mod tests {
             [
                 "g in t-0 (2 key(s), the first at offset 7; 2 h left before retention)",
                 "g in t-0 (3 letter(s): no topic; 2 h left before retention)",
+                "g in t-0 (full)",
                 "the groups in __consumer_offsets-4, g in t-1",
             ]
         );
