@@ -21,10 +21,11 @@ pub use rejoin::{CommonPrefix, MirrorRejoin, RejoinKind, RejoinStep};
 
 /// The topic settings that follow the source. Those for replication, durability and tiering
 /// describe a cluster's hardware rather than its data, so they are never copied.
-pub const COPIED_SETTINGS: [&str; 14] = [
+pub const COPIED_SETTINGS: [&str; 15] = [
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",
+    "errors.deadletterqueue.group.enable",
     "max.compaction.lag.ms",
     "max.message.bytes",
     "message.timestamp.after.max.ms",
