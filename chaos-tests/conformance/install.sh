@@ -42,7 +42,7 @@ go_program() { # name list [package]
 }
 for client in "$@"; do
     case $client in
-        librdkafka | kafka-python | logins | share-librdkafka | share-stories) venv python python/requirements.txt ;;
+        librdkafka | kafka-python | logins | share-librdkafka | share-stories | share-mirror) venv python python/requirements.txt ;;
         older-librdkafka | older-kafka-python) venv older-python python/older.txt ;;
         java | tools | security-tools | share-tools) jars jars pom.xml ;;
         older-java) jars older-jars older.xml ;;

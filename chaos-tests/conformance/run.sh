@@ -28,7 +28,7 @@ if [ "${MATRIX:-}" = sample ]; then
     # Each story runs once: the newest clients on the secure cluster, the others on the open one.
     secure+=({librdkafka,kafka-python,franz-go,kafkajs,rust}:scram java:jks)
 else
-    open=("${families[@]}" "${shares[@]}" share-tools share-mirror "${open[@]}" connect streams)
+    open=("${families[@]}" "${shares[@]}" share-mirror "${open[@]}" connect streams)
     secure+=("${families[@]/%/:scram}" "${old_versions[@]/%/:scram}" {librdkafka,java,rust}:{plain,oauth}
         {librdkafka,rust}:pem java:{jks,pkcs12} share-tools:scram)
 fi
@@ -130,6 +130,7 @@ for story in $clients; do
         matrix) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/matrix/matrix.py" ;;
         share-tools) "$here/tools/shares.sh" ;;
         share-stories) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/shares/stories.py" ;;
+        share-mirror) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/shares/mirror.py" ;;
         share-*) WORK=$work PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/shares/clients.py" "${client#share-}" ;;
         admin-api) "$work/admin/bin/python" -B "$here/admin/contract.py" ;;
         logins) PYTHONPATH="$here/python" "$work/python/bin/python" -B "$here/security/logins.py" ;;

@@ -261,8 +261,17 @@ fn a_group_moves_before_its_topic(source: &Cluster, cluster: &Cluster) {
     let (_, notes) = cluster.fail("mirrors promote m --yes", 2);
     assert!(notes.contains("GROUP_NOT_MIRRORED"), "{notes}");
     source.run("groups reset retired -t t --to-offset 2 --execute");
-    cluster.run("mirrors update m --groups billing,retired");
+    let jobs = "configs --entity-type groups --entity-name jobs";
+    source.run(&format!("{jobs} --alter --add-config share.ordering=key"));
+    source.run("groups reset jobs --share -t t --to-offset 3 --execute");
+    cluster.run("mirrors update m --groups billing,jobs,retired");
     a_group_that_the_source_deleted_is_named_and_kept(source, cluster);
+    assert_eq!(
+        cluster.run("groups describe jobs")["partitions"][0]["committed_offset"],
+        3
+    );
+    let settings = cluster.run(&format!("{jobs} --describe")).to_string();
+    assert!(settings.contains("share.ordering"), "{settings}");
     let (report, _) = cluster.fail("mirrors promote m --group billing --dry-run", 2);
     assert_eq!(report["acceptable"], json!(["SOURCE_GROUP_COMMITTING"]));
     cluster.run("mirrors promote m --group billing --accept SOURCE_GROUP_COMMITTING --yes");

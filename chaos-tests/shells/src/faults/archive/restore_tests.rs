@@ -10,6 +10,7 @@ use kuorum_client::{GroupConsumer, TopicPartition};
 use kuorum_controller::active::Active;
 use kuorum_metadata::MetadataRecord;
 use kuorum_metadata::record::{CLUSTER_METADATA, ConfigResource};
+use kuorum_protocol::Offset;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -144,6 +145,46 @@ async fn restore_with_unreadable_offsets(
 #[test]
 fn groups_wait_for_their_offsets_which_the_next_controller_restores() {
     offsets_outlive_the_controller().unwrap();
+}
+
+#[test]
+fn a_share_group_gets_its_start_offset_back_with_its_topic_and_with_the_cluster() {
+    let settings = [("share.coordinator.state.topic.num.partitions", "3")];
+    ArchiveLab::run(6, &settings, async |lab: &ArchiveLab| {
+        let (_, member) = consumed(lab, "g", "t", &json!({})).await?;
+        member.close(MAX_PAUSE).await?;
+        let machine = lab.leader("__consumer_offsets")?;
+        let Machine::Broker(coordinator) = machine else {
+            bail!("no broker")
+        };
+        let groups = lab.cluster.brokers()[&coordinator].share_groups.clone();
+        let topic = lab.cluster.active()?.1.topic("t").context("no topic")?.id;
+        let runtime = lab
+            .cluster
+            .node(machine)
+            .runtime
+            .clone()
+            .context("it has not started")?;
+        let reset = runtime.spawn(async move {
+            groups
+                .reset_offsets("jobs", &[(topic, 0, Offset(12))])
+                .await
+        });
+        assert_eq!(reset.await?, Ok(vec![Ok(())]));
+        let is_back = async || {
+            let group = lab.operator.get("/groups/jobs").await?;
+            ensure!(group["partitions"][0]["committed_offset"] == 12, "{group}");
+            Ok(())
+        };
+        delete(lab).await?;
+        restore(lab, json!({})).await?;
+        assert_eq!(report(lab, "t").await?["groups"], 2);
+        eventually(SETTLE, is_back).await?;
+        lab.create_point().await?;
+        lab.restore_cluster(None).await?;
+        eventually(SETTLE, is_back).await
+    })
+    .unwrap();
 }
 
 fn name_taken() -> Result<()> {
