@@ -340,15 +340,17 @@ impl World {
             Fault::Election | Fault::UncleanElection => {
                 env.plan_within(MAX_DELAY_MS, Event::Deposed(env.log.epoch()));
                 if matches!(fault, Fault::UncleanElection) {
-                    env.log.truncate(&mut env.random);
+                    env.log.elect_uncleanly(&mut env.random);
+                    env.checks.truncated(&env.log);
                     env.tally.truncations += 1;
+                } else {
+                    env.log.elect(&mut env.random);
                 }
-                env.log.begin_epoch(&mut env.random);
                 self.leaders
                     .insert(env.log.epoch(), Leader::new(env.log.clone()));
             }
             Fault::CoordinatorElection => self.coordinators.elect(&mut env.queue, &mut env.random),
-            Fault::Retention => env.log.start = env.log.any_offset(&mut env.random),
+            Fault::Retention => env.log.delete_below(env.log.any_offset(&mut env.random)),
             Fault::Compaction => env.log.compact(&mut env.random),
             Fault::Disconnect | Fault::KillWorker => {
                 let worker = &mut self.workers[env.random.below(WORKERS)];

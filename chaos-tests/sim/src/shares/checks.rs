@@ -2,6 +2,7 @@
 //! coordinator would load, and apply to the records that the current leader's log has.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use kuorum_coordinator::Machine;
@@ -9,10 +10,10 @@ use kuorum_coordinator::share::partition::{Acknowledgement, Resolution};
 use kuorum_coordinator::share::settings::{OnFailure, Ordering, ShareSettings};
 use kuorum_coordinator::share::shard::Shard;
 use kuorum_coordinator::share::state::{DeliveryState, StoredState};
-use kuorum_protocol::{Monotonic, Now, Offset};
+use kuorum_protocol::{LeaderEpoch, Monotonic, Now, Offset};
 
 use super::UPDATES_PER_SNAPSHOT;
-use super::log::{Log, MAX_BATCH_RECORDS, Record};
+use super::log::{Lineage, Log, MAX_BATCH_RECORDS, Record};
 use super::worker::{Request, Response};
 use crate::checkers::Violation;
 
@@ -24,8 +25,6 @@ pub(super) enum Fact {
     Confirmed(i8),
     Letter,
     Resolved(Resolution),
-    /// An offset reset has moved the start past it.
-    PassedOver,
 }
 
 /// A record that a worker is processing.
@@ -34,6 +33,7 @@ struct Lock {
     member: String,
     record: Record,
     until: Monotonic,
+    leader_epoch: LeaderEpoch,
 }
 
 pub(super) struct Checks {
@@ -44,6 +44,10 @@ pub(super) struct Checks {
     settings: ShareSettings,
     replica: Shard<()>,
     stored: StoredState,
+    /// The log that the stored state describes.
+    lineage: Rc<Lineage>,
+    /// The state after the last offset reset.
+    reset: StoredState,
     /// Each record's history since the last offset reset.
     facts: BTreeMap<Record, Vec<Fact>>,
     locks: Vec<Lock>,
@@ -57,6 +61,8 @@ impl Checks {
             settings,
             replica: Shard::new(UPDATES_PER_SNAPSHOT),
             stored: StoredState::new(Offset::UNKNOWN),
+            lineage: Rc::default(),
+            reset: StoredState::new(Offset::UNKNOWN),
             facts: BTreeMap::new(),
             locks: Vec::new(),
         }
@@ -86,11 +92,10 @@ impl Checks {
             .next()
             .expect("nothing deletes the state");
         let before = std::mem::replace(&mut self.stored, state.clone());
+        self.lineage = log.lineage(self.stored.data_epoch);
         if self.is_outdated(before.state_epoch) {
-            let passed = log
-                .records(Offset::ZERO)
-                .filter(|it| self.state(*it).is_finished());
-            self.facts = passed.map(|it| (it, vec![Fact::PassedOver])).collect();
+            self.reset = self.stored.clone();
+            self.facts.clear();
             self.locks.clear();
         }
         let changed_from = match before.data_epoch == self.stored.data_epoch {
@@ -104,6 +109,15 @@ impl Checks {
         {
             self.confirmed_is_committed(record);
             self.finished_for_a_reason(record);
+        }
+    }
+
+    /// A truncated record loses its state, so it may be delivered again if its leader returns.
+    pub fn truncated(&mut self, log: &Log) {
+        for (record, facts) in &mut self.facts {
+            if !log.is_kept_since(log.epoch(), *record) {
+                facts.retain(|fact| !matches!(fact, Fact::Confirmed(_)));
+            }
         }
     }
 
@@ -134,6 +148,7 @@ impl Checks {
             if let Some(record) = delivery
                 .record
                 .filter(|it| log.record(it.offset) == Some(*it))
+                && log.is_kept_since(response.leader_epoch, record)
             {
                 self.note(response.state_epoch, Some(record), Fact::Confirmed(*kind));
                 self.confirmed_is_committed(record);
@@ -141,7 +156,7 @@ impl Checks {
         }
         if self.is_ordered() {
             for record in response.locked.iter().filter_map(|it| it.record) {
-                self.keys_in_order(record, log);
+                self.keys_in_order(record, response.leader_epoch, log);
             }
         }
     }
@@ -157,9 +172,11 @@ impl Checks {
             member: member.to_owned(),
             record,
             until: response.until,
+            leader_epoch: response.leader_epoch,
         }));
-        self.locks
-            .retain(|lock| lock.until > now.monotonic && !log.is_truncated(lock.record));
+        self.locks.retain(|lock| {
+            lock.until > now.monotonic && log.is_kept_since(lock.leader_epoch, lock.record)
+        });
         self.locks.sort_by_key(|lock| lock.record.key);
         let mut pairs = self.locks.windows(2);
         if let Some(pair) =
@@ -234,7 +251,7 @@ impl Checks {
         let has = |fact| self.has(record, fact);
         if !self.state(record).is_finished()
             || has(Fact::Acknowledged(Acknowledgement::ACCEPT))
-            || has(Fact::PassedOver)
+            || (record.offset < self.reset.start_offset && record.epoch <= self.reset.data_epoch)
         {
             return;
         }
@@ -254,10 +271,10 @@ impl Checks {
     }
 
     /// With order, no record is delivered before its key's earlier ones are durably finished.
-    fn keys_in_order(&mut self, record: Record, log: &Log) {
+    fn keys_in_order(&mut self, record: Record, leader_epoch: LeaderEpoch, log: &Log) {
         let overtaken = log
             .records(self.stored.start_offset)
-            .take_while(|it| it.offset < record.offset && it.epoch <= record.epoch)
+            .take_while(|it| it.offset < record.offset && log.is_kept_since(leader_epoch, *it))
             .find(|it| it.key == record.key && !self.state(*it).is_finished());
         if let Some(earlier) = overtaken {
             self.fail_at(
@@ -268,9 +285,9 @@ impl Checks {
         }
     }
 
-    /// Returns the committed state, which says nothing about records of later epochs.
+    /// Returns the committed state, which says nothing about the records of another log.
     fn state(&self, record: Record) -> DeliveryState {
-        if record.epoch > self.stored.data_epoch {
+        if !self.lineage.contains(record) {
             return DeliveryState::Available;
         }
         if record.offset < self.stored.start_offset {

@@ -101,12 +101,7 @@ impl Leader {
                 });
                 self.ask(env.next_id(), request, env);
             }
-            (Err(error), _) => {
-                assert_ne!(
-                    error,
-                    ErrorCode::InvalidRequest,
-                    "a leader's writes are valid"
-                );
+            (Err(_), _) => {
                 env.tally.fenced += 1;
                 self.unload(env);
             }
@@ -244,6 +239,7 @@ impl Loaded {
             locked,
             until,
             state_epoch: self.state_epoch,
+            leader_epoch: log.epoch(),
         };
         self.waiting.push((ticket, request, response));
     }

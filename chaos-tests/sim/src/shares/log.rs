@@ -1,10 +1,11 @@
 //! A model of the partition's log, with only what a share-partition reads of it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use kuorum_coordinator::share::partition::{Batch, LogPosition};
 use kuorum_protocol::{LeaderEpoch, Offset};
+use kuorum_storage::LeaderEpochs;
 
 use crate::random::Random;
 
@@ -28,6 +29,27 @@ struct StoredBatch {
     keys: Rc<[(Offset, u128)]>,
 }
 
+/// Where each epoch ends in one leader's log. Unlike `LeaderEpochs`, it forgets nothing.
+#[derive(Clone, Default)]
+pub(super) struct Lineage(BTreeMap<LeaderEpoch, Offset>);
+
+impl Lineage {
+    pub fn contains(&self, record: Record) -> bool {
+        self.0
+            .get(&record.epoch)
+            .is_some_and(|end| record.offset < *end)
+    }
+}
+
+/// What the leader before the last unclean election still has on its disk.
+struct LostTail {
+    from: Offset,
+    end: Offset,
+    batches: Vec<StoredBatch>,
+    epochs: LeaderEpochs,
+    leader_epoch: LeaderEpoch,
+}
+
 #[derive(Clone)]
 pub(super) struct Log {
     pub start: Offset,
@@ -35,26 +57,32 @@ pub(super) struct Log {
     pub compactions: u32,
     end: Offset,
     batches: Vec<StoredBatch>,
-    /// Where each earlier epoch ends, indexed by epoch.
-    epoch_ends: Vec<Offset>,
+    epochs: LeaderEpochs,
+    /// The lineage of every leader so far, indexed by its epoch.
+    lineages: Vec<Rc<Lineage>>,
+    lost: Option<Rc<LostTail>>,
     key_count: usize,
 }
 
 impl Log {
     pub fn new(key_count: usize) -> Self {
-        Self {
+        let mut log = Self {
             start: Offset::ZERO,
             high_watermark: Offset::ZERO,
             compactions: 0,
             end: Offset::ZERO,
             batches: Vec::new(),
-            epoch_ends: Vec::new(),
+            epochs: LeaderEpochs::new(),
+            lineages: Vec::new(),
+            lost: None,
             key_count,
-        }
+        };
+        log.begin_epoch(LeaderEpoch::UNKNOWN, 0);
+        log
     }
 
     pub fn epoch(&self) -> LeaderEpoch {
-        LeaderEpoch(self.epoch_ends.len() as i32)
+        LeaderEpoch(self.lineages.len() as i32 - 1)
     }
 
     pub fn append(&mut self, random: &mut Random) {
@@ -75,19 +103,44 @@ impl Log {
         self.high_watermark = self.end;
     }
 
-    /// Starts a leader epoch, with a high watermark that lags.
-    pub fn begin_epoch(&mut self, random: &mut Random) {
-        self.epoch_ends.push(self.end);
-        self.high_watermark = self.boundary(random.below(4));
+    pub fn elect(&mut self, random: &mut Random) {
+        self.begin_epoch(self.epoch(), random.below(4));
     }
 
-    pub fn truncate(&mut self, random: &mut Random) {
-        let end = self.boundary(random.below(30));
-        self.end = end;
-        self.batches.retain(|batch| batch.last < end);
-        for epoch_end in &mut self.epoch_ends {
-            *epoch_end = end.min(*epoch_end);
+    /// Elects a replica that lags, or the leader that the last unclean election replaced.
+    pub fn elect_uncleanly(&mut self, random: &mut Random) {
+        let former = self
+            .lost
+            .take()
+            .filter(|lost| lost.from >= self.start && random.below(2) == 0);
+        let lagging_end = self.boundary(random.below(30));
+        let from = former.as_ref().map_or(lagging_end, |lost| lost.from);
+        let kept = self.batches.partition_point(|batch| batch.last < from);
+        self.lost = Some(Rc::new(LostTail {
+            from,
+            end: self.end,
+            batches: self.batches.split_off(kept),
+            epochs: self.epochs.clone(),
+            leader_epoch: self.epoch(),
+        }));
+        match former {
+            Some(former) => {
+                self.end = former.end;
+                self.batches.extend_from_slice(&former.batches);
+                self.epochs.clone_from(&former.epochs);
+                self.delete_below(self.start);
+                self.begin_epoch(former.leader_epoch, 0);
+            }
+            None => {
+                self.end = from;
+                self.elect(random);
+            }
         }
+    }
+
+    pub fn delete_below(&mut self, start: Offset) {
+        self.start = start;
+        self.epochs.truncate_from_start(start);
     }
 
     /// Removes some of the records whose key has a later one, and some of the emptied batches.
@@ -112,11 +165,12 @@ impl Log {
     }
 
     pub fn position(&self, data_epoch: LeaderEpoch) -> LogPosition {
-        let starts = std::iter::once(Offset::ZERO).chain(self.epoch_ends.iter().copied());
+        let entries = self.epochs.entries().iter();
+        let end = self.epochs.end_offset_for(data_epoch, self.end);
         LogPosition {
             leader_epoch: self.epoch(),
-            epoch_starts: (0..).map(LeaderEpoch).zip(starts).collect(),
-            data_epoch_end: self.end_of(data_epoch),
+            epoch_starts: entries.map(|entry| (entry.epoch, entry.start)).collect(),
+            data_epoch_end: end.map_or(self.end, |(_, end)| end),
             initial_offset: self.start,
         }
     }
@@ -161,15 +215,29 @@ impl Log {
         batch.is_some_and(|batch| batch.hidden && batch.first <= offset)
     }
 
-    pub fn is_truncated(&self, record: Record) -> bool {
-        record.offset >= self.end_of(record.epoch)
+    /// Whether the leader of `epoch` had the record, and no election since has truncated it.
+    pub fn is_kept_since(&self, epoch: LeaderEpoch, record: Record) -> bool {
+        self.lineages[epoch.0 as usize..]
+            .iter()
+            .all(|it| it.contains(record))
     }
 
-    fn end_of(&self, epoch: LeaderEpoch) -> Offset {
-        let index = usize::try_from(epoch.0).ok();
-        index
-            .and_then(|at| self.epoch_ends.get(at).copied())
-            .unwrap_or(self.end)
+    pub fn lineage(&self, epoch: LeaderEpoch) -> Rc<Lineage> {
+        let known = usize::try_from(epoch.0).map(|at| Rc::clone(&self.lineages[at]));
+        known.unwrap_or_default()
+    }
+
+    /// Continues the log of the leader of `parent`, with a high watermark `lag` batches behind.
+    fn begin_epoch(&mut self, parent: LeaderEpoch, lag: usize) {
+        let epoch = self.epoch().next();
+        let mut ends = self.lineage(parent).0.clone();
+        for end in ends.values_mut() {
+            *end = self.end.min(*end);
+        }
+        ends.insert(epoch, Offset(i64::MAX));
+        self.lineages.push(Rc::new(Lineage(ends)));
+        self.epochs.assign(epoch, self.end);
+        self.high_watermark = self.boundary(lag);
     }
 
     fn batches_from(&self, from: Offset) -> &[StoredBatch] {

@@ -56,6 +56,7 @@ pub(super) struct Response {
     pub locked: Vec<Delivery>,
     pub until: Monotonic,
     pub state_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
 }
 
 pub(super) struct Worker {
