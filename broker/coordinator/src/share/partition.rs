@@ -136,10 +136,21 @@ impl SharePartition {
 
     /// Like [`Window::update`], and includes the result in the next write.
     fn change(&mut self, first: Offset, last: Offset, mut rule: impl FnMut(Span) -> Option<Span>) {
+        let (ordered, mut removed) = (self.is_ordered(), Vec::<i64>::new());
         self.window.update(first, last, |span| {
             self.writes.mark_changed(span.first, span.last);
-            rule(span)
+            let span = rule(span)?;
+            if ordered && span.removed {
+                removed.extend(span.first.0..=span.last.0);
+            }
+            Some(span)
         });
+        // After loading, the key of a removed record with a due letter is unknown. It gets a unique
+        // one, so that it still counts towards the window's size.
+        for offset in removed {
+            self.window
+                .set_key(Offset(offset), u128::MAX - offset as u128);
+        }
     }
 
     /// Finishes the offsets between the window's end and `end`. None has an epoch above `epoch`.

@@ -234,3 +234,22 @@ fn turning_order_off_frees_locks_and_keeps_blocked_records() {
     assert_eq!(queue.fetch("n", 9), "1x2 2");
     assert_eq!(queue.partition.status().blocked, 1);
 }
+
+// Each new leader used to admit another window of records, so the state grew without bound.
+#[test]
+fn due_letters_of_removed_records_still_fill_the_window_after_a_failover() {
+    for log_start in [0, 2] {
+        let mut queue = Queue::ordered("ab cd", |settings| {
+            with_letters(settings);
+            settings.window_records = 2;
+        });
+        assert_eq!(queue.fetch("m", 9), "0-1");
+        queue.ack("m", 0, 1, REJECT);
+        queue.log = ".. cd".to_owned();
+        queue.fail_over();
+        queue.partition.advance_log_start(Offset(log_start));
+        assert_eq!(queue.fetch("m", 9), "");
+        assert_eq!(queue.write_letters(&[0]), [0, 1]);
+        assert_eq!(queue.fetch("m", 9), "2");
+    }
+}
