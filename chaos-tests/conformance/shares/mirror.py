@@ -12,6 +12,8 @@ from members import TIMEOUT_S, Client, wait
 from queues import Queue, values
 
 LETTERS = "errors.deadletterqueue.topic.name"
+# Other stories may have left groups at the source.
+PROMOTE = "mirrors promote m --accept GROUP_NOT_MIRRORED"
 
 
 @contextmanager
@@ -58,7 +60,7 @@ with second_cluster() as target:
             kuorum(f"mirrors create m --source {source} --topics {name} --groups {name}")
             wait("the start offset", lambda: start_offset() == 2)
             assert "share.delivery.count.limit" in kuorum(f"{configs} --describe")
-            assert "SOURCE_GROUP_ACTIVE" in kuorum("mirrors promote m --dry-run", 2)
+            assert "SOURCE_GROUP_ACTIVE" in kuorum(f"{PROMOTE} --dry-run", 2)
 
     @check("the source cannot direct letters to a topic outside the mirror")
     def letters() -> None:
@@ -74,14 +76,14 @@ with second_cluster() as target:
         queue.write("a:3", "a:4")
         with queue.member(here) as member:
             equal(values(member.work(2)), ["a:3", "a:4"])
-        wait("the warning", lambda: "GROUP_MOVED" in kuorum("mirrors promote m --dry-run", None))
+        wait("the warning", lambda: "GROUP_MOVED" in kuorum(f"{PROMOTE} --dry-run", None))
         equal(start_offset(), 4)
         kuorum(f"mirrors follow m --group {name} --yes")
         equal(start_offset(), 2)
 
     @check("after the promotion, the group continues where it stopped, and its letters arrive")
     def promotion() -> None:
-        kuorum("mirrors promote m --yes")
+        kuorum(f"{PROMOTE} --yes")
         with queue.member(here) as member:
             equal(values(member.work(2, lambda _: "REJECT")), ["a:3", "a:4"])
         wait("the letters", lambda: (start_offset() or 0) >= 4)

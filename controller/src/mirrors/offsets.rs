@@ -111,9 +111,10 @@ impl Mirrors {
         &self,
         source: &Source,
         link: &MirrorLink,
-        groups: Vec<SourceGroup>,
+        mut groups: Vec<SourceGroup>,
         rounds: &mut Rounds,
     ) -> Result<Round, SourceError> {
+        Box::pin(source.advance_starts(link, &mut groups, &rounds.arrived)).await?;
         let (listing, image) = (source.topics(false).await?, self.quorum.image());
         let topics = topics_to_follow(&image, link, &listing);
         // Asked by name, the source tells a deleted topic from one that the login may not describe.

@@ -48,7 +48,10 @@ impl Source {
         .await
     }
 
-    async fn list_groups_at(&self, broker: i32) -> Result<Vec<ListedGroup>, SourceError> {
+    pub(super) async fn list_groups_at(
+        &self,
+        broker: i32,
+    ) -> Result<Vec<ListedGroup>, SourceError> {
         let response = self.call(broker, &ListGroupsRequest::default()).await?;
         SourceError::check(response.error_code, || "list groups".to_owned())?;
         Ok(response.groups)

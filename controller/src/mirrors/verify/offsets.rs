@@ -134,7 +134,12 @@ async fn at_source(
     topics: &[String],
 ) -> Result<Commits, VerifyError> {
     let follows = follows_source(mirrors, link);
-    let groups = source.groups(&follows, false).await?;
+    let mut groups = source.groups(&follows, false).await?;
+    if groups.iter().any(|it| it.is_share) {
+        let state = mirrors.state(link);
+        let earlier = state.offsets.lock().await.arrived.clone();
+        Box::pin(source.advance_starts(link, &mut groups, &earlier)).await?;
+    }
     let ends = source.high_watermarks(topics).await?;
     let mut commits = Commits::new();
     for group in groups {
