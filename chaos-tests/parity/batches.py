@@ -97,9 +97,11 @@ def decode(data: bytes) -> list[Message]:
 
 def _read_record(source: BytesIO, base: int, first_time: int) -> Message:
     record = BytesIO(read_exactly(source, _read_signed(source))[1:])
-    return {
+    fields: Message = {
         "Timestamp": first_time + _read_signed(record),
         "Offset": base + _read_signed(record),
         "Key": _read_text(record),
         "Value": _read_text(record),
     }
+    headers = {_read_text(record): _read_text(record) for _ in range(_read_signed(record))}
+    return fields | ({"Headers": headers} if headers else {})

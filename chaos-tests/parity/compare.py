@@ -16,7 +16,9 @@ ABSENT = "absent"
 # The fields that say whether a request took effect.
 OUTCOMES = ("Failure", "Connection", "ErrorCode", "StateAfterwards")
 # The sequence can go on after the outcomes of these have differed: both servers are in one state.
-READ_ONLY = re.compile("Describe.*|List.*|.*Describe|.*Fetch|Find.*|OffsetFor.*|Metadata|Sasl.*")
+READ_ONLY = re.compile(
+    "Describe.*|List.*|.*Describe|(Offset)?Fetch|Find.*|OffsetFor.*|Metadata|Sasl.*|.*Summary"
+)
 DRY_RUN = (("validateOnly", True), ("ValidateOnly", True), ("VerifyOnly", True))
 
 
@@ -129,6 +131,8 @@ def _diverges(step: Step, difference: Difference) -> bool:
     """Whether one server may have carried out a change that the other has refused."""
     if READ_ONLY.fullmatch(step.api) or any(leaf in DRY_RUN for leaf in codec.leaves(step.body)):
         return False
+    if "AcquiredRecords" in difference.path:
+        return True
     both_refused = difference.path.endswith("ErrorCode") and "0" not in (
         difference.kafka,
         difference.kuorum,

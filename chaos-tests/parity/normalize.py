@@ -14,7 +14,7 @@ import codec
 from codec import Message
 from state import NAMESPACE, State
 
-TEXTS = {"ErrorMessage", "BatchIndexErrorMessage", "Documentation"}
+TEXTS = {"ErrorMessage", "AcknowledgeErrorMessage", "BatchIndexErrorMessage", "Documentation"}
 # Only whether these have a value is compared.
 OPAQUE = {
     "Host", "Port", "ClientHost", "ClusterId", "LogDir", "TotalBytes", "UsableBytes", "SessionId",
@@ -99,7 +99,7 @@ class Normalizer:
         for element in elements:
             field = next((key for key in KEYS if element.get(key) is not None), None)
             key = str(element.pop(field)) if field else ""
-            if LISTINGS.get(self.api) == name and key.startswith((NAMESPACE, "__")):
+            if LISTINGS.get(self.api) == name and (NAMESPACE in key or key.startswith("__")):
                 continue
             if self.api == "Fetch" and name == "Responses" and f"[{key}]" in keyed:
                 # A topic recurs wherever the order of its partitions is interrupted.

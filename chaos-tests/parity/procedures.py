@@ -11,6 +11,7 @@ from io import BytesIO
 import batches
 import codec
 import sasl
+import share_procedures
 from codec import Message
 from connection import CLOSED, Connection
 from normalize import normalize
@@ -190,6 +191,14 @@ def describe_groups(session: Session, step: Step) -> Message:
     }
 
 
+def offset_delete(session: Session, step: Step) -> Message:
+    """Sets the response apart during a rebalance, so that `intended.md` can speak of that alone."""
+    response = session.call(step)
+    if _classic_group(session, step)["GroupState"] == "PreparingRebalance":
+        return {"DuringRebalance": response}
+    return response
+
+
 def read_to_end(session: Session, step: Step) -> Message:
     """Fetches one partition until its end. Where one response ends is the server's choice."""
     topic = step.body["Topics"][0]
@@ -275,12 +284,20 @@ PROCEDURES: dict[str, Callable[[Session, Step], Message]] = {
     "compact": compact,
     "error only": error_only,
     "login": login,
+    "any assignment": share_procedures.any_assignment,
+    "acquire all": share_procedures.acquire_all,
+    "disconnect": share_procedures.disconnect,
+    "dead letters": share_procedures.dead_letters,
+    "ShareGroupHeartbeat": share_procedures.heartbeat,
+    "ShareFetch": share_procedures.in_session,
+    "ShareAcknowledge": share_procedures.in_session,
     "Metadata": metadata,
     "Produce": produce,
     "JoinGroup": join_group,
     "SyncGroup": sync_group,
     "ConsumerGroupHeartbeat": consumer_heartbeat,
     "DescribeGroups": describe_groups,
+    "OffsetDelete": offset_delete,
     "CreateTopics": change_metadata,
     "CreatePartitions": change_metadata,
     "DeleteTopics": change_metadata,
@@ -322,10 +339,12 @@ def prepare(server: Server) -> None:
         default = {"ResourceType": BROKER, "ResourceName": "", "Configs": configs}
         session.ask("IncrementalAlterConfigs", 1, Resources=[default])
         keys = [f"@{number}" for number in range(30)]
+        share_keys = [f"{key}:AAAAAAAAAAAAAAAAAAAAAg:0" for key in keys]
         for _ in polling("the coordinators are ready"):
             responses = [
                 session.ask("FindCoordinator", 4, KeyType=0, CoordinatorKeys=keys),
                 session.ask("FindCoordinator", 4, KeyType=1, CoordinatorKeys=keys),
+                session.ask("FindCoordinator", 6, KeyType=2, CoordinatorKeys=share_keys),
                 session.ask("DescribeGroups", 5, Groups=keys),
                 session.ask("DescribeTransactions", 0, TransactionalIds=keys),
                 session.ask("InitProducerId", 4, TransactionalId=None),

@@ -14,12 +14,22 @@ both=(
     # No session may expire, however busy the machine is.
     broker.session.timeout.ms=120000
     group.consumer.session.timeout.ms=600000 group.consumer.max.session.timeout.ms=600000
+    group.share.session.timeout.ms=600000 group.share.max.session.timeout.ms=600000
+    # Nor may a record's lock, unless its group asks for a short one.
+    group.share.record.lock.duration.ms=600000 group.share.max.record.lock.duration.ms=600000
+    group.share.min.record.lock.duration.ms=1000
     # Assignments must not depend on timing, nor on topic ids as those of `uniform` do.
     group.consumer.assignment.interval.ms=0 group.consumer.assignor.offload.enable=false
+    group.share.assignment.interval.ms=0 group.share.assignor.offload.enable=false
     'group.consumer.assignors=range,uniform'
 )
-# The cleaner clears its whole buffer for each log, and the coordinators delay each write.
-kafka=(log.cleaner.dedupe.buffer.size=2097152 group.coordinator.append.linger.ms=0)
+kafka=(
+    share.coordinator.state.topic.replication.factor=1 share.coordinator.state.topic.min.isr=1
+    share.coordinator.state.topic.num.partitions=3
+    # The cleaner clears its whole buffer for each log, and the coordinators delay each write.
+    log.cleaner.dedupe.buffer.size=2097152
+    group.coordinator.append.linger.ms=0 share.coordinator.append.linger.ms=0
+)
 kuorum=(default.replication.factor=1 min.insync.replicas=1)
 # A run is too short for the optimising compiler to earn its cost.
 java_options=-XX:TieredStopAtLevel=1

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 import codec
 import sasl
+import share_session
 from codec import Message
 from connection import CLOSED, TIMEOUT_SECONDS, Connection
 from state import NAMESPACE, State
@@ -42,7 +43,7 @@ class Session(ExitStack):
         super().__init__()
         self.server = server
         self.state = State()
-        self.connections: dict[str, Connection] = {}
+        self.connections: dict[tuple[str, str], Connection] = {}
         # The last accepted JoinGroup of each member id, and the last result in each group.
         self.joins: dict[str, Step] = {}
         self.generations: dict[str, Message] = {}
@@ -53,10 +54,14 @@ class Session(ExitStack):
             sasl.log_in(connection, self.state.resolve(user))
         return connection
 
-    def connection(self, user: str) -> Connection:
-        if user not in self.connections:
-            self.connections[user] = self.connect(user)
-        return self.connections[user]
+    def connection(self, user: str, actor: str = "") -> Connection:
+        if (user, actor) not in self.connections:
+            self.connections[user, actor] = self.connect(user)
+        return self.connections[user, actor]
+
+    def disconnect(self, user: str, actor: str) -> None:
+        if connection := self.connections.pop((user, actor), None):
+            connection.close()
 
     def reconnect(self) -> None:
         while self.connections:
@@ -67,7 +72,9 @@ class Session(ExitStack):
         connection.send(step.api, step.version, body, step.actor or "parity")
 
     def call(self, step: Step) -> Message:
-        connection = self.connection(step.user)
+        # A share session ends with its connection, so each has its own.
+        actor = step.actor if step.api in share_session.APIS else ""
+        connection = self.connection(step.user, actor)
         for _ in polling(f"{step.api} needs no retry"):
             self.send(connection, step)
             response = connection.receive()

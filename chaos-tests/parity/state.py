@@ -11,17 +11,20 @@ from uuid import NAMESPACE_OID, UUID, uuid5
 import batches
 import codec
 import sasl
+import share_session
 from codec import Message
+from share_session import ShareSession
 from step import Step
 
 NAMESPACE = "parity-"
 PLACEHOLDER = re.compile(r"\$(\w+)\.(\w+)([+-]\d+)?")
 # What a client sends before it has learned anything, by the first letter of its name: members,
-# producers and fetch sessions.
+# producers, fetch sessions and clients that know the cluster id.
 INITIAL: dict[str, Message] = {
     "m": {"id": "", "epoch": -1, "previous": -1, "owned": []},
     "p": {"id": -1, "epoch": -1},
     "f": {"id": 0, "epoch": 0},
+    "c": {"id": None},
 }
 
 
@@ -32,6 +35,8 @@ class State:
         # Ahead of the clock, so that given timestamps can be told from those of the server.
         self.base_time = int(time.time() + 900) * 1000
         self.actors: dict[str, Message] = {}
+        # The actors whose names begin with `w`.
+        self.shares: dict[str, ShareSession] = defaultdict(ShareSession)
         self.topic_ids: dict[str, UUID] = {}
         self.sequences: dict[tuple[int, int, str], int] = defaultdict(int)
         # A name for each id that the server chose.
@@ -46,7 +51,8 @@ class State:
         `@t0` is a name with this run's prefix, and `$t0.id` is that topic's id. `$m0.id` and
         `$p0.epoch-1` are what an actor remembers. `$time.base+5` is a record timestamp, and
         `$text.length+9` a string of that length. A dict with `Batches` becomes record batches, one
-        with `Schema` a consumer protocol message, and one with `Salted` a salted password.
+        with `Schema` a consumer protocol message, one with `Salted` a salted password, and one with
+        `HeldBy` the acknowledgements of the records that a share consumer holds.
         """
         if isinstance(value, list):
             return [self.resolve(element) for element in value]
@@ -56,6 +62,9 @@ class State:
                 return b"".join(self._batch(batch) for batch in value["Batches"])
             if "Salted" in value:
                 return sasl.salted(value["Mechanism"], value["Salted"], sasl.SALT.encode())
+            if "HeldBy" in value:
+                share = self.shares[value["HeldBy"]]
+                return share.acknowledgements(tuple(value["Partition"]), value["Types"])
             if "Schema" in value:
                 version: int = value["Version"]
                 return version.to_bytes(2) + codec.encode(value["Schema"], version, value)
@@ -69,6 +78,8 @@ class State:
             return self.base_time + int(change)
         if name == "text":
             return "x" * int(change)
+        if name[0] == "w":
+            return self.shares[name].epoch + int(change or 0)
         if name[0] not in INITIAL:
             return self._topic_id(name)
         known = self.actor(name)[attribute]
@@ -96,24 +107,29 @@ class State:
         if step.api in ("Metadata", "CreateTopics") and not step.body.get("validateOnly"):
             for topic in response.get("Topics", []):
                 name = topic["Name"] or ""
-                if name.startswith(self.prefix) and topic.get("TopicId", UUID(int=0)).int:
+                if self.prefix in name and topic.get("TopicId", UUID(int=0)).int:
                     self.topic_ids[name] = topic["TopicId"]
-                    self.label(topic["TopicId"], name.removeprefix(self.prefix))
+                    self.label(topic["TopicId"], name.replace(self.prefix, ""))
         if step.api == "Produce" and "Responses" in response and not codec.error_codes(response):
             self._advance_sequences(step)
         if not step.actor or response.get("ErrorCode") != 0:
+            return
+        if step.api in share_session.APIS:
+            self.shares[step.actor].learn(self.resolve(step.body), response)
             return
         actor = self.actor(step.actor)
         if step.api == "Fetch":
             epoch = actor["epoch"] + 1 if response["SessionId"] == actor["id"] else 1
             actor.update(id=response["SessionId"], epoch=epoch if response["SessionId"] else 0)
+        elif step.api == "DescribeCluster":
+            actor["id"] = response["ClusterId"]
         elif response.get("ProducerId", -1) >= 0:
             actor.update(id=response["ProducerId"], epoch=response["ProducerEpoch"])
             self.label(actor["id"], "producer")
         elif step.api == "JoinGroup":
             actor.update(id=response["MemberId"], epoch=response["GenerationId"])
             self.label(actor["id"], step.actor)
-        elif step.api == "ConsumerGroupHeartbeat" and response["MemberEpoch"] > 0:
+        elif step.api.endswith("GroupHeartbeat") and response["MemberEpoch"] > 0:
             if response["MemberEpoch"] != actor["epoch"]:
                 actor["previous"] = actor["epoch"]
             actor.update(id=response["MemberId"] or actor["id"], epoch=response["MemberEpoch"])

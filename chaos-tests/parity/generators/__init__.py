@@ -8,9 +8,11 @@ from generators import (
     groups,
     logins,
     logs,
+    queues,
     rights,
     security,
     settings,
+    share_groups,
     topics,
     transactions,
 )
@@ -32,6 +34,13 @@ OPEN: Scenarios = (
     cluster.cluster,
     transactions.timeouts,
     groups.consumer_group,
+    share_groups.members,
+    share_groups.other_types,
+    share_groups.stored_state,
+    queues.deliveries,
+    queues.sessions,
+    queues.sparse_log,
+    queues.failures,
 )
 SECURE: Scenarios = (
     logins.logins,

@@ -17,6 +17,16 @@ def cluster(s: Script) -> None:
 def api_versions(s: Script) -> None:
     name = s.usually("librdkafka", "", "with space")
     s.add("ApiVersions", ClientSoftwareName=name, ClientSoftwareVersion=s.usually("2.1-rc.1", ""))
+    s.add("DescribeCluster", "c0")
+    s.add(
+        "ApiVersions",
+        low=5,
+        procedure="error only",
+        ClientSoftwareName=name,
+        ClientSoftwareVersion="1",
+        ClusterId=s.pick("$c0.id", "$c0.id", "another", None),
+        NodeId=s.pick(1, 1, 7, -1),
+    )
 
 
 def describe(s: Script) -> None:

@@ -31,6 +31,16 @@ def plain_log(s: Script) -> None:
 
 
 def compacted_log(s: Script) -> None:
+    write_with_transactions(s)
+    read(s, "t0", 0, 0, "compact")
+    for _ in range(4):
+        read(s, "t0", 0, s.random.randint(0, 12))
+        list_offsets(s)
+    describe_producers(s)
+
+
+def write_with_transactions(s: Script) -> None:
+    """Creates and fills a topic that the procedure `compact` can compact."""
     s.create_topic("t0", 1, {"segment.ms": s.pick("200", "1000"), "min.cleanable.dirty.ratio": "0"})
     s.add("InitProducerId", "p0", TransactionalId=None)
     s.add("InitProducerId", "p1", TransactionalId="@x", TransactionTimeoutMs=600_000)
@@ -52,11 +62,6 @@ def compacted_log(s: Script) -> None:
             )
         else:
             write(s, "t0", 0, [batch])
-    read(s, "t0", 0, 0, "compact")
-    for _ in range(4):
-        read(s, "t0", 0, s.random.randint(0, 12))
-        list_offsets(s)
-    describe_producers(s)
 
 
 def producer(actor: str) -> Message:

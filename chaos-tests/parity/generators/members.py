@@ -139,7 +139,12 @@ class ClassicMember(Member):
         )
 
     def heartbeat(self) -> None:
-        self.s.add("Heartbeat", self.name, **self._request())
+        sent = {step.api for step in self.s.steps}
+        changed = "ConsumerGroupHeartbeat" in sent and sent & {"CreatePartitions", "DeleteTopics"}
+        # Not a field of the request: `intended.md` refers to it.
+        request = self._request()
+        request["MixedGroupAfterTopicChange"] = bool(changed)
+        self.s.add("Heartbeat", self.name, **request)
         if self.s.chance(0.3):
             self.s.pick(self.sync, self.join)()
 

@@ -2,7 +2,7 @@
 
 from batches import TRANSACTIONAL
 from codec import Message
-from generators import cluster, logs, settings
+from generators import cluster, logs, queues, settings
 from generators.members import TIMEOUT_MS as LONG_MS
 from generators.script import TIMEOUT_MS, Script, named
 from generators.security import (
@@ -17,6 +17,8 @@ from generators.security import (
     credential,
     quota,
 )
+from generators.share_groups import STATE_APIS, ShareMember
+from share_session import ACCEPT
 
 KINDS = (TOPIC, GROUP, TRANSACTIONAL_ID, CLUSTER)
 EVERYTHING = [acl(kind, Operation.ALL) for kind in KINDS]
@@ -36,6 +38,7 @@ RULES: list[list[Message]] = [
 TOPICS = ("t0", "t1", "unknown")
 RECORDS = {"Records": [["k", "v", 0]]}
 OFFSETS = [named(t) | {"Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]} for t in TOPICS]
+START_OFFSETS = [{"TopicName": "@" + t, "Partitions": [{"StartOffset": 0}]} for t in TOPICS]
 
 
 def every_api(s: Script, rules: list[Message]) -> None:
@@ -48,7 +51,13 @@ def every_api(s: Script, rules: list[Message]) -> None:
     _join_consumer_group(s, "m1", "@consumers", ["@t0", "@t1"])
     s.add("InitProducerId", "p0", TransactionalId="@x", TransactionTimeoutMs=LONG_MS)
     _add_partitions(s, "@x", TOPICS[:2])
+    queues.configure(s, queues.EARLIEST, "@shared")
+    ShareMember(s, "m4", group="@shared").join(["@t0", "@t1"])
+    ShareMember(s, "m4", group="@shared").send()
+    s.add("AlterShareGroupOffsets", GroupId="@idle", Topics=START_OFFSETS)
     s.user = "@user"
+    _share_groups(s)
+    _share_session(s)
     for requests in (_metadata, _logs, _groups, _members, _transactions, _configs, _cluster):
         requests(s)
     _change_topics(s)
@@ -151,6 +160,32 @@ def _members(s: Script) -> None:
         s.add("LeaveGroup", Members=[{"MemberId": "$m0.id"}], **member)
     _join_consumer_group(s, "m2", "@one-topic", ["@t0"])
     _join_consumer_group(s, "m3", "@all-topics", ["@" + topic for topic in TOPICS])
+
+
+def _share_groups(s: Script) -> None:
+    ShareMember(s, "m5", group="@share-one").join(["@t0"])
+    ShareMember(s, "m6", group="@share-all").join(["@" + topic for topic in TOPICS])
+    s.add("ShareGroupDescribe", GroupIds=["@shared", "@unknown"], IncludeAuthorizedOperations=True)
+    for topics in (_partitions("TopicName", "Partitions"), None):
+        queries = [{"GroupId": group, "Topics": topics} for group in ("@idle", "@unknown")]
+        s.add("DescribeShareGroupOffsets", Groups=queries)
+    for api in ("AlterShareGroupOffsets", "DeleteShareGroupOffsets"):
+        s.add(api, GroupId="@idle", Topics=START_OFFSETS)
+    s.add("FindCoordinator", low=6, KeyType=2, CoordinatorKeys=["@g:AAAAAAAAAAAAAAAAAAAAAg:0"])
+    state = _partitions("Name", "Partitions", {"Partition": 0, "DeliveryCompleteCount": 0})
+    for api in STATE_APIS:
+        s.add(api, GroupId="@stored", Topics=state)
+
+
+def _share_session(s: Script) -> None:
+    worker = queues.Worker(s, "w0", group="@shared")
+    accepted = [{"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [ACCEPT]}]
+    # With an authorizer, an unknown topic id causes an internal error in Kafka.
+    for topic in TOPICS[:2]:
+        first = named(topic) | {"Partitions": [{"PartitionIndex": 0}]}
+        worker.send("ShareFetch", ShareSessionEpoch=0, Topics=[first])
+        partition = {"PartitionIndex": 0, "AcknowledgementBatches": accepted}
+        worker.either(Topics=[first | {"Partitions": [partition]}])
 
 
 def _add_partitions(s: Script, name: str, topics: tuple[str, ...]) -> None:

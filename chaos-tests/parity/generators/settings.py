@@ -34,6 +34,15 @@ VALUES: dict[int, dict[str, tuple[str | None, ...]]] = {
     GROUP: {
         "consumer.heartbeat.interval.ms": ("6000", "4999", "15001", *NUMBERS),
         "consumer.session.timeout.ms": ("50000", "44999", *NUMBERS),
+        "errors.deadletterqueue.copy.record.enable": ("true", "TRUE", "yes"),
+        "errors.deadletterqueue.topic.name": ("dlq.letters", "@t0", "__letters", "with space", ""),
+        "share.auto.offset.reset": ("earliest", "Latest", "by_duration:P1D", "by_duration:-PT1H"),
+        "share.delivery.count.limit": ("3", "11", *NUMBERS),
+        "share.heartbeat.interval.ms": ("6000", "4999", "15001"),
+        "share.isolation.level": ("read_committed", "READ_COMMITTED", ""),
+        "share.partition.max.record.locks": ("100", "99", "4001"),
+        "share.record.lock.duration.ms": ("1000", "999", "600001"),
+        "share.session.timeout.ms": ("50000", "44999", "600001"),
         "no.such.key": ("1", None),
     },
     BROKER: {
