@@ -248,11 +248,9 @@ impl ProducerStates {
         let has_own_epoch = end.transaction_version >= 2;
         let is_same_epoch = end.producer_epoch == producer.epoch;
         let is_open = producer.open_transaction.is_some();
-        // Without an epoch of its own, a marker that a new coordinator resends is written again.
-        // Only the coordinator epoch in it keeps a delayed marker of an earlier coordinator from
-        // ending the next transaction.
-        let is_retry = !is_open && end.coordinator_epoch == producer.coordinator_epoch;
-        let is_here = is_same_epoch && producer.marked && (has_own_epoch || is_retry);
+        // Without an epoch of its own, a marker is always written. It may end a transaction that
+        // has no records here, or bring the epoch that fences an earlier coordinator.
+        let is_here = is_same_epoch && producer.marked && has_own_epoch;
         if end.producer_epoch < producer.epoch
             || (has_own_epoch && is_same_epoch && is_open && !is_here)
         {

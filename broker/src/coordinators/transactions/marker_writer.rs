@@ -1,7 +1,8 @@
 //! Writes a transaction marker to a partition that this broker leads.
 //!
 //! Invariant: a marker is treated like a produce with `acks=all`. It needs enough in-sync replicas,
-//! and is acknowledged only once it is replicated. A coordinator's retry is written only once.
+//! and is acknowledged only once it is replicated. From transaction version 2 on, a coordinator's
+//! retry is written only once.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -132,7 +132,7 @@ fn a_marker_counts_once() {
         ("of a later epoch", None, true, (1, 3, 1), "marker"),
         ("it is open, version 2", None, true, (1, 3, 2), "marker"),
         ("its own epoch is missing", None, true, (0, 3, 2), "47"),
-        ("again", Some((0, 3, 1)), false, (0, 3, 1), "here"),
+        ("again", Some((0, 3, 1)), false, (0, 3, 1), "marker"),
         (
             "again, by the next coordinator, version 1",
             Some((0, 3, 1)),
