@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kuorum_metadata::image::{MetadataImage, TopicImage, is_internal_topic};
+use kuorum_metadata::image::{MetadataImage, is_internal_topic};
 use kuorum_protocol::Offset;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::delete_records::{
@@ -16,7 +16,7 @@ use kuorum_protocol::messages::delete_records::{
 
 use super::leaders;
 use crate::api::authorizer::Operation;
-use crate::api::context::{Allowed, Context};
+use crate::api::context::Context;
 use crate::api::pending_writes::await_own_writes;
 
 /// The offset that requests deletion up to the high watermark.
@@ -38,9 +38,14 @@ pub async fn delete_records(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut found = Vec::with_capacity(topic.partitions.len());
-        let known = may_shrink(cx, &image, &topic.name);
+        let known =
+            leaders::topic(cx, Operation::Delete, &image, &topic.name).map_err(ErrorCode::from);
         for asked in &topic.partitions {
             let hosted = known.and_then(|topic| {
+                topic
+                    .partition(asked.partition_index)
+                    .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+                may_shrink(&image, &topic.name)?;
                 leaders::replica(cx, topic, asked.partition_index).map_err(ErrorCode::from)
             });
             let place = hosted.map(|hosted| here.push((hosted, before(asked))));
@@ -78,22 +83,17 @@ fn before(asked: &DeleteRecordsPartition) -> Option<Offset> {
     (asked.offset != TO_THE_HIGH_WATERMARK).then_some(Offset(asked.offset))
 }
 
-/// Returns the topic if this client may delete its records.
-fn may_shrink<'a>(
-    cx: &Context,
-    image: &'a MetadataImage,
-    topic: &str,
-) -> Result<Allowed<&'a TopicImage>, ErrorCode> {
-    let topic = leaders::topic(cx, Operation::Delete, image, topic)?;
-    if is_internal_topic(&topic.name) {
+/// Checks that clients may delete records of this kind of topic.
+fn may_shrink(image: &MetadataImage, topic: &str) -> Result<(), ErrorCode> {
+    if is_internal_topic(topic) {
         return Err(ErrorCode::InvalidTopicException);
     }
-    let policy = image.effective_topic_config(&topic.name).cleanup_policy;
+    let policy = image.effective_topic_config(topic).cleanup_policy;
     if policy.compact && !policy.delete {
         // Refuse, because in a compacted topic this could delete the latest value of a key.
         return Err(ErrorCode::PolicyViolation);
     }
-    Ok(topic)
+    Ok(())
 }
 
 fn to_response(index: i32, start: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {
