@@ -49,7 +49,11 @@ async fn respond(
             );
         }
     }
-    let applied = member.acknowledge(&session, &all, request.is_renew_ack);
+    let mut applied = member.acknowledge(&session, &all, request.is_renew_ack);
+    if all.values().all(Vec::is_empty) {
+        // As in Kafka, a request that acknowledges nothing gets only its errors.
+        applied.retain(|(_, result)| result.is_err());
+    }
     if request.share_session_epoch == FINAL_EPOCH {
         member.close(&session).await;
     }

@@ -146,6 +146,7 @@ impl Queue {
             group_id: Some(GROUP.to_owned()),
             member_id: Some(id.to_owned()),
             max_wait_ms: 500,
+            min_bytes: 1,
             max_records: 500,
             batch_size: 500,
             topics: vec![orders(0..1)],

@@ -64,10 +64,14 @@ pub(super) async fn acquire(
     let size = |it: i32| usize::try_from(it).unwrap_or(0);
     let quota = cx.meter.as_ref().and_then(|meter| meter.max_fetch_bytes());
     let grant = |wanted: usize| cx.fetch_memory.take(wanted).bytes();
+    let began = Instant::now();
     let fetch = Fetch {
         member: member.id,
         session_ended: &session.ended,
-        deadline: Instant::now() + wait,
+        deadline: match request.min_bytes {
+            ..=0 => began,
+            _ => began + wait,
+        },
         limits: FetchLimits {
             max_records: size(request.max_records),
             batch_size: size(request.batch_size),
@@ -86,7 +90,8 @@ pub(super) async fn acquire(
         let _ = timeout_at(fetch.deadline, Box::pin(enough)).await;
     }
     let mut commits = Vec::new();
-    for (key, fetched) in fetch_all(member, session, &fetch, &readable).await {
+    let deadline = (began + wait).max(Instant::now() + READ_WAIT);
+    for (key, fetched) in fetch_all(member, session, &fetch, &readable, deadline).await {
         match fetched {
             Ok(Some((partition, mut delivery))) if !delivery.records.is_empty() => {
                 let mut memory = cx.fetch_memory.take(0);
@@ -144,6 +149,7 @@ async fn fetch_all(
     session: &ShareSession,
     fetch: &Fetch<'_>,
     keys: &[Allowed<Key>],
+    deadline: Instant,
 ) -> Vec<(Key, Fetched)> {
     let (mut running, mut results) = (FuturesUnordered::new(), Vec::new());
     for &key in keys {
@@ -164,7 +170,6 @@ async fn fetch_all(
             sleep_until(fetch.deadline.min(Instant::now() + READ_WAIT)).await;
         }
     };
-    let deadline = fetch.deadline.max(Instant::now() + READ_WAIT);
     let _ = timeout_at(deadline, session.ended.run_until_cancelled(wait)).await;
     while let Some(Some(result)) = running.next().now_or_never() {
         results.push(result);

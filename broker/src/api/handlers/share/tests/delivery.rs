@@ -66,6 +66,16 @@ async fn waiting_fetches_are_served_as_records_arrive() {
 }
 
 #[tokio::test]
+async fn a_fetch_without_min_bytes_does_not_wait() {
+    let queue = Queue::new("", &[]).await;
+    let mut worker = queue.worker("one");
+    (worker.request.min_bytes, worker.request.max_wait_ms) = (0, 60_000);
+    let began = Instant::now();
+    assert_eq!(worker.fetch(&[]).await, NOTHING);
+    assert!(began.elapsed() < Duration::from_secs(30));
+}
+
+#[tokio::test]
 async fn the_latest_offset_is_stored_before_the_first_response() {
     let queue = Queue::new("", &[]).await;
     queue.reset(-1).await;
