@@ -187,11 +187,11 @@ api_table! {
     AlterUserScramCredentials: cluster::authentication::alter_credentials, Needs::cluster(Alter), Audited;
     DescribeClientQuotas: cluster::client_quotas::describe_client_quotas, Needs::cluster(DescribeConfigs), NotAudited;
     AlterClientQuotas: cluster::client_quotas::alter_client_quotas, Needs::cluster(AlterConfigs), Audited;
-    InitializeShareGroupState: share_state::share_state, Needs::cluster(ClusterAction), NotAudited;
-    ReadShareGroupState: share_state::share_state, Needs::cluster(ClusterAction), NotAudited;
-    WriteShareGroupState: share_state::share_state, Needs::cluster(ClusterAction), NotAudited;
-    DeleteShareGroupState: share_state::share_state, Needs::cluster(ClusterAction), NotAudited;
-    ReadShareGroupStateSummary: share_state::share_state, Needs::cluster(ClusterAction), NotAudited;
+    InitializeShareGroupState: share_state::share_state, Needs::cluster(ClusterAction), Audited;
+    ReadShareGroupState: share_state::share_state, Needs::cluster(ClusterAction), Audited;
+    WriteShareGroupState: share_state::share_state, Needs::cluster(ClusterAction), Audited;
+    DeleteShareGroupState: share_state::share_state, Needs::cluster(ClusterAction), Audited;
+    ReadShareGroupStateSummary: share_state::share_state, Needs::cluster(ClusterAction), Audited;
     InitProducerId: transaction::init_producer_id::init_producer_id, Needs::transactional_ids(Write), Audited;
     AddPartitionsToTxn: transaction::add_partitions_to_txn::add_partitions_to_txn, Needs::transactional_ids(Write), NotAudited;
     AddOffsetsToTxn: transaction::add_offsets_to_txn::add_offsets_to_txn, Needs::transactional_ids(Write), NotAudited;

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::{Audited, Results, status};
 use crate::api::context::Context;
 use crate::api::handlers::resource_type;
+use crate::coordinators::shares::state_messages::StateMessage;
 
 /// Builds the [`Results`] of a response that lists partitions by topic.
 macro_rules! by_partition {
@@ -531,6 +532,25 @@ impl Audited for m::write_txn_markers::WriteTxnMarkersRequest {
                     lines.push("TOPIC", &topic.name, status, details);
                 }
             }
+        }
+    }
+}
+
+/// Only brokers have a reason to use these APIs, and even a read can fence a partition's leader.
+impl<Q: StateMessage> Audited for Q {
+    fn is_administrative(&self, cx: &Context) -> bool {
+        !cx.is_node
+    }
+
+    fn describe(&self, cx: &Context, response: Option<&Self::Response>, lines: &mut Lines<'_>) {
+        let mut outcomes = response.cloned().into_iter().flat_map(Q::unpack_response);
+        for (key, _) in self.unpack() {
+            let code = outcomes
+                .next()
+                .map(|it| it.err().map_or(0, |error| error.code()));
+            let details =
+                || json!({ "topic": topic_name(cx, key.topic_id), "partition": key.partition });
+            lines.push("GROUP", &key.group, status(code), details);
         }
     }
 }
