@@ -51,6 +51,9 @@ def any_assignment(session: Session, step: Step) -> Message:
         }
         if all(member["MemberEpoch"] == group["GroupEpoch"] for member in group["Members"]):
             group["Assigned"] = list(assigned)
+        if group["AssignmentEpoch"] < group["GroupEpoch"]:
+            # Set apart, so that `intended.md` can speak of this case alone.
+            group["OutdatedAssignmentEpoch"] = group.pop("AssignmentEpoch")
     return response
 
 

@@ -120,7 +120,9 @@ def alter_offsets(s: Script) -> None:
         {"PartitionIndex": partition, "StartOffset": s.usually(s.pick(0, 0, 2), -1, 1000)}
         for partition in s.usually(s.some(0, 1), [0, 9])
     ]
-    topics = [{"TopicName": topic, "Partitions": partitions} for topic in _topics(s)]
+    # Always with a topic that exists: Kafka keeps a group only in memory if nothing is stored.
+    names = dict.fromkeys([*_topics(s), "@t0"])
+    topics = [{"TopicName": name, "Partitions": partitions} for name in names]
     s.add("AlterShareGroupOffsets", GroupId=_group(s), Topics=topics)
 
 
