@@ -158,7 +158,10 @@ impl ShareGroup {
     /// A number that changes when a subscribed topic does, or more of it is initialized.
     fn fingerprint(&self, topics: &dyn Topics) -> i64 {
         let names = self.subscriptions();
-        let subscribed = self.state_topics().filter(|it| names.contains(&it.1.name));
+        let existing = self
+            .state_topics()
+            .filter(|it| topics.name(*it.0).is_some());
+        let subscribed = existing.filter(|it| names.contains(&it.1.name));
         let initialized: usize = subscribed.map(|it| it.1.initialized.len()).sum();
         fingerprint(names.iter().copied(), topics).wrapping_add_unsigned(initialized as u64)
     }
