@@ -5,8 +5,9 @@ use kuorum_protocol::{LeaderEpoch, Offset};
 use super::types::LogPosition;
 use crate::share::state::StoredState;
 
-/// Each state write has this much of the epoch history.
-const STORED_EPOCHS: usize = 8;
+/// Each state write has this much of the epoch history. A leader that has missed more epochs
+/// delivers its whole log again, so the number allows for many rolling restarts.
+const STORED_EPOCHS: usize = 64;
 
 pub(super) fn epochs_to_store(
     history: &[(LeaderEpoch, Offset)],
@@ -57,6 +58,7 @@ mod tests {
 
     #[test]
     fn a_state_is_valid_until_the_histories_differ() {
+        let long = String::from_iter((0..=STORED_EPOCHS).map(|n| format!("{n}@{n} ")));
         // The stored history, the log's, the data epoch's end in the log, and the result.
         let rows = [
             ("clean election", "1@0 2@50", "1@0 2@50 3@80", 80, 80),
@@ -65,13 +67,8 @@ mod tests {
             ("retention", "1@0 2@50", "3@90", 90, 90),
             ("offset reset", "", "1@0 3@90", 90, 90),
             ("nothing in common", "0@0 2@99", "1@0 4@50", 50, 0),
-            (
-                "too many missed",
-                "1@0 2@2 3@3 4@4 5@5 6@6 7@7 8@8 9@9",
-                "1@0 10@50",
-                50,
-                0,
-            ),
+            ("too many missed", long.as_str(), "0@0 100@50", 50, 0),
+            ("one fewer missed", long.as_str(), "0@0 1@1 100@50", 50, 2),
             ("shorter log", "1@0 2@50", "1@0 3@40", 40, 40),
             ("former leader", "1@0 2@50", "1@0 3@99", 99, 50),
             ("two missed epochs", "1@0 2@50 3@70", "1@0 4@99", 99, 50),
@@ -79,9 +76,9 @@ mod tests {
         ];
         for (name, before, now, data_epoch_end, expected) in rows {
             let mut stored = StoredState::new(Offset::ZERO);
-            stored.epoch_starts = epochs_to_store(&history(before), LeaderEpoch(9));
+            stored.epoch_starts = epochs_to_store(&history(before), LeaderEpoch(99));
             let log = LogPosition {
-                leader_epoch: LeaderEpoch(10),
+                leader_epoch: LeaderEpoch(100),
                 epoch_starts: history(now),
                 data_epoch_end: Offset(data_epoch_end),
                 initial_offset: Offset::ZERO,
