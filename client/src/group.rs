@@ -454,7 +454,8 @@ impl GroupConsumer {
                 ErrorCode::FencedInstanceId => "another consumer has taken this group.instance.id",
                 ErrorCode::InconsistentGroupProtocol => {
                     "the other members use none of partition.assignment.strategy, or have \
-                     group.protocol=consumer and the brokers do not allow a migration"
+                     group.protocol=consumer and the brokers do not allow a migration, or the id \
+                     belongs to a share group"
                 }
                 ErrorCode::UnknownTopicOrPartition => "a topic that was read has been deleted",
                 ErrorCode::GroupIdNotFound => "the group is gone, or has another group.protocol",
