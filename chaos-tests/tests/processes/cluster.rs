@@ -148,7 +148,8 @@ async fn a_broker_that_is_told_to_go_fails_no_write() {
     let cluster = cluster(&folder, 27_092);
     let story = Handover {
         partitions: 60,
-        rate: 1_000,
+        // The story waits until the writes keep up, which unoptimised programs must manage too.
+        rate: 200,
         settle: SETTLE,
     };
     let report = story
