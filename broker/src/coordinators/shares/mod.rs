@@ -2,6 +2,7 @@
 
 mod cache;
 pub mod dead_letters;
+pub mod failures;
 pub mod groups;
 pub mod led_partition;
 pub mod partitions;
