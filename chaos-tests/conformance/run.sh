@@ -28,7 +28,7 @@ if [ "${MATRIX:-}" = sample ]; then
     # Each story runs once: the newest clients on the secure cluster, the others on the open one.
     secure+=({librdkafka,kafka-python,franz-go,kafkajs,rust}:scram java:jks)
 else
-    open=("${families[@]}" "${shares[@]}" share-mirror "${open[@]}" connect streams)
+    open=("${families[@]}" "${shares[@]}" share-tools share-mirror "${open[@]}" connect streams)
     secure+=("${families[@]/%/:scram}" "${old_versions[@]/%/:scram}" {librdkafka,java,rust}:{plain,oauth}
         {librdkafka,rust}:pem java:{jks,pkcs12} share-tools:scram)
 fi
