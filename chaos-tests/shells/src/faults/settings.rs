@@ -17,6 +17,8 @@ const COMMON: &[(&str, &str)] = &[
     ("offsets.topic.replication.factor", "3"),
     ("transaction.state.log.replication.factor", "3"),
     ("transaction.state.log.min.isr", "2"),
+    ("share.coordinator.state.topic.replication.factor", "3"),
+    ("share.coordinator.state.topic.min.isr", "2"),
     // The workload writes records that the default retention would delete.
     ("log.retention.hours", "-1"),
     // Few and small logs, so that a few records produce every kind of file.
