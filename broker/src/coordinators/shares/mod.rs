@@ -5,6 +5,7 @@ pub mod dead_letters;
 pub mod failures;
 pub mod groups;
 pub mod led_partition;
+pub(crate) mod letter_owner;
 pub mod partitions;
 mod reader;
 mod resources;

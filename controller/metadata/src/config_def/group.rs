@@ -20,6 +20,7 @@ pub const OFFSET_RESET: &str = "share.auto.offset.reset";
 pub const ORDERING: &str = "share.ordering";
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
+pub const DEAD_LETTER_OWNER: &str = "errors.deadletterqueue.owner";
 
 fn key(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> ConfigKey {
     ConfigKey::new(name, Scope::Group, kind, KeyDefault::Is(default), doc)
@@ -95,11 +96,14 @@ pub static KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     inherited!("streams.session.timeout.ms", range(45_000, 60_000), "45000", STREAMS_GROUPS),
 ]);
 
-/// The group config keys that Kafka marks as internal. They can be set, but DescribeConfigs lists
-/// them only for groups that set them.
+/// The group config keys that DescribeConfigs lists only for groups that set them, such as those
+/// that Kafka marks as internal.
 #[rustfmt::skip]
 pub static INTERNAL_KEYS: LazyLock<Vec<ConfigKey>> = LazyLock::new(|| vec![
     inherited!("consumer.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
+    key(DEAD_LETTER_OWNER, Kind::Text, "",
+        "The principal and address that last set the group's dead-letter settings. Only records that they may read \
+         are copied. Brokers set it, and replace any value in a request. Kuorum only."),
     inherited!("share.assignor.offload.enable", Kind::Boolean, ASSIGNED_AT_ONCE),
     inherited!("streams.acceptable.recovery.lag", Kind::Long { min: 0 }, "10000", STREAMS_GROUPS),
     inherited!("streams.assignor.offload.enable", Kind::Boolean, STREAMS_GROUPS),

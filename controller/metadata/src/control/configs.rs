@@ -134,7 +134,12 @@ fn check_share_level(
     image: &MetadataImage,
     values: &BTreeMap<String, String>,
 ) -> Result<(), Refusal> {
-    let prefixes = [group::ORDERING, "share.retry.", "share.coordinator.state."];
+    let prefixes = [
+        group::ORDERING,
+        group::DEAD_LETTER_OWNER,
+        "share.retry.",
+        "share.coordinator.state.",
+    ];
     let is_new = |name: &&String| prefixes.iter().any(|it| name.starts_with(it));
     match values.keys().find(is_new) {
         Some(name) if image.feature(KUORUM_VERSION) < INTEGRITY_LEVEL => Err(Refusal::new(

@@ -65,6 +65,17 @@ impl Edit for Wanted {
             .filter_map(|(name, value)| Some((name.as_str(), value.as_deref()?.trim())))
             .collect()
     }
+
+    fn names(&self, name: &str) -> bool {
+        self.values.iter().any(|it| it.0 == name)
+    }
+
+    fn overwrite(&mut self, name: &str, value: Option<String>) {
+        self.values.retain(|it| it.0 != name);
+        if value.is_some() {
+            self.values.push((name.to_owned(), value));
+        }
+    }
 }
 
 fn shows(image: &MetadataImage, changed: &Wanted) -> bool {

@@ -93,11 +93,12 @@ pub async fn change<W: Clone + Edit>(
 
 async fn admit<W: Edit>(cx: &Context, one: ResourceChange<'_, W>) -> Result<Allowed<W>, Outcome> {
     let allowed = cx.authorize(Operation::AlterConfigs, acl_resource(one.kind, one.name));
-    let wanted = allowed.map_err(forward::denied)?.with(one.wanted?);
+    let (allowed, mut wanted) = (allowed.map_err(forward::denied)?, one.wanted?);
     if one.kind == resource_type::GROUP {
-        group_config_checks::check(cx, one.name, &*wanted).await?;
+        group_config_checks::check(cx, one.name, &wanted).await?;
+        group_config_checks::record_owner(cx, &mut wanted);
     }
-    Ok(wanted)
+    Ok(allowed.with(wanted))
 }
 
 /// Adjusts the error code to the resource type. Kafka reports a bad broker setting as

@@ -3,8 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use kuorum_metadata::config_def::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, ORDERING};
+use kuorum_metadata::config_def::group::{
+    DEAD_LETTER_COPY, DEAD_LETTER_OWNER, DEAD_LETTER_TOPIC, ORDERING,
+};
 use kuorum_metadata::control::command::Outcome;
+use kuorum_metadata::image::{INTEGRITY_LEVEL, KUORUM_VERSION};
 use kuorum_metadata::record::ConfigResource;
 use kuorum_protocol::ErrorCode;
 
@@ -13,6 +16,7 @@ use crate::api::context::Context;
 use crate::api::handlers::forward;
 use crate::coordinators::group_configs::check_limits;
 use crate::coordinators::shares::groups::Usage;
+use crate::coordinators::shares::letter_owner;
 
 /// A group's own configs, by name.
 pub type Values<'a> = BTreeMap<&'a str, &'a str>;
@@ -21,6 +25,12 @@ pub type Values<'a> = BTreeMap<&'a str, &'a str>;
 pub trait Edit {
     /// Returns the configs as they would be after the change.
     fn apply<'a>(&'a self, values: Values<'a>) -> Values<'a>;
+
+    /// Whether the request names this config.
+    fn names(&self, name: &str) -> bool;
+
+    /// Sets or unsets a config, whatever the request says about it.
+    fn overwrite(&mut self, name: &str, value: Option<String>);
 }
 
 pub async fn check(cx: &Context, group: &str, edit: &impl Edit) -> Result<(), Outcome> {
@@ -33,7 +43,7 @@ pub async fn check(cx: &Context, group: &str, edit: &impl Edit) -> Result<(), Ou
     let after = edit.apply(before.clone());
     check_limits(&cx.group_settings().consumer, &cx.config.share, &after)
         .map_err(|message| outcome(ErrorCode::InvalidConfig, message))?;
-    if cx.authorizer.is_enabled() && dead_letters(&before) != dead_letters(&after) {
+    if cx.authorizer.is_enabled() && names_dead_letters(edit) {
         authorize_dead_letters(cx, group, &after).await?;
     }
     if is_ordered(&before) != is_ordered(&after) && usage(cx, group).await?.members > 0 {
@@ -42,6 +52,25 @@ pub async fn check(cx: &Context, group: &str, edit: &impl Edit) -> Result<(), Ou
         return Err(outcome(ErrorCode::NonEmptyGroup, message));
     }
     Ok(())
+}
+
+/// Makes the caller the owner of the dead-letter settings that `edit` names. This ignores the stored
+/// settings, which may change before the controller applies the edit.
+pub fn record_owner(cx: &Context, edit: &mut impl Edit) {
+    if !names_dead_letters(edit) || cx.metadata.image().feature(KUORUM_VERSION) < INTEGRITY_LEVEL {
+        return;
+    }
+    let (topic, copies) = dead_letters(&edit.apply(Values::new()));
+    let ends_copying = (edit.names(DEAD_LETTER_TOPIC) && topic.is_empty())
+        || (edit.names(DEAD_LETTER_COPY) && !copies);
+    let owner = (cx.authorizer.is_enabled() && !ends_copying)
+        .then(|| letter_owner::encode(cx.principal.as_str(), cx.address));
+    edit.overwrite(DEAD_LETTER_OWNER, owner);
+}
+
+fn names_dead_letters(edit: &impl Edit) -> bool {
+    let names = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, DEAD_LETTER_OWNER];
+    names.into_iter().any(|name| edit.names(name))
 }
 
 /// Brokers read records and write letters with their own rights, so whoever tells them to must have

@@ -137,6 +137,20 @@ impl Edit for Wanted {
         }
         values
     }
+
+    fn names(&self, name: &str) -> bool {
+        self.ops.iter().any(|op| op.name == name)
+    }
+
+    fn overwrite(&mut self, name: &str, value: Option<String>) {
+        self.ops.retain(|op| op.name != name);
+        let kind = match value {
+            Some(_) => ConfigOpKind::Set,
+            None => ConfigOpKind::Delete,
+        };
+        let name = name.to_owned();
+        self.ops.push(ConfigOp { name, kind, value });
+    }
 }
 
 /// Whether the metadata image already shows the requested config changes. Only set and delete

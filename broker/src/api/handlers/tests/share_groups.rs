@@ -1,11 +1,15 @@
 //! Share groups' offsets and settings, with real coordinators.
 
 use kuorum_coordinator::share::settings::ShareSettings;
-use kuorum_metadata::config_def::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, ORDERING};
+use kuorum_metadata::config_def::group::{
+    DEAD_LETTER_COPY, DEAD_LETTER_OWNER, DEAD_LETTER_TOPIC, ORDERING,
+};
 use kuorum_metadata::record::ConfigResource;
 
 use super::*;
 use crate::coordinators::group_configs::share_settings;
+use crate::coordinators::shares::dead_letters::Source;
+use crate::coordinators::shares::letter_owner::authorize_copy;
 use ErrorCode::{GroupIdNotFound, InvalidConfig, NonEmptyGroup};
 
 const LETTERS: Resource<'_> = Resource::topic("dlq.orders");
@@ -50,6 +54,18 @@ async fn position(cx: &Context) -> (i64, i64) {
 /// Sets a config with IncrementalAlterConfigs and with AlterConfigs. Returns the error of each, or
 /// `None` if the change reached the controller.
 async fn set(fixture: &Fixture, cx: &Context, name: &str, value: &str) -> [Option<ErrorCode>; 2] {
+    forward_config(fixture, cx, name, value)
+        .await
+        .map(Result::err)
+}
+
+/// Like [`set`], but also returns the commands that reached the controller.
+async fn forward_config(
+    fixture: &Fixture,
+    cx: &Context,
+    name: &str,
+    value: &str,
+) -> [Result<Command, ErrorCode>; 2] {
     macro_rules! attempt {
         ($type:ty) => {{
             let mut request = <$type>::default();
@@ -59,8 +75,8 @@ async fn set(fixture: &Fixture, cx: &Context, name: &str, value: &str) -> [Optio
             let config = add(&mut resource.configs);
             (config.name, config.value) = (name.to_owned(), Some(value.to_owned()));
             let code = send(cx, request, 1).await.responses[0].error_code;
-            let is_refused = fixture.commands.lock().await.try_recv().is_err();
-            is_refused.then(|| ErrorCode::from(code))
+            let received = fixture.commands.lock().await.try_recv();
+            received.map(|it| it.0).map_err(|_| ErrorCode::from(code))
         }};
     }
     [
@@ -214,4 +230,54 @@ async fn dead_letters_need_the_rights_that_the_broker_uses_for_them() {
         set(&fixture, &cx, DEAD_LETTER_TOPIC, LETTERS.name).await,
         [topic, None]
     );
+}
+
+#[tokio::test]
+async fn whoever_names_a_dead_letter_setting_becomes_its_owner() {
+    let fixture = Fixture::new(ENFORCE).await;
+    let _stop = fixture.coordinate().await;
+    let cx = fixture
+        .user("alice", &[(Operation::All, GROUP), (Write, LETTERS)])
+        .await;
+    let alice = format!("User:alice@{}", cx.address);
+    for (name, value, is_owner) in [
+        (DEAD_LETTER_TOPIC, LETTERS.name, true),
+        (DEAD_LETTER_COPY, "true", true),
+        (DEAD_LETTER_OWNER, "User:admin@127.0.0.1", true),
+        (DEAD_LETTER_TOPIC, "", false),
+        (DEAD_LETTER_COPY, "false", false),
+        (ORDERING, "none", false),
+    ] {
+        for forwarded in forward_config(&fixture, &cx, name, value).await {
+            let text = serde_json::to_string(&forwarded.unwrap()).unwrap();
+            assert_eq!(text.contains(&alice), is_owner, "{text}");
+            assert!(!text.contains("User:admin"), "{text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_records_that_the_owner_may_read_are_copied() {
+    let fixture = Fixture::new(ENFORCE).await;
+    let cx = fixture.user("a@b", &[(Read, TOPIC)]).await;
+    store(&fixture, DEAD_LETTER_TOPIC, LETTERS.name).await;
+    for (owner, topic, target, expected) in [
+        ("User:a@b@::1", TOPIC.name, LETTERS.name, "Ok"),
+        ("User:a@b@::1", "payroll", LETTERS.name, "may not read"),
+        ("User:a@b@::1", TOPIC.name, "dlq.former", "just changed"),
+        ("User:a@::1", TOPIC.name, LETTERS.name, "may not read"),
+        ("User:a@b", TOPIC.name, LETTERS.name, "is not set"),
+    ] {
+        store(&fixture, DEAD_LETTER_OWNER, owner).await;
+        let source = Source {
+            group: GROUP.name,
+            topic,
+            partition: 0,
+        };
+        let result = authorize_copy(&cx.config.security, &cx.metadata.image(), source, target);
+        assert!(
+            format!("{result:?}").contains(expected),
+            "{owner} {topic}: {result:?}"
+        );
+    }
 }

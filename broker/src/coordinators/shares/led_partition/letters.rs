@@ -13,6 +13,7 @@ use tracing::warn;
 
 use super::LedPartition;
 use crate::coordinators::shares::dead_letters::{Letter, LetterError, Source};
+use crate::coordinators::shares::letter_owner::authorize_copy;
 
 /// The limits of one attempt.
 const MAX_LETTERS: usize = 500;
@@ -70,6 +71,19 @@ impl LedPartition {
         due: &mut Vec<DueLetter>,
         copies: bool,
     ) -> Result<(), LetterError> {
+        let resources = &self.log.resources;
+        let source = Source {
+            group: &self.key.group,
+            topic: &self.log.hosted.topic,
+            partition: self.key.partition,
+        };
+        if copies {
+            let (config, image) = (&resources.config.security, resources.metadata.image());
+            authorize_copy(config, &image, source, topic).map_err(|reason| LetterError {
+                written: Vec::new(),
+                reason,
+            })?;
+        }
         let (mut letters, mut bytes) = (Vec::new(), 0);
         while bytes < MAX_BYTES
             && let Some(&DueLetter {
@@ -104,16 +118,7 @@ impl LedPartition {
             });
         }
         due.truncate(letters.len());
-        let source = Source {
-            group: &self.key.group,
-            topic: &self.log.hosted.topic,
-            partition: self.key.partition,
-        };
-        self.log
-            .resources
-            .dead_letters
-            .write(source, topic, &letters)
-            .await
+        resources.dead_letters.write(source, topic, &letters).await
     }
 
     /// Returns neither if the log no longer has the record.

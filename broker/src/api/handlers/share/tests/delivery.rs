@@ -181,3 +181,33 @@ async fn a_record_stays_unfinished_while_its_letter_fails() {
     sleep(Duration::from_secs(21)).await;
     assert!(services.shares.statuses().is_empty());
 }
+
+#[tokio::test]
+async fn with_acls_a_copy_waits_for_an_owner_who_may_read_it() {
+    let settings = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+                    super.users=User:ANONYMOUS";
+    let configs = [
+        ("errors.deadletterqueue.topic.name", "dlq.missing"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    let queue = Queue::new(settings, &configs).await;
+    queue.produce(0, "a");
+    let mut worker = queue.worker("one");
+    assert_eq!(worker.fetch(&[]).await, [(0, 0, 1)]);
+    assert_eq!(worker.fetch(&[(0, 0, REJECT)]).await, NOTHING);
+    for (expected, next_owner) in [
+        ("is not set", "User:alice@::1"),
+        ("may not read", "User:ANONYMOUS@::1"),
+        // The copy is allowed, so the attempt gets as far as the topic.
+        ("does not exist", ""),
+    ] {
+        sleep(Duration::from_secs(6)).await;
+        let status = queue.broker.services.shares.statuses().remove(0);
+        let error = status.letter_error.unwrap();
+        assert!(error.contains(expected), "{error}");
+        queue
+            .configure(("errors.deadletterqueue.owner", next_owner))
+            .await;
+    }
+    assert_eq!(queue.stored().await.0, 0);
+}
