@@ -11,13 +11,13 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from confluent_kafka import KafkaException
+from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from check import check, end, equal
 from client_security import LIBRDKAFKA
 from members import SOURCES, TIMEOUT_S, Client, ClientError, Record, wait
-from queues import CONFIG, ORDERED, Queue, configure, kuorum, values
+from queues import ADMIN, CONFIG, ORDERED, Queue, configure, kuorum, result, values
 
 PYTHON = Client("librdkafka")
 UNORDERED = {"share.ordering": "none"}
@@ -33,9 +33,9 @@ def refused(error: str) -> Iterator[None]:
         raise AssertionError(f"expected {error}")
 
 
-def health_reports(problem: str, queue: Queue) -> bool:
-    reasons = json.loads(kuorum("status", "--output", "json", check=False))["health"]["reasons"]
-    return any(problem in text and queue.name in text for text in map(json.dumps, reasons))
+def health_reports(problem: str, queue: Queue, kind: str = "reasons") -> bool:
+    found = json.loads(kuorum("status", "--output", "json", check=False))["health"].get(kind, [])
+    return any(problem in text and queue.name in text for text in map(json.dumps, found))
 
 
 def deposit_then_withdrawal(settings: dict[str, str]) -> tuple[int, list[int]]:
@@ -111,6 +111,19 @@ def blocked_keys() -> None:
         equal(values(member.work(1)), ["joko:B"])
     equal(queue.letters(1)[0]["value"], "joko:A")
     wait("health to recover", lambda: not health_reports("SHARE_KEYS_BLOCKED", queue))
+
+
+@check("health warns before a blocked record is deleted, and says so afterwards")
+def deleted_blocked_record() -> None:
+    queue = Queue(ORDERED)
+    queue.write("budi:A", "budi:B")
+    with queue.member(PYTHON) as member:
+        equal(values(member.work(1, lambda _: "REJECT")), ["budi:A"])
+        wait("the warning", lambda: health_reports("left before retention", queue))
+        result(ADMIN.delete_records([TopicPartition(queue.name, 0, 1)]))
+        equal(values(member.work(1)), ["budi:B"])
+    wait("the note", lambda: health_reports("SHARE_RECORDS_EXPIRED", queue, "notes"))
+    wait("the warning to end", lambda: not health_reports("SHARE_KEYS_BLOCKED", queue))
 
 
 @check("a letter that its topic refuses is reported, and arrives once the topic is fixed")

@@ -1,12 +1,19 @@
 //! Reports share groups that need an operator. Failed records make the cluster unhealthy, because
 //! retention eventually deletes the records that are held up.
 
+use std::collections::BTreeSet;
+
 use kuorum_admin_api::GroupPartition;
+use kuorum_metadata::Event;
+use kuorum_metadata::events::EventKind;
 use kuorum_metadata::image::configs::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
-use kuorum_protocol::PartitionIndex;
+use kuorum_protocol::{PartitionIndex, Timestamp};
 
 use super::Context;
 use super::finding::{Finding, Item, Subject};
+
+/// How long the deletion of unfinished records is reported.
+const EXPIRY_REPORTED_MS: i64 = 24 * 60 * 60 * 1000;
 
 pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
     let (active, now) = (&cx.admin.active, cx.admin.clock.now().monotonic);
@@ -16,7 +23,41 @@ pub(super) async fn check(cx: &Context<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     let (partitions, missing) = cx.admin.broker_client.share_problems(cx.image).await;
-    findings(&partitions, missing)
+    let mut found = findings(&partitions, missing);
+    found.push(cx.admin.quorum.published().with_history(|history| {
+        let events = history.without_routine().rev().map(|it| &**it);
+        expired(events, cx.admin.clock.wall())
+    }));
+    found
+}
+
+/// Deleting a failed record ends its problem, which must not look as if it had been resolved. This
+/// is only a note, because no action could clear it.
+fn expired<'a>(newest_first: impl Iterator<Item = &'a Event>, now: Timestamp) -> Finding {
+    let recent = newest_first.take_while(|it| now.millis_since(it.at) < EXPIRY_REPORTED_MS);
+    let places = BTreeSet::from_iter(recent.filter_map(|event| match &event.what {
+        EventKind::ShareRecordsExpired { group, .. } => {
+            Some((group.as_str(), event.topic.as_deref()?, event.partition?))
+        }
+        _ => None,
+    }));
+    Finding::note(
+        "SHARE_RECORDS_EXPIRED",
+        places
+            .into_iter()
+            .map(|(group, topic, index)| partition_item(group, topic, index)),
+        "in the last 24 hours, records were deleted before a share group had finished them. The \
+         keys that they blocked continued without them, and their due dead letters have no key or \
+         value. `kuorum events --group GROUP` shows when, and how many",
+    )
+}
+
+fn partition_item(group: &str, topic: &str, index: PartitionIndex) -> Item {
+    let subject = Subject::GroupInTopic {
+        group: group.to_owned(),
+        topic: topic.to_owned(),
+    };
+    Item::new(subject, format!("{group} in {topic}-{index}"))
 }
 
 /// `missing` are the partitions of `__consumer_offsets` whose groups nobody reported.
@@ -28,13 +69,7 @@ fn findings(
     let unreported = |index| Item::cluster(format!("the groups in {CONSUMER_OFFSETS}-{index}"));
     let mut unknown = Vec::from_iter(missing.into_iter().map(unreported));
     for (group, at) in partitions {
-        let item = || {
-            let subject = Subject::GroupInTopic {
-                group: group.clone(),
-                topic: at.topic.clone(),
-            };
-            Item::new(subject, format!("{group} in {}-{}", at.topic, at.partition))
-        };
+        let item = || partition_item(group, &at.topic, at.partition);
         let Some(share) = &at.share else {
             unknown.push(item());
             continue;
@@ -68,14 +103,16 @@ fn findings(
             "SHARE_KEYS_BLOCKED",
             blocked,
             "a record of an ordered share group was rejected or reached the delivery limit, so the \
-             later records of its key are not delivered",
+             later records of its key are not delivered. If retention or compaction removes it, they \
+             are delivered without it",
             "`kuorum groups describe GROUP` lists the records. Fix the cause and run `kuorum groups \
              retry GROUP --all`, or give a record up with `kuorum groups skip`",
         ),
         Finding::problem(
             "DEAD_LETTERS_FAILING",
             failing,
-            "a share group's dead letters cannot be written, so their records stay unfinished",
+            "a share group's dead letters cannot be written, so their records stay unfinished and \
+             retention may delete them",
             "correct the dead-letter topic or the group's errors.deadletterqueue.topic.name; the \
              letters are retried automatically",
         ),
