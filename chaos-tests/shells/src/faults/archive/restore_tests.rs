@@ -187,6 +187,29 @@ fn a_share_group_gets_its_start_offset_back_with_its_topic_and_with_the_cluster(
     .unwrap();
 }
 
+#[test]
+fn the_plan_warns_of_dead_letters_that_were_not_archived() {
+    ArchiveLab::run(7, &[], async |lab: &ArchiveLab| {
+        for (name, is_archived, takes_letters) in [
+            ("dlq.kept", "true", "true"),
+            ("dlq.lost", "false", "true"),
+            ("t", "false", "false"),
+        ] {
+            let configs = json!({
+                "archive.enable": is_archived,
+                "errors.deadletterqueue.group.enable": takes_letters,
+            });
+            lab.operator.create_topic(name, &configs).await?;
+        }
+        lab.produce("dlq.kept", 1).await?;
+        lab.create_point().await?;
+        let plan = lab.restore_cluster(None).await?.to_string();
+        ensure!(plan.matches("lost its dead letters").count() == 1, "{plan}");
+        Ok(())
+    })
+    .unwrap();
+}
+
 fn name_taken() -> Result<()> {
     ArchiveLab::run(2, &[], async |lab: &ArchiveLab| {
         let (written, mut member) = consumed(lab, "g", "t", &json!({})).await?;

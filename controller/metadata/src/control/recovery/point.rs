@@ -76,6 +76,13 @@ pub fn metadata(
         if restore.ranges.is_empty() && topic.name != TRANSACTION_STATE {
             let note = "was excluded from the archive, so it starts empty, and its groups at 0";
             restore.notes.push(note.to_owned());
+            let letters =
+                source.effective_topic_value(&topic.name, "errors.deadletterqueue.group.enable");
+            if letters.as_deref() == Some("true") {
+                let note = "has lost its dead letters, and share groups do not deliver their \
+                            records again unless their offsets are reset";
+                restore.notes.push(note.to_owned());
+            }
         }
         for (name, value) in archived.settings(point, &topic.name, &defaults, &mut restore) {
             records.push(config(
