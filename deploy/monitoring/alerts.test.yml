@@ -385,6 +385,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: kuorum_sharegroup_failing_partitions{job="kuorum",instance="a",group="g",topic="t"}
+        values: 0x9 1x20
+    alert_rule_test:
+      - {alertname: KuorumShareDeliveryFailing, eval_time: 14m}
+      - alertname: KuorumShareDeliveryFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kuorum, group: g, topic: t}
+            exp_annotations:
+              summary: Brokers cannot deliver records of t to share group g.
+              description: Run `kuorum status` for the cause.
+              runbook: docs/operations.md#when-something-breaks
+
+  - interval: 1m
+    input_series:
       - series: kuorum_sharegroup_full_windows{job="kuorum",instance="a",group="g",topic="t"}
         values: 0x9 1x20
     alert_rule_test:

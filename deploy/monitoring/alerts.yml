@@ -200,6 +200,15 @@ groups:
           description: Run `kuorum status` for the cause.
           runbook: docs/operations.md#when-something-breaks
 
+      - alert: KuorumShareDeliveryFailing
+        expr: max by (job, group, topic) (kuorum_sharegroup_failing_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Brokers cannot deliver records of {{ $labels.topic }} to share group {{ $labels.group }}.
+          description: Run `kuorum status` for the cause.
+          runbook: docs/operations.md#when-something-breaks
+
       - alert: KuorumShareWindowFull
         expr: max by (job, group, topic) (kuorum_sharegroup_full_windows) > 0
         for: 5m

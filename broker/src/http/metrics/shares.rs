@@ -24,6 +24,7 @@ metric_table! {
         blocked: ByTopic = "kuorum_sharegroup_blocked_keys", "Keys that wait for a retry or skip";
         letters: ByTopic = "kuorum_sharegroup_failing_dead_letters",
             "Dead letters that are due in partitions whose last attempt to write some failed";
+        failing: ByTopic = "kuorum_sharegroup_failing_partitions", "Partitions that fail to deliver records";
         windows: ByTopic = "kuorum_sharegroup_full_windows", "Partitions whose ordering window is full";
         unknown: ByTopic = "kuorum_sharegroup_unknown_partitions",
             "Partitions that some of the other series leave out, because a figure is unknown";
@@ -65,6 +66,7 @@ pub(super) fn register_series(registry: &mut Registry, survey: &Survey, topic: O
                     &series.letters,
                     Some(error.map_or(0, |_| share.pending_dead_letters)),
                 );
+                add(&series.failing, Some(share.delivery_error.is_some().into()));
                 add(&series.windows, Some(share.full_window.is_some().into()));
             }
             if let Some(age) = at.lag_ms {
