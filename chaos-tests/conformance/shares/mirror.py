@@ -38,7 +38,7 @@ def kuorum(line: str, status: int | None = 0) -> str:
 
 def start_offset() -> Any:
     group = json.loads(kuorum(f"groups describe {name}", None) or "{}")
-    return next((it["committed_offset"] for it in group.get("partitions", [])), None)
+    return next((it["committed"] for it in group.get("partitions", [])), None)
 
 
 def reports(text: str) -> bool:

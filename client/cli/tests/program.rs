@@ -267,7 +267,7 @@ fn a_group_moves_before_its_topic(source: &Cluster, cluster: &Cluster) {
     cluster.run("mirrors update m --groups billing,jobs,retired");
     a_group_that_the_source_deleted_is_named_and_kept(source, cluster);
     assert_eq!(
-        cluster.run("groups describe jobs")["partitions"][0]["committed_offset"],
+        cluster.run("groups describe jobs")["partitions"][0]["committed"],
         3
     );
     let settings = cluster.run(&format!("{jobs} --describe")).to_string();

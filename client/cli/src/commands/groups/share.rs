@@ -46,7 +46,7 @@ pub(super) async fn describe(
             "members": Vec::from_iter(member_rows(&group).map(|[client, host, id]| {
                 serde_json::json!({ "client_id": client, "host": host, "member_id": id })
             })),
-            "partitions": partitions,
+            "partitions": Vec::from_iter(partitions.iter().map(partition_json)),
         }))?,
         Output::Table => {
             let kind = match share.is_some_and(|it| it.ordered) {
@@ -68,6 +68,22 @@ pub(super) async fn describe(
         true => Err(Failure::partial("the state of some partitions is unknown")),
         false => Ok(()),
     }
+}
+
+/// Uses the field names that other groups have in this command, which differ from the admin API's.
+fn partition_json(at: &GroupPartition) -> serde_json::Value {
+    serde_json::json!({
+        "topic": at.topic,
+        "partition": at.partition,
+        "committed": at.committed_offset,
+        "end": at.end_offset,
+        "lag": at.lag,
+        "lag_estimated": at.lag_estimated,
+        "unsubscribed": at.unsubscribed,
+        "past_end": at.past_end,
+        "member_id": at.member_id,
+        "share": at.share,
+    })
 }
 
 fn member_rows(group: &DescribedGroup) -> impl Iterator<Item = [String; 3]> {
