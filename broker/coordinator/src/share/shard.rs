@@ -176,6 +176,7 @@ impl<T> Shard<T> {
         let is_change = match request {
             StateRequest::Copy(..) => return None,
             StateRequest::Initialize(it) => !it.if_absent,
+            StateRequest::Reset(..) => true,
             StateRequest::Write(it) => {
                 !it.ranges.is_empty() || it.start_offset > stored?.state.start_offset
             }
@@ -272,12 +273,18 @@ fn decide(stored: Option<&Value>, request: StateRequest, now: Now) -> Result<Dec
             ..state.summary()
         }))),
         StateRequest::Initialize(it) if it.if_absent && stored.is_some() => done,
-        StateRequest::Copy(_, version) if version != state.version => {
+        StateRequest::Delete | StateRequest::DeleteVersion(_) if stored.is_none() => done,
+        StateRequest::Copy(_, version)
+        | StateRequest::Reset(_, version)
+        | StateRequest::DeleteVersion(version)
+            if version != state.version =>
+        {
             Err(ErrorCode::FencedStateEpoch)
         }
-        StateRequest::Initialize(it) | StateRequest::Copy(it, _) => reset(state, it, now),
-        StateRequest::Delete if stored.is_none() => done,
-        StateRequest::Delete => Ok(Decision::Delete),
+        StateRequest::Initialize(it) | StateRequest::Copy(it, _) | StateRequest::Reset(it, _) => {
+            reset(state, it, now)
+        }
+        StateRequest::Delete | StateRequest::DeleteVersion(_) => Ok(Decision::Delete),
         StateRequest::Load(_) | StateRequest::Write(_) if stored.is_none() => {
             Err(ErrorCode::InvalidRequest)
         }

@@ -133,11 +133,15 @@ pub enum StateRequest {
     /// Sets a position that comes from a mirror's source or the archive, if the state still has
     /// this version.
     Copy(Initialize, StateVersion),
+    /// Sets an operator's position, if the state still has this version.
+    Reset(Initialize, StateVersion),
     /// Reads the state for the leader of this epoch, and fences all who have loaded it before.
     /// With `UNKNOWN`, it only reads.
     Load(LeaderEpoch),
     Write(StateUpdate),
     Delete,
+    /// Deletes the state unless it has another version.
+    DeleteVersion(StateVersion),
     Summary,
 }
 

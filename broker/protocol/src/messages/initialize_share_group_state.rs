@@ -37,9 +37,11 @@ message! {
         data_epoch: i32 [0..] tag 19317 = -1,
         /// Whether to leave an existing state as it is.
         if_absent: bool [0..] tag 19318,
-        /// For a position copied from a mirror's source or the archive, the version of the stored
-        /// state that it may replace; otherwise −1.
-        copied_over_version: i64 [0..] tag 19319 = -1,
+        /// The version of the stored state that this request may replace, or −1 for any.
+        replaced_version: i64 [0..] tag 19319 = -1,
+        /// What replaces that version: a position from a mirror's source or the archive (0), an
+        /// operator's position (1), or nothing (2).
+        replacement: i8 [0..] tag 19320,
     }
 
     /// An InitializeShareGroupState response.

@@ -2,6 +2,7 @@
 
 mod changes;
 mod samples;
+mod share_failover;
 mod share_groups;
 
 use std::future::IntoFuture;

@@ -7,6 +7,7 @@
 mod copy;
 mod lookup;
 mod positions;
+mod replace;
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -132,8 +133,14 @@ impl ShareGroups {
     ) -> Result<Results, ErrorCode> {
         let _permit = self.acquire(group, Joins::Refused).await?;
         let topics = starts.iter().map(|it| it.0).collect();
-        self.record(group, StateChange::Resetting(topics)).await?;
-        let results = self.store_starts(group, starts, false).await;
+        let targets = Vec::from_iter(
+            starts
+                .iter()
+                .map(|it| (ShareKey::new(group, it.0, it.1), Some(it.2))),
+        );
+        let results = self
+            .replace_states(group, StateChange::Resetting(topics), &targets)
+            .await?;
         let stored = succeeded(starts, &results);
         self.record(group, StateChange::Initialized(stored)).await?;
         Ok(results)
@@ -147,16 +154,7 @@ impl ShareGroups {
         topics: &[TopicId],
     ) -> Result<Results, ErrorCode> {
         let _permit = self.acquire(group, Joins::Refused).await?;
-        self.record(group, StateChange::Deleting(topics.to_vec()))
-            .await?;
-        let known = &self.state_topics(group)?;
-        let deletions = topics.iter().copied().map(|topic| async move {
-            match known.contains(&topic) {
-                true => self.delete_state(group, topic).await,
-                false => Err(ErrorCode::UnknownTopicOrPartition),
-            }
-        });
-        let results = join_all(deletions).await;
+        let results = self.delete_states(group, topics).await?;
         let deleted = Vec::from_iter(
             topics
                 .iter()
@@ -172,10 +170,7 @@ impl ShareGroups {
     pub async fn delete(&self, group: &str) -> Result<(), ErrorCode> {
         let _permit = self.acquire(group, Joins::Refused).await?;
         let topics = Vec::from_iter(self.state_topics(group)?);
-        self.record(group, StateChange::Deleting(topics.clone()))
-            .await?;
-        let deletions = topics.into_iter().map(|it| self.delete_state(group, it));
-        first_error(join_all(deletions).await)?;
+        first_error(self.delete_states(group, &topics).await?)?;
         self.record(group, StateChange::GroupDeleted).await
     }
 
@@ -184,7 +179,9 @@ impl ShareGroups {
         let starts = self
             .groups
             .act(group, |shard, _, _| shard.uninitialized_shares(group))?;
-        let results = self.store_starts(group, &starts, true).await;
+        let results = self
+            .store_starts(group, &starts, &self.initialized(group)?)
+            .await;
         let mut stored = succeeded(&starts, &results);
         // If part of a topic were recorded, the rest would count as added later, and start at 0.
         for (start, _) in starts.iter().zip(&results).filter(|it| it.1.is_err()) {
@@ -196,11 +193,13 @@ impl ShareGroups {
         first_error(results)
     }
 
+    /// Creates the states that are missing. Those outside `trusted` are fenced first, because an
+    /// interrupted deletion may still be on its way to them.
     async fn store_starts(
         &self,
         group: &str,
         starts: &[(TopicId, PartitionIndex, Offset)],
-        if_absent: bool,
+        trusted: &Partitions,
     ) -> Results {
         let calls = starts
             .iter()
@@ -212,26 +211,18 @@ impl ShareGroups {
                     state_epoch: -1,
                     start_offset,
                     data_epoch: LeaderEpoch::UNKNOWN,
-                    if_absent,
+                    if_absent: true,
                 };
                 let key = ShareKey::new(group, topic, partition);
+                if !trusted
+                    .get(&topic)
+                    .is_some_and(|it| it.contains(&partition))
+                {
+                    self.state.fence(&key).await?;
+                }
                 self.state.initialize(&key, request).await
             });
         join_all(calls).await
-    }
-
-    async fn delete_state(&self, group: &str, topic: TopicId) -> Result<(), ErrorCode> {
-        let count = self
-            .groups
-            .metadata
-            .image()
-            .topic_by_id(topic)
-            .map_or(0, |it| it.partitions.len());
-        let calls = (0..).take(count).map(|partition| async move {
-            let key = ShareKey::new(group, topic, partition);
-            self.state.delete(&key).await
-        });
-        first_error(join_all(calls).await)
     }
 
     fn state_topics(&self, group: &str) -> Result<BTreeSet<TopicId>, ErrorCode> {

@@ -15,7 +15,6 @@ use kuorum_coordinator::share::state::{
 use kuorum_metadata::control::command::{Command, CommandReply, CreateTopics, NewTopic};
 use kuorum_metadata::image::MetadataImage;
 use kuorum_metadata::image::configs::SHARE_GROUP_STATE;
-use kuorum_protocol::messages::delete_share_group_state::DeleteShareGroupStateRequest;
 use kuorum_protocol::messages::initialize_share_group_state::InitializeShareGroupStateRequest;
 use kuorum_protocol::messages::read_share_group_state::ReadShareGroupStateRequest;
 use kuorum_protocol::messages::read_share_group_state_summary::ReadShareGroupStateSummaryRequest;
@@ -104,24 +103,39 @@ impl StateClient {
         start_offset: Offset,
         over: StateVersion,
     ) -> Result<(), ErrorCode> {
-        let position = Initialize {
-            state_epoch: -1,
-            start_offset,
-            data_epoch: self.leader_epoch(key),
-            if_absent: false,
-        };
-        let request = StateRequest::Copy(position, over);
+        let request = StateRequest::Copy(self.position(key, start_offset), over);
         let written = self.call::<InitializeShareGroupStateRequest>(key, request);
         written.await.map(drop)
     }
 
-    pub async fn delete(&self, key: &ShareKey) -> Result<(), ErrorCode> {
-        match self
-            .call::<DeleteShareGroupStateRequest>(key, StateRequest::Delete)
-            .await
-        {
-            // The coordinator drops the states of a deleted topic by itself.
-            Ok(_) | Err(ErrorCode::UnknownTopicOrPartition) => Ok(()),
+    /// See [`StateRequest::Reset`].
+    pub async fn reset(
+        &self,
+        key: &ShareKey,
+        start_offset: Offset,
+        over: StateVersion,
+    ) -> Result<(), ErrorCode> {
+        let request = StateRequest::Reset(self.position(key, start_offset), over);
+        let written = self.call::<InitializeShareGroupStateRequest>(key, request);
+        written.await.map(drop)
+    }
+
+    /// See [`StateRequest::DeleteVersion`].
+    pub async fn delete(&self, key: &ShareKey, version: StateVersion) -> Result<(), ErrorCode> {
+        let request = StateRequest::DeleteVersion(version);
+        let written = self.call::<InitializeShareGroupStateRequest>(key, request);
+        written.await.map(drop)
+    }
+
+    /// Raises the version of a state, if it exists, so that no request on its way can change it.
+    pub async fn fence(&self, key: &ShareKey) -> Result<(), ErrorCode> {
+        let stored = self.summary(key).await?;
+        if stored.version == StateVersion::ABSENT {
+            return Ok(());
+        }
+        match self.load(key, stored.leader_epoch).await {
+            // These errors mean that it has just been deleted or loaded.
+            Ok(_) | Err(ErrorCode::InvalidRequest | ErrorCode::FencedLeaderEpoch) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -134,6 +148,18 @@ impl StateClient {
         {
             StateResponse::Summary(summary) => Ok(summary),
             _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    fn position(&self, key: &ShareKey, start_offset: Offset) -> Initialize {
+        Initialize {
+            state_epoch: -1,
+            start_offset,
+            data_epoch: match start_offset {
+                Offset::UNKNOWN => LeaderEpoch::UNKNOWN,
+                _ => self.leader_epoch(key),
+            },
+            if_absent: false,
         }
     }
 

@@ -16,6 +16,11 @@ use kuorum_protocol::{
 
 pub type Outcome = Result<StateResponse, ErrorCode>;
 
+// The values of `replacement` in InitializeShareGroupState.
+const COPY: i8 = 0;
+const RESET: i8 = 1;
+const DELETE: i8 = 2;
+
 /// A request to a share coordinator. Its response lists the partitions in the request's order.
 pub trait StateMessage: RequestMessage {
     /// The version that brokers send.
@@ -116,9 +121,18 @@ state_messages! {
 
 impl PartitionRequest for initialize::PartitionData {
     fn pack(partition: PartitionIndex, request: &StateRequest) -> Option<Self> {
-        let (request, version) = match *request {
-            StateRequest::Initialize(request) => (request, StateVersion::ANY),
-            StateRequest::Copy(request, version) => (request, version),
+        let (request, version, replacement) = match *request {
+            StateRequest::Initialize(request) => (request, StateVersion::ANY, COPY),
+            StateRequest::Copy(request, version) => (request, version, COPY),
+            StateRequest::Reset(request, version) => (request, version, RESET),
+            StateRequest::DeleteVersion(version) => {
+                return Some(Self {
+                    partition,
+                    replacement: DELETE,
+                    replaced_version: version.0,
+                    ..Self::default()
+                });
+            }
             _ => return None,
         };
         Some(Self {
@@ -127,7 +141,8 @@ impl PartitionRequest for initialize::PartitionData {
             start_offset: request.start_offset.0,
             data_epoch: request.data_epoch.0,
             if_absent: request.if_absent,
-            copied_over_version: version.0,
+            replaced_version: version.0,
+            replacement,
         })
     }
 
@@ -138,10 +153,15 @@ impl PartitionRequest for initialize::PartitionData {
             data_epoch: LeaderEpoch(self.data_epoch),
             if_absent: self.if_absent,
         };
-        Some(match StateVersion(self.copied_over_version) {
-            StateVersion::ANY => StateRequest::Initialize(request),
-            version => StateRequest::Copy(request, version),
-        })
+        Some(
+            match (StateVersion(self.replaced_version), self.replacement) {
+                (StateVersion::ANY, _) => StateRequest::Initialize(request),
+                (version, COPY) => StateRequest::Copy(request, version),
+                (version, RESET) => StateRequest::Reset(request, version),
+                (version, DELETE) => StateRequest::DeleteVersion(version),
+                _ => return None,
+            },
+        )
     }
 }
 
@@ -273,5 +293,29 @@ impl PartitionResponse for summary::PartitionResult {
             delivery_complete_count: self.delivery_complete_count,
             local_change: (at != Timestamp::NONE).then_some(LocalChange { term, at }),
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_requests_that_share_an_api_stay_distinct() {
+        let position = Initialize {
+            state_epoch: -1,
+            start_offset: Offset(7),
+            data_epoch: LeaderEpoch(2),
+            if_absent: false,
+        };
+        for request in [
+            StateRequest::Initialize(position),
+            StateRequest::Copy(position, StateVersion(5)),
+            StateRequest::Reset(position, StateVersion::ABSENT),
+            StateRequest::DeleteVersion(StateVersion(5)),
+        ] {
+            let packed = initialize::PartitionData::pack(0, &request).unwrap();
+            assert_eq!(packed.unpack(), Some(request));
+        }
     }
 }

@@ -157,6 +157,29 @@ fn a_late_write_counts_only_if_nothing_has_replaced_its_writer() {
 }
 
 #[test]
+fn a_late_reset_or_deletion_counts_only_if_the_state_is_unchanged() {
+    use StateRequest::{Delete, DeleteVersion, Initialize, Load, Reset, Summary, Write};
+    let version = Store::new().state().version;
+    for late in [Reset(RESET, version), DeleteVersion(version)] {
+        for (between, expected) in [
+            (vec![Summary, Load(LeaderEpoch::UNKNOWN)], DONE),
+            (vec![Load(LeaderEpoch(0))], FENCED),
+            (vec![Write(Store::new().update(9, Vec::new()))], FENCED),
+            (vec![Reset(RESET, version)], FENCED),
+            (vec![Delete, Initialize(FIRST)], FENCED),
+        ] {
+            let mut store = Store::new();
+            between.iter().for_each(|it| store.send(it.clone()));
+            store.commit();
+            store.fail_over();
+            let before = store.log.clone();
+            assert_eq!(store.call(late.clone()), expected, "{late:?} {between:?}");
+            assert_eq!(store.log != before, expected.is_ok());
+        }
+    }
+}
+
+#[test]
 fn a_repeated_write_is_confirmed_only_after_the_commit() {
     let mut store = Store::new();
     let write = StateRequest::Write(store.update(9, Vec::new()));

@@ -73,18 +73,21 @@ impl ShareGroups {
         offsets: &[SourceOffset],
     ) -> Result<(), ErrorCode> {
         let _permit = self.acquire(group, Joins::Allowed).await?;
-        let initialized = |offsets: &[SourceOffset]| {
+        let partitions = |offsets: &[SourceOffset]| {
             let indexes = offsets.iter().map(|it| it.partition).collect();
-            StateChange::Initialized(Partitions::from([(topic, indexes)]))
+            Partitions::from([(topic, indexes)])
         };
         // The group must list the topic before it has state there.
-        self.record(group, initialized(&[])).await?;
+        self.record(group, StateChange::Initialized(partitions(&[])))
+            .await?;
         let starts = Vec::from_iter(offsets.iter().map(|it| (topic, it.partition, it.offset)));
-        first_error(self.store_starts(group, &starts, true).await)?;
-        self.record(group, initialized(offsets)).await
+        // Fencing would wait for the end of this restore.
+        let trusted = partitions(offsets);
+        first_error(self.store_starts(group, &starts, &trusted).await)?;
+        self.record(group, StateChange::Initialized(trusted)).await
     }
 
-    fn has_members(&self, group: &str) -> Result<bool, ErrorCode> {
+    pub(super) fn has_members(&self, group: &str) -> Result<bool, ErrorCode> {
         self.groups
             .act(group, |shard, _, _| match shard.share_group(group) {
                 Some(found) => Ok(found.state() != State::Empty),

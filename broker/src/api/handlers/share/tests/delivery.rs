@@ -177,7 +177,8 @@ async fn a_record_stays_unfinished_while_its_letter_fails() {
     assert!(services.shares.statuses()[0].letter_error.is_some());
     assert_eq!(queue.stored().await.0, 0);
 
-    services.share_state.delete(&key(0)).await.unwrap();
+    let version = services.share_state.summary(&key(0)).await.unwrap().version;
+    services.share_state.delete(&key(0), version).await.unwrap();
     sleep(Duration::from_secs(21)).await;
     assert!(services.shares.statuses().is_empty());
 }
