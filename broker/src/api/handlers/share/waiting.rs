@@ -11,6 +11,7 @@ use kuorum_coordinator::share::partition::FetchLimits;
 use kuorum_partition::replica_set::Key;
 use kuorum_protocol::error_code::ErrorCode;
 use kuorum_protocol::messages::share_fetch::ShareFetchRequest;
+use kuorum_transport::Clock;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::member::Member;
@@ -25,6 +26,8 @@ const MAX_WAIT: Duration = Duration::from_secs(300);
 const READ_WAIT: Duration = Duration::from_secs(1);
 /// The longest wait of a request that has a partition which is led elsewhere.
 const REDIRECT_WAIT: Duration = Duration::from_millis(50);
+/// Long waits end on multiples of this, so that one wake-up answers many idle members.
+const WAIT_STEP: Duration = Duration::from_millis(25);
 /// The `ShareAcquireMode` in which `MaxRecords` is exact (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
 
@@ -35,6 +38,16 @@ type Fetched = Result<Option<(Arc<LedPartition>, Delivery)>, ErrorCode>;
 
 pub(super) fn max_wait(request: &ShareFetchRequest) -> Duration {
     Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(MAX_WAIT)
+}
+
+/// Returns when a wait that begins now ends, which is at most a tenth early.
+fn end_of_wait(clock: &Clock, wait: Duration) -> Instant {
+    let end = clock.now().monotonic + wait;
+    if wait < WAIT_STEP * 10 {
+        return clock.instant(end);
+    }
+    let excess = end.0.as_nanos() % WAIT_STEP.as_nanos();
+    clock.instant(end - Duration::from_nanos(excess as u64))
 }
 
 /// Acquires records, and returns them once they may be sent.
@@ -70,7 +83,7 @@ pub(super) async fn acquire(
         session_ended: &session.ended,
         deadline: match request.min_bytes {
             ..=0 => began,
-            _ => began + wait,
+            _ => end_of_wait(&cx.clock, wait),
         },
         limits: FetchLimits {
             max_records: size(request.max_records),

@@ -166,3 +166,20 @@ async fn a_share_partition_without_members_gives_its_memory_to_another() {
     assert_eq!(queue.broker.services.shares.memory_bytes(), 0);
     assert_eq!(two.fetch(&[]).await, [(0, 0, 1)]);
 }
+
+#[tokio::test]
+async fn idle_members_are_answered_together_and_not_late() {
+    let queue = &Queue::new("", &[]).await;
+    assert_eq!(queue.worker("first").fetch(&[]).await, NOTHING);
+    let wait = |id: &'static str, delay_ms: u64| async move {
+        sleep(Duration::from_millis(delay_ms)).await;
+        let began = Instant::now();
+        assert_eq!(queue.worker(id).fetch(&[]).await, NOTHING);
+        assert!((475..=501).contains(&began.elapsed().as_millis()));
+        Instant::now()
+    };
+    let clock = &queue.broker.services.clock;
+    clock.next_tick(Duration::from_secs(1)).await;
+    let (one, two) = tokio::join!(Box::pin(wait("one", 3)), Box::pin(wait("two", 15)));
+    assert_eq!(one, two);
+}
