@@ -15,6 +15,8 @@ mod read_tests;
 #[cfg(test)]
 mod restore_tests;
 #[cfg(test)]
+mod share_tests;
+#[cfg(test)]
 mod upkeep_tests;
 #[cfg(test)]
 mod upload_tests;
