@@ -24,6 +24,8 @@ PROGRAM = WORK / "share-workers"
 ORDERED = ("-limit=10", "-handler=10ms", "share.ordering=key")
 KEYS = 10_000
 TIMEOUT_S = 180
+# A broker's journal syncs the logs of the last writes within 35 s.
+SETTLE_S = 40
 UNDER_REPLICATED = "/api/v1/partitions?state=under_replicated"
 # A small budget, which 200 full windows would exceed several times.
 STATE_MB, CACHE_MB = 32, 8
@@ -106,7 +108,10 @@ def drain(topic: Topic, records: int) -> warmup.Row:
 
     with start_workers(topic, "-members=4") as workers:
         before = counters(workers.reach("working", 1)["accepted"])
-        after = counters(workers.reach("accepted", 0.9 * records)["accepted"])
+        # Each tenth has its own timeout, since a cold Kafka is slow.
+        for tenths in range(1, 10):
+            progress = workers.reach("accepted", tenths * records / 10)
+        after = counters(progress["accepted"])
     accepted, seconds, cpu, compilers = (b - a for a, b in zip(before, after, strict=True))
     if not accepted:
         raise Failure("the backlog is too short to measure: raise --records")
@@ -129,8 +134,9 @@ def unordered(options: argparse.Namespace, scratch: Path) -> Iterator[Figure]:
         reached = warmup.warm(
             cluster.directory, ["shares"], options.warm, lambda _: drain(topic, options.records))
         theirs = measure(topic)
-    warm = "warm" if reached["shares"]["warm"] else "NOT WARM"
-    yield Figure(f"The same for Kafka ({warm})", theirs)
+    yield Figure("The same for Kafka", theirs)
+    yield Figure("Kafka is warm (1) or needs a longer --warm (0)",
+                 [float(reached["shares"]["warm"])], at_least=1)
     yield Figure("Kuorum ÷ Kafka", [median(ours) / median(theirs)], at_least=2)
 
 
@@ -179,7 +185,7 @@ def idle(options: argparse.Namespace, scratch: Path) -> Iterator[Figure]:
 
         def cpu_percent() -> float:
             # The last writes and their checkpoints must not count.
-            time.sleep(options.seconds)
+            time.sleep(SETTLE_S)
             before = cluster.cpu_seconds()
             time.sleep(options.seconds)
             return float(100 * (cluster.cpu_seconds() - before) / options.seconds)

@@ -27,7 +27,7 @@ var (
 	topic     = flag.String("topic", "", "the topic to read")
 	groups    = flag.Int("groups", 1, "the number of groups")
 	members   = flag.Int("members", 1, "the number of members in each group")
-	limit     = flag.Int("limit", 0, "the most records in a poll; 0 takes whole batches and fetches ahead")
+	limit     = flag.Int("limit", 0, "the most records in a poll; 0 takes whole batches")
 	handler   = flag.Duration("handler", 0, "the time that each record takes")
 )
 
@@ -100,6 +100,8 @@ func configure(names []string) {
 func work(ctx context.Context, group string, total *progress) {
 	var failed atomic.Bool
 	options := []kgo.Opt{kgo.ShareGroup(group), kgo.ConsumeTopics(*topic),
+		// A fetch ahead would wait at the lock limit, with the accepts that free locks behind it.
+		kgo.MaxConcurrentFetches(0),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
 			for _, result := range results {
 				if result.Err != nil {
