@@ -1,6 +1,7 @@
 //! DeleteTopics (API 20): forwarded to the controller. The response waits until the topics are gone
 //! from this broker's metadata.
 
+use std::collections::HashSet;
 use std::collections::hash_map::{Entry, HashMap};
 
 use kuorum_metadata::MetadataImage;
@@ -74,7 +75,7 @@ pub async fn delete_topics(
     })
     .await;
     DeleteTopicsResponse {
-        responses: without_repeats(results)
+        responses: without_repeats(results, &selected(&request, version))
             .into_iter()
             .map(|result| build_response(result, version))
             .chain(invalid)
@@ -83,8 +84,13 @@ pub async fn delete_topics(
     }
 }
 
-/// A topic that is named twice gets one result, INVALID_REQUEST, whether it exists or not.
-fn without_repeats(results: Vec<DeleteTopicResult>) -> Vec<DeleteTopicResult> {
+/// A topic that is named twice gets one result, INVALID_REQUEST, whether it exists or not. As in
+/// Kafka, that result has the name or the id only if the request has it.
+fn without_repeats(
+    results: Vec<DeleteTopicResult>,
+    topics: &[TopicSelector],
+) -> Vec<DeleteTopicResult> {
+    let requested: HashSet<_> = topics.iter().map(name_and_id).collect();
     let mut positions = HashMap::new();
     let mut unique: Vec<DeleteTopicResult> = Vec::new();
     for result in results {
@@ -94,7 +100,14 @@ fn without_repeats(results: Vec<DeleteTopicResult>) -> Vec<DeleteTopicResult> {
                 unique.push(result);
             }
             Entry::Occupied(entry) => {
-                unique[*entry.get()].outcome = refusal("the request names this topic twice");
+                let first = &mut unique[*entry.get()];
+                first.outcome = refusal("the request names this topic twice");
+                if !requested.contains(&(result.name, TopicId::ZERO)) {
+                    first.name = None;
+                }
+                if !requested.contains(&(None, result.topic_id)) {
+                    first.topic_id = TopicId::ZERO;
+                }
             }
         }
     }
@@ -167,11 +180,15 @@ fn authorize(
     })
 }
 
-fn failure(topic: &TopicSelector, outcome: Outcome) -> DeleteTopicResult {
-    let (name, topic_id) = match topic {
+fn name_and_id(topic: &TopicSelector) -> (Option<String>, TopicId) {
+    match topic {
         TopicSelector::Name(name) => (Some(name.clone()), TopicId::ZERO),
         TopicSelector::Id(id) => (None, *id),
-    };
+    }
+}
+
+fn failure(topic: &TopicSelector, outcome: Outcome) -> DeleteTopicResult {
+    let (name, topic_id) = name_and_id(topic);
     DeleteTopicResult {
         name,
         topic_id,
