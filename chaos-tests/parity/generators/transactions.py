@@ -17,6 +17,8 @@ class Producer:
     def __init__(self, s: Script, name: str, transactional_id: str, timeout_ms: int) -> None:
         self.s, self.name, self.id, self.timeout_ms = s, name, transactional_id, timeout_ms
         self.implicit = s.chance(0.5)
+        # The partitions that have got a batch with too high an epoch.
+        self.ahead: set[str] = set()
 
     def _versions(self, first_implicit: int) -> Message:
         return {"low": first_implicit} if self.implicit else {"high": first_implicit - 1}
@@ -64,12 +66,17 @@ class Producer:
             self.add_partitions(topic, s.usually([partition], [0, 1], [partition, 9], []))
         identity = self._identity()
         del identity["TransactionalId"]
+        stream = f"{topic}-{partition}"
         batch = identity | {
             "Records": logs.records(s, "k"),
             "Attributes": TRANSACTIONAL if s.chance(0.96) else 0,
-            "Stream": f"{topic}-{partition}",
+            "Stream": stream,
             "Skip": s.usually(0, 0, 2),
         }
+        if str(identity["ProducerEpoch"]).endswith("+1"):
+            self.ahead.add(stream)
+        elif stream in self.ahead and not batch["Skip"]:
+            batch["AfterWrongEpoch"] = True
         logs.write(s, topic, partition, [batch], TransactionalId=self.id, **self._versions(12))
 
     def commit_offsets(self, member: Member | None = None) -> None:
