@@ -87,8 +87,18 @@ class Producer:
         request = self._identity() | consumer | self._versions(5)
         s.add("TxnOffsetCommit", self.name, GroupId=GROUP, Topics=groups.offsets(s), **request)
 
+    def _is_replaced(self) -> bool:
+        """Whether another producer was the last to start with this transactional id."""
+        for step in reversed(self.s.steps):
+            is_start = step.api == "InitProducerId" and "ProducerId" not in step.body
+            if is_start and step.body["TransactionalId"] == self.id:
+                return step.actor != self.name
+        return False
+
     def end(self) -> None:
         request = self._identity() | self._versions(5)
+        if self.implicit and self._is_replaced():
+            request["AfterTakeover"] = True
         self.s.add("EndTxn", self.name, Committed=self.s.chance(0.5), **request)
 
 
