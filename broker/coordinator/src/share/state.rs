@@ -140,7 +140,7 @@ pub enum StateRequest {
     Load(LeaderEpoch),
     Write(StateUpdate),
     Delete,
-    /// Deletes the state unless it has another version.
+    /// Deletes the state, if it still has this version.
     DeleteVersion(StateVersion),
     Summary,
 }

@@ -127,14 +127,14 @@ impl StateClient {
         written.await.map(drop)
     }
 
-    /// Raises the version of a state, if it exists, so that no request on its way can change it.
+    /// Raises the version of a state, if it exists, so that requests in flight cannot change it.
     pub async fn fence(&self, key: &ShareKey) -> Result<(), ErrorCode> {
         let stored = self.summary(key).await?;
         if stored.version == StateVersion::ABSENT {
             return Ok(());
         }
         match self.load(key, stored.leader_epoch).await {
-            // These errors mean that it has just been deleted or loaded.
+            // The state was just deleted, or loaded by a newer leader, so it needs no fencing.
             Ok(_) | Err(ErrorCode::InvalidRequest | ErrorCode::FencedLeaderEpoch) => Ok(()),
             Err(error) => Err(error),
         }

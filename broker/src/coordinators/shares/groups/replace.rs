@@ -1,7 +1,7 @@
 //! Resets and deletes the stored states of a group without members.
 //!
 //! Invariant: each request names a version that was read before this broker committed a record as
-//! the group's coordinator. However late it arrives, it cannot undo what was stored under the next.
+//! the group's coordinator. A delayed request thus cannot undo the changes of a later coordinator.
 
 use futures_util::future::join_all;
 use kuorum_coordinator::group::share::StateChange;

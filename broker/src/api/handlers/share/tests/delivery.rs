@@ -199,7 +199,7 @@ async fn with_acls_a_copy_waits_for_an_owner_who_may_read_it() {
     for (expected, next_owner) in [
         ("is not set", "User:alice@::1"),
         ("may not read", "User:ANONYMOUS@::1"),
-        // The copy is allowed, so the attempt gets as far as the topic.
+        // This owner may read the record, so the next error is the missing dead-letter topic.
         ("does not exist", ""),
     ] {
         sleep(Duration::from_secs(6)).await;
