@@ -200,8 +200,7 @@ def idle(options: argparse.Namespace, scratch: Path) -> Iterator[Figure]:
             waiting = cpu_percent() - baseline
         empty = cpu_percent() - baseline
     yield Figure("1,000 groups without members, % of a core", [empty], at_most=1)
-    # Each member fetches twice a second, so this limit allows 200 µs per request.
-    yield Figure("1,000 groups with a waiting member each, % of a core", [waiting], at_most=40)
+    yield Figure("1,000 groups with a waiting member each, % of a core", [waiting], at_most=1)
 
 
 def memory(options: argparse.Namespace, scratch: Path) -> Iterator[Figure]:
