@@ -1,0 +1,1 @@
+//! Decodes records with the schemas of a schema registry.
