@@ -43,6 +43,7 @@ mod size;
 mod stop_check;
 mod topic;
 mod transaction;
+mod truncation;
 mod user;
 
 pub use acl::{
@@ -99,8 +100,7 @@ pub use reassignment::{
     ReassignmentReport, ReassignmentRequest,
 };
 pub use record::{
-    PartitionTruncated, RecordData, RecordHeader, RecordQuery, RecordTransaction, TopicRecord,
-    TopicRecords, TopicTruncated, TruncateTopic,
+    RecordData, RecordHeader, RecordQuery, RecordTransaction, TopicRecord, TopicRecords,
 };
 pub use recovery::{
     RecoveryBroker, RecoveryPartition, RecoveryPlan, RecoveryRequest, RecoveryTopic,
@@ -125,6 +125,7 @@ pub use transaction::{
     HangingTransaction, HangingTransactions, PartitionProducer, Transaction, TransactionDetail,
     TransactionPage, TransactionQuery, TransactionTopic,
 };
+pub use truncation::{PartitionTruncated, TopicTruncated, TruncateTopic};
 pub use user::{
     ImportUsers, ImportedCredential, Password, SetPassword, User, UserCredential, UserImport,
 };
