@@ -28,6 +28,7 @@ pub mod moment;
 mod page;
 mod partition;
 mod problem;
+mod produce;
 mod quorum;
 mod quota;
 mod rates;
@@ -89,6 +90,7 @@ pub use mirror_verification::{
 pub use page::{BrokerQuery, MAX_PAGE_SIZE, NameQuery, Page, PageQuery, PlaceQuery};
 pub use partition::{Partition, PartitionDetail, PartitionPage, Replica, ReplicaState};
 pub use problem::{FieldError, KafkaError, Problem};
+pub use produce::{ProduceHeader, ProduceRecord, RecordBytes, RecordProduced, RecordSource};
 pub use quorum::{
     AddVoter, Quorum, QuorumRole, QuorumVoter, RemoveVoter, ReplaceVoter, VoterChangeReport,
     VoterPatch,
