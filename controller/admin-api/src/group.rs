@@ -50,6 +50,10 @@ pub struct LagQuery {
     /// The maximum number of groups. Defaults to all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
+    /// Only the groups that consume this topic. Their lag and last commit then cover this topic
+    /// alone. Needs DESCRIBE on the topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
 }
 
 /// A consumer group or share group. The lag figures are at most a few seconds old.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kuorum_metadata::rpc::internal::{CoordinatorPage, ListQuery};
+use kuorum_metadata::rpc::internal::{CoordinatorPage, ListQuery, PATH_GROUPS_OF_TOPIC};
 use kuorum_metadata::rpc::{HEADER_CLUSTER_ID, Reply, RpcError};
 use kuorum_metadata::{BrokerImage, MetadataImage};
 use kuorum_protocol::error_code::ErrorCode;
@@ -111,7 +111,11 @@ impl BrokerClient {
         image: &MetadataImage,
         query: &ListQuery,
     ) -> Merged<T> {
-        let request = |http: &str| self.client.get(http, T::LIST_PATH).query(query);
+        let path = match query.topic {
+            Some(_) => PATH_GROUPS_OF_TOPIC,
+            None => T::LIST_PATH,
+        };
+        let request = |http: &str| self.client.get(http, path).query(query);
         let results = self.query_coordinators(image, T::TOPIC, request).await;
         Merged::of(partitions_of(image, T::TOPIC), results)
     }

@@ -49,9 +49,15 @@ struct Reset<'a> {
 impl BrokerClient {
     /// Fetches the groups of all coordinators.
     pub async fn all_groups(&self, image: &MetadataImage) -> Merged<Group> {
+        self.groups_of(image, None).await
+    }
+
+    /// Fetches the groups that consume `topic`, or all groups if it is `None`.
+    pub async fn groups_of(&self, image: &MetadataImage, topic: Option<String>) -> Merged<Group> {
         let mut all = Merged::default();
         let mut query = ListQuery {
             limit: Some(MAX_PAGE_SIZE),
+            topic,
             ..ListQuery::default()
         };
         loop {

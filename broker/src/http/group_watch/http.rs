@@ -4,6 +4,7 @@
 //! Invariant: responses are bounded, and a request that changes a group must carry this cluster's
 //! id.
 
+use std::borrow::Cow;
 use std::sync::Weak;
 
 use axum::Router;
@@ -11,9 +12,11 @@ use axum::extract::{DefaultBodyLimit, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
+use kuorum_admin_api::Group;
 use kuorum_metadata::rpc::internal::{
     CoordinatorPage, GroupRequest, ListQuery, PATH_DELETE_GROUP, PATH_DESCRIBE_GROUP, PATH_GROUPS,
-    PATH_OFFSETS, PATH_RESET_GROUP, PATH_SHARE_PROBLEMS, PATH_UNBLOCK_KEYS, UnblockRequest,
+    PATH_GROUPS_OF_TOPIC, PATH_OFFSETS, PATH_RESET_GROUP, PATH_SHARE_PROBLEMS, PATH_UNBLOCK_KEYS,
+    UnblockRequest,
 };
 use kuorum_metadata::rpc::mirror_sync::{CopyOffsets, PATH_COPY_OFFSETS};
 
@@ -36,6 +39,7 @@ const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 pub fn routes() -> Router<Weak<HttpServices>> {
     Router::new()
         .route(PATH_GROUPS, get(list))
+        .route(PATH_GROUPS_OF_TOPIC, get(list))
         .route(PATH_DESCRIBE_GROUP, post(describe))
         .route(PATH_RESET_GROUP, post(reset))
         .route(PATH_COPY_OFFSETS, post(copy_offsets))
@@ -67,9 +71,12 @@ async fn list(State(services): WeakServices, Query(query): Query<ListQuery>) -> 
     let wanted = survey
         .groups
         .values()
-        .map(|report| &report.summary)
+        .filter_map(|report| match &query.topic {
+            Some(topic) => report.in_topic(topic).map(Cow::Owned),
+            None => Some(Cow::Borrowed(&report.summary)),
+        })
         .filter(|group| group.name > query.after && (!query.stuck || group.stuck.is_some()));
-    let groups: Vec<_> = wanted.take(limit).collect();
+    let groups: Vec<Cow<'_, Group>> = wanted.take(limit).collect();
     Json(CoordinatorPage {
         items: groups,
         partitions: survey.partitions.clone(),

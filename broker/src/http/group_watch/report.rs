@@ -141,6 +141,22 @@ impl Report {
             partitions: readings,
         }
     }
+
+    /// Returns the summary with the lag and last commit of `topic` alone, or `None` if the group
+    /// does not consume it.
+    pub(super) fn in_topic(&self, topic: &str) -> Option<Group> {
+        let consumed = self.partitions.iter().filter(|at| !at.unsubscribed);
+        let found = Vec::from_iter(consumed.filter(|at| at.topic == topic));
+        let known = || found.iter().filter_map(|at| at.lag);
+        (!found.is_empty()).then(|| Group {
+            lag: known().next().map(|_| known().sum()),
+            lag_estimated: found.iter().any(|at| at.lag_estimated),
+            lag_ms: found.iter().filter_map(|at| at.lag_ms).max(),
+            unknown_partitions: found.len() - known().count(),
+            last_commit_ms: found.iter().filter_map(|at| at.committed_at_ms).max(),
+            ..self.summary.clone()
+        })
+    }
 }
 
 /// Explains to an operator why a group is stuck.
@@ -260,6 +276,35 @@ mod tests {
             unread: None,
             unread_since: unread_ms.map(|age| Timestamp(NOW.0 - age)),
             at_time: None,
+        }
+    }
+
+    #[test]
+    fn the_lag_in_a_topic_leaves_out_other_topics() {
+        let mut report = Report::new(&overview(&[5, 6], &[]), || Some(place(9, Some(70))), NOW);
+        for (topic, lag, unsubscribed) in [
+            ("partly", Some(100), false),
+            ("partly", None, false),
+            ("unknown", None, false),
+            ("left", Some(0), true),
+        ] {
+            report.partitions.push(GroupPartition {
+                topic: topic.to_owned(),
+                lag,
+                unsubscribed,
+                ..GroupPartition::default()
+            });
+        }
+        for (topic, expected) in [
+            ("t", Some((Some(7), Some(70), 0))),
+            ("partly", Some((Some(100), None, 1))),
+            ("unknown", Some((None, None, 1))),
+            ("left", None),
+            ("other", None),
+        ] {
+            let found = report.in_topic(topic);
+            let found = found.map(|it| (it.lag, it.lag_ms, it.unknown_partitions));
+            assert_eq!(found, expected, "{topic}");
         }
     }
 

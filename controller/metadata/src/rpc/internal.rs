@@ -34,6 +34,9 @@ pub const PATH_OFFSETS: &str = "/internal/v1/places";
 
 /// GET [`ListQuery`] → a [`CoordinatorPage`] of groups.
 pub const PATH_GROUPS: &str = "/internal/v1/groups";
+/// As [`PATH_GROUPS`], for a query with a `topic`. Older brokers would ignore that field, but they
+/// refuse this path.
+pub const PATH_GROUPS_OF_TOPIC: &str = "/internal/v1/groups/of-topic";
 /// POST [`GroupRequest`] → a `Reply` with the group's details.
 pub const PATH_DESCRIBE_GROUP: &str = "/internal/v1/groups/describe";
 /// POST: resets a group's offsets. The body is the admin API's reset request plus a `group` field,
@@ -274,6 +277,8 @@ pub struct ListQuery {
     /// List only stuck groups: those that are not expected to make progress by themselves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stuck: bool,
+    /// List only the groups that consume this topic, with their lag in it.
+    pub topic: Option<String>,
     /// List only transactions that have been open for at least this long.
     pub open_for_ms: Option<i64>,
 }

@@ -18,6 +18,7 @@ use kuorum_metadata::rpc::internal::ListQuery;
 use kuorum_protocol::error_code::ErrorCode;
 
 use super::coordinated;
+use super::topics::unknown;
 use crate::admin::Admin;
 use crate::admin::auth::access::Access;
 use crate::admin::http::context::Json;
@@ -80,14 +81,18 @@ pub(crate) async fn list(
 /// unread record, and then by their number of unread records. Each coordinator is queried once per
 /// 1,000 of its groups.
 #[utoipa::path(get, operation_id = "listLag", tag = "groups", path = "/api/v1/lag", params(LagQuery),
-    responses((status = 200, body = GroupLags)))]
+    responses((status = 200, body = GroupLags), (status = 404)))]
 pub(crate) async fn lag(
     State(admin): State<Admin>,
     Extension(access): Extension<Access>,
     Query(query): Query<LagQuery>,
-) -> Json<GroupLags> {
+) -> Result<Json<GroupLags>, ApiError> {
     let image = admin.quorum.image();
-    let all = admin.broker_client.all_groups(&image).await;
+    if let Some(name) = &query.topic {
+        access.require(Operation::Describe, Resource::topic(name))?;
+        image.topic(name).ok_or_else(|| unknown(&image, name))?;
+    }
+    let all = admin.broker_client.groups_of(&image, query.topic).await;
     let filtered = !access.allows(Operation::Describe, Resource::CLUSTER)
         && access.filters(Operation::Describe, ResourceType::Group);
     let is_visible = |group: &Group| {
@@ -97,13 +102,13 @@ pub(crate) async fn lag(
     items.sort_by_key(|group| Reverse((group.lag_ms.unwrap_or(0), group.lag)));
     let total = items.len();
     items.truncate(query.limit.unwrap_or(total));
-    Json(GroupLags {
+    Ok(Json(GroupLags {
         items,
         total,
         unreachable_brokers: all.unreachable.iter().map(|broker| broker.0).collect(),
         missing_partitions: all.missing.into_iter().collect(),
         filtered,
-    })
+    }))
 }
 
 /// Describes a group: its members, their assignments, and its position in each partition.
