@@ -41,6 +41,10 @@ pub struct Rates {
     #[serde(flatten)]
     pub total: RateSeries,
     pub brokers: Vec<BrokerRates>,
+    /// Up to ten topics that the caller may describe, by the records written to them in the range,
+    /// most first. Empty if `topic` is set.
+    #[serde(default)]
+    pub busiest_topics: Vec<String>,
 }
 
 /// The traffic of one broker.

@@ -167,6 +167,22 @@ impl Store {
         }
         (per_second(&total, intervals.step), brokers)
     }
+
+    /// Returns the topics that were written to during `intervals`, those with most records first.
+    pub fn busiest_topics(&self, intervals: Intervals) -> Vec<TopicId> {
+        let Intervals { from, step, count } = intervals;
+        let start = (from - from.rem_euclid(TOPIC_INTERVAL_MS), TopicId::ZERO);
+        let end = (from + step * count as i64, TopicId::ZERO);
+        let mut records: BTreeMap<TopicId, f32> = BTreeMap::new();
+        for traffic in self.brokers.values() {
+            for ((_, topic), [records_in, ..]) in traffic.topics.range(start..end) {
+                *records.entry(*topic).or_default() += *records_in;
+            }
+        }
+        let mut written = Vec::from_iter(records.into_iter().filter(|(_, sum)| *sum > 0.0));
+        written.sort_by(|a, b| b.1.total_cmp(&a.1));
+        written.into_iter().map(|(topic, _)| topic).collect()
+    }
 }
 
 impl BrokerTraffic {
@@ -325,6 +341,26 @@ mod tests {
             .rates(Intervals { from, step, count }, topic)
             .0
             .records_in
+    }
+
+    #[test]
+    fn the_busiest_topics_are_summed_over_brokers_within_the_range() {
+        let mut store = Store::default();
+        let writes = [
+            (0, topic(3), 99),
+            (5_000, topic(1), 5),
+            (5_000, topic(2), 3),
+            (5_000, topic(4), 0),
+            (10_000, topic(3), 99),
+        ];
+        store.add(BrokerId(1), &report(0..15_000, &writes));
+        store.add(BrokerId(2), &report(0..15_000, &[(5_000, topic(2), 3)]));
+        let busiest = store.busiest_topics(Intervals {
+            from: 6_000,
+            step: 100,
+            count: 10,
+        });
+        assert_eq!(busiest, [topic(2).unwrap(), topic(1).unwrap()]);
     }
 
     #[test]

@@ -17,6 +17,7 @@ use crate::admin::http::problem::{ApiError, ProblemCode};
 const DEFAULT_RANGE_MS: i64 = 5 * 60 * 1_000;
 const DEFAULT_INTERVALS: i64 = 600;
 const MAX_INTERVALS: i64 = 3_600;
+const BUSIEST_TOPICS: usize = 10;
 
 /// Returns writes and reads per second, in total and by broker. The controller keeps the last hour
 /// in memory. Per-topic history is shorter for a broker with more than 50 busy topics.
@@ -44,12 +45,25 @@ pub(crate) async fn get(
     let store = admin.activity.lock();
     let intervals = intervals(&query, now.0, store.complete_until(now))?;
     let (total, brokers) = store.rates(intervals, topic_id);
+    let busiest = match topic_id {
+        Some(_) => Vec::new(),
+        None => store.busiest_topics(intervals),
+    };
+    drop(store);
+    let busiest_topics = busiest
+        .into_iter()
+        .filter_map(|id| image.topic_by_id(id))
+        .filter(|it| access.may_describe_topic(&it.name))
+        .take(BUSIEST_TOPICS)
+        .map(|it| it.name.clone())
+        .collect();
     Ok(Json(Rates {
         from_ms: intervals.from,
         step_ms: intervals.step,
         now_ms: now.0,
         total,
         brokers,
+        busiest_topics,
     }))
 }
 
