@@ -7,6 +7,7 @@
 use std::fmt::Display;
 
 use kuorum_admin_api::{Health, HealthNote, HealthReason};
+use kuorum_metadata::image::is_internal_topic;
 use kuorum_protocol::{BrokerId, PartitionIndex};
 
 /// The maximum number of items that the report lists for one finding.
@@ -53,6 +54,10 @@ impl Item {
     /// An item that names no topic, group or transactional id.
     pub(super) fn cluster(text: impl Into<String>) -> Self {
         Self::new(Subject::Cluster, text)
+    }
+
+    fn is_internal(&self) -> bool {
+        matches!(&self.subject, Subject::Topic(topic) | Subject::Transaction { topic, .. } if is_internal_topic(topic))
     }
 
     pub(super) fn broker(id: BrokerId) -> Self {
@@ -122,7 +127,9 @@ impl Finding {
         items: impl IntoIterator<Item = Item>,
         meaning: impl Into<String>,
     ) -> Self {
-        let items = Vec::from_iter(items);
+        let mut items = Vec::from_iter(items);
+        // The internal topics' many partitions would otherwise fill the sample.
+        items.sort_by_key(Item::is_internal);
         Self {
             code,
             count: items.len(),
@@ -202,6 +209,17 @@ pub(crate) fn unfiltered(findings: impl IntoIterator<Item = Finding>) -> Health 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sample_lists_internal_topics_last() {
+        let internal = (0..50).map(|index| Item::partition("__consumer_offsets", index));
+        let items = internal.chain([Item::partition("pay", 0), Item::topic("orders")]);
+        let health = unfiltered([Finding::problem("CODE", items, "", "")]);
+        assert_eq!(
+            health.reasons[0].sample[..3],
+            ["pay-0", "orders", "__consumer_offsets-0"]
+        );
+    }
 
     #[test]
     fn hidden_items_are_counted_but_take_no_place_in_the_sample_or_the_cure() {

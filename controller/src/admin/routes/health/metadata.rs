@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use kuorum_metadata::config_def::Durability;
 use kuorum_metadata::control::election::{effective_min_isr, manual_unclean_candidate};
+use kuorum_metadata::image::is_internal_topic;
 use kuorum_metadata::{MetadataImage, PartitionImage};
 use kuorum_protocol::{BrokerId, DirectoryId};
 
@@ -185,6 +186,8 @@ fn offline_partitions(image: &MetadataImage) -> Vec<Finding> {
         let name = (topic.name.clone(), index);
         states.entry(state).or_default().push(name);
     }
+    let mut states = Vec::from_iter(states);
+    states.sort_by_key(|(_, found)| found.iter().all(|(topic, _)| is_internal_topic(topic)));
     let more = states.len().saturating_sub(SAMPLE);
     let mut rest = Vec::new();
     let mut reasons = Vec::new();
