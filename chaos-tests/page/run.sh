@@ -2,6 +2,7 @@
 # Drives the controllers' web page in headless Chromium, against a cluster of its own from BIN_DIR:
 # run.sh smoke|test|bench|screenshot|install. CHROMIUM names the browser, unless it is `chromium` in PATH.
 # PAGE_DIR=controller/page has the browser read the page from there, so that a change needs no build.
+# With a CLUSTER_DIR and a PORT_BASE for each, several runs can share a machine.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 here=chaos-tests/page
@@ -14,10 +15,17 @@ CHROMIUM=$(command -v "${CHROMIUM:-chromium}") ||
     { echo "page: install Chromium (Debian: apt-get install chromium), or name it in CHROMIUM" >&2; exit 1; }
 export CHROMIUM
 
-# The ports of `make up` may be in use.
+# The directory and the ports of `make up` may be in use.
+if [ "${CLUSTER_DIR:-.cluster}" = .cluster ]; then
+    CLUSTER_DIR=.cluster-page
+else
+    for directory in "$CLUSTER_DIR"{,-source,-archive}; do
+        [ ! -e "$directory" ] || { echo "page: the tests would delete $directory; name a new CLUSTER_DIR" >&2; exit 1; }
+    done
+fi
 [ "${PORT_BASE:-9092}" != 9092 ] || PORT_BASE=26092
-export PORT_BASE CLUSTER_DIR=.cluster-page BIN_DIR=${BIN_DIR:-${CARGO_TARGET_DIR:-target}/release}
-trap 'for name in "" -source; do CLUSTER_DIR=.cluster-page$name deploy/cluster.sh clean >/dev/null; done; rm -rf .cluster-page-archive' EXIT
+export PORT_BASE CLUSTER_DIR BIN_DIR=${BIN_DIR:-${CARGO_TARGET_DIR:-target}/release}
+trap 'for name in "" -source; do CLUSTER_DIR=$CLUSTER_DIR$name deploy/cluster.sh clean >/dev/null; done; rm -rf "$CLUSTER_DIR-archive"' EXIT
 
 # One file at a time, because they share the ports.
 tests() {
